@@ -38,11 +38,11 @@ class Metrics:
 
     def gauge(self, name: str, help_: str, value: float, /, **labels: str) -> None:
         """Adds a sample of a gauge. The family's help text is that of its first sample."""
-        self._add("gauge", name, help_, value, labels)
+        self.add("gauge", name, help_, value, label_pairs(labels))
 
     def counter(self, name: str, help_: str, value: float, /, **labels: str) -> None:
         """Adds a sample of a counter."""
-        self._add("counter", name, help_, value, labels)
+        self.add("counter", name, help_, value, label_pairs(labels))
 
     def histogram(
         self,
@@ -60,14 +60,15 @@ class Metrics:
         bounds.
         """
         lines = self._family("histogram", name, help_)
-        pairs = _label_pairs(labels)
+        pairs = label_pairs(labels)
         start = f"{name}_bucket{{{pairs}," if pairs else f"{name}_bucket{{"
         for bound, count in zip((*bounds, "+Inf"), accumulate(counts), strict=True):
             lines.append(f'{start}le="{bound}"}} {count}')
         lines += _sample(f"{name}_sum", pairs, total), _sample(f"{name}_count", pairs, sum(counts))
 
-    def _add(self, kind: str, name: str, help_: str, value: float, labels: Mapping[str, str]) -> None:
-        self._family(kind, name, help_).append(_sample(name, _label_pairs(labels), value))
+    def add(self, kind: str, name: str, help_: str, value: float, pairs: str) -> None:
+        """Adds a sample of a "gauge" or a "counter". `pairs` is from `label_pairs`, and can be reused."""
+        self._family(kind, name, help_).append(_sample(name, pairs, value))
 
     def _family(self, kind: str, name: str, help_: str) -> list[str]:
         lines = self.families.get(name)
@@ -83,7 +84,8 @@ class Metrics:
         return "\n".join([*lines, ""])
 
 
-def _label_pairs(labels: Mapping[str, str]) -> str:
+def label_pairs(labels: Mapping[str, str]) -> str:
+    """Formats labels as they appear between the braces of a sample."""
     return ",".join(f'{key}="{text.translate(_ESCAPES)}"' for key, text in labels.items())
 
 

@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from orchestra.aio.prometheus import Metrics
+from orchestra.aio.prometheus import Metrics, label_pairs
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.objects.times import format_seconds, format_time
 from orchestra.pb import core
@@ -365,13 +365,10 @@ def _add_samples(
     labels: Mapping[str, str],
 ) -> None:
     """Adds a sample for each counter of `series` that is in `values`. Nanoseconds become seconds."""
+    pairs = label_pairs(labels)
     for key, (name, help_) in series.items():
         if key in values:
             # Despite its name, cAdvisor's `fs_inodes_total` is a gauge.
-            add = page.counter if name.endswith("_total") and key != "fs_inodes" else page.gauge
-            add(
-                f"{prefix}_{name}",
-                help_,
-                values[key] / NS_PER_SECOND if key.endswith("_ns") else values[key],
-                **labels,
-            )
+            kind = "counter" if name.endswith("_total") and key != "fs_inodes" else "gauge"
+            value = values[key] / NS_PER_SECOND if key.endswith("_ns") else values[key]
+            page.add(kind, f"{prefix}_{name}", help_, value, pairs)

@@ -11,8 +11,9 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Final
 
+from orchestra.aio.memory import release_memory_soon
 from orchestra.aio.prometheus import Metrics
-from orchestra.aio.time_slicing import yield_if_due
+from orchestra.aio.time_slicing import use_timed_budgets, yield_if_due
 from orchestra.base.errors import BadRequest, Invalid, OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.kubelet.usage_pages import KubeletPages
@@ -34,6 +35,8 @@ _JSON: Final = "application/json"
 _RENDERINGS_MAX: Final = 4
 # A shorter body is not compressed.
 _GZIP_BYTES_MIN: Final = 256
+# After rendering a longer body, the agent returns its free memory to the system.
+_LARGE_BODY_BYTES: Final = 128 << 10
 # zlib's `wbits` for the gzip format.
 _GZIP_FORMAT: Final = 31
 # The kubelet answers every method at the paths below these. At its other paths, it answers only GET.
@@ -48,6 +51,8 @@ class Pages:
     """The pages of one node. `port` returns the port at which the node serves them, or 0."""
 
     def __init__(self, parts: "NodeParts", certificate: ServingCertificate, port: Callable[[], int]) -> None:
+        # A step for one pod is too long for a budget that counts steps.
+        use_timed_budgets()
         self._parts = parts
         self._certificate = certificate
         self._port = port
@@ -87,6 +92,8 @@ class Pages:
                 return await handler(request)
             async with self._renderings:
                 response = await handler(request)
+                if isinstance(response.body, bytes) and len(response.body) > _LARGE_BODY_BYTES:
+                    release_memory_soon()
                 return await _compressed(response) if request.accepts_gzip else response
         except Invalid as error:
             return text_response(422, f"{error}\n")
@@ -124,7 +131,7 @@ class Pages:
 
     async def _cadvisor(self, request: Request) -> Response:
         pages = await self._usage_pages(await self._parts.pod_meter.node_stats(metrics.COUNTERS))
-        # On a full node this takes some tens of milliseconds, for which probes and DNS should not wait.
+        # On a full node this takes over ten milliseconds, for which probes and DNS should not wait.
         return Response(200, (await asyncio.to_thread(pages.cadvisor)).encode(), _PROMETHEUS_TEXT)
 
     async def _resource(self, request: Request) -> Response:
@@ -135,7 +142,7 @@ class Pages:
         is_brief = request.query.text("only_cpu_and_memory") == "true"
         stats = await self._parts.pod_meter.node_stats(metrics.SUMMARY, with_disks=not is_brief)
         pages = await self._usage_pages(stats)
-        return _json(pages.summary(only_cpu_and_memory=is_brief))
+        return await asyncio.to_thread(lambda: _json(pages.summary(only_cpu_and_memory=is_brief)))
 
     async def _usage_pages(self, stats: metrics.NodeStats) -> KubeletPages:
         context = self._parts.context
@@ -145,7 +152,7 @@ class Pages:
         for worker in self._parts.registry.active_workers():
             pods.append(worker.pod_with_status())
             await yield_if_due()
-        return KubeletPages(context.settings.name, pods, stats, now_ns)
+        return await asyncio.to_thread(KubeletPages, context.settings.name, pods, stats, now_ns)
 
     # -- pods --------------------------------------------------------------------------------------------
 

@@ -61,7 +61,7 @@ class HttpsServer:
         self._answer = answer
         # The tasks of all connections.
         self._tasks: set[asyncio.Task[None]] = set()
-        # Those of the unproven connections with their clients' IP addresses, the oldest first.
+        # The tasks of the unproven connections with their clients' IP addresses, the oldest first.
         self._unproven: dict[asyncio.Task[None], str] = {}
         self._proven: set[asyncio.Task[None]] = set()
 
@@ -111,7 +111,6 @@ class HttpsServer:
                 while await self._serve_request(reader, writer, client, timeout):
                     timeout = _IDLE_SECONDS
                     # A scraper keeps its connection for weeks, so renewal cannot wait for a new one.
-                    # renewal.
                     await self._tls_context()
                 writer.close()
                 async with asyncio.timeout(_WRITE_SECONDS if self._is_proven() else _CLOSE_SECONDS):

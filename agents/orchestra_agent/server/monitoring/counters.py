@@ -19,6 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.pb.metrics_v1_pb2 import SUMMARY, TOTALS, Counters, Detail
 from orchestra_agent.node import facts
@@ -119,12 +120,16 @@ class CounterReader:
         usage = await context.runtime.stats()
         node = Counters(values=_node_counters(context.settings.data_dir))
         workers = self._pods.active_workers()
-        cgroups = [each for worker in workers for each in _pod_cgroups(worker, usage)]
+        cgroups: list[_Cgroup] = []
+        for worker in workers:
+            await yield_if_due()
+            cgroups += _pod_cgroups(worker, usage)
         found = [node, *(each.counters for each in cgroups)]
         if detail == TOTALS:
             return found
         pods = [each for each in cgroups if not each.counters.container]
         for pod in pods:
+            await yield_if_due()
             network = pod.worker.network
             if network.has_own_namespace:
                 # The pod may have ended meanwhile.

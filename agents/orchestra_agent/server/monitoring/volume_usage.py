@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.objects import volumes
 from orchestra.objects.quantity import as_int, parse_quantity
 from orchestra.pb import agent_v1_pb2 as wire
@@ -70,6 +71,7 @@ class VolumeMeter:
         # Each volume with its pod, its key, and the size of a provisioned volume or else 0.
         wanted: list[tuple[core.Pod, core.Volume, Hashable, int]] = []
         for worker in workers:
+            await yield_if_due()
             if worker.state.stage in (Stage.OPENING, Stage.CLOSED):
                 continue
             pod = worker.pod
