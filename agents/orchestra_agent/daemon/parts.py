@@ -9,7 +9,7 @@ feature only when that is first needed.
 """
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 
 from orchestra.aio.rpc.services import channel_of
@@ -30,7 +30,7 @@ from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.network.fallback.loader import Fallback
 from orchestra_agent.network.ingress.loader import IngressLoader
 from orchestra_agent.network.node_network import NetworkListener, NodeNetwork
-from orchestra_agent.network.pod_network.host_ports import PortReservations
+from orchestra_agent.network.pod_network.host_ports import HostPortKey, PortReservations
 from orchestra_agent.network.published_ports.loader import PublishedPortsLoader
 from orchestra_agent.network.published_ports.sources import PublisherSources
 from orchestra_agent.network.scale_to_zero.loader import ScaleToZeroLoader
@@ -184,9 +184,7 @@ class AgentParts:
         self.network = NodeNetwork(
             settings, runtime, self.address, self.node_port_proxy, self.fallback, listener
         )
-        # The agent answers load balancers' health checks, as kube-proxy does. `yield_to` closes the port for
-        # those checks if a pod needs it as a hostPort.
-        self.ports.on_host_ports_changed = self.network.health_ports.yield_to
+        self.ports.on_host_ports_changed = self._yield_host_ports
         # The packet holder delays the packets to a Service that is scaled to zero until it has a pod again.
         # `network.pods.rules` writes the nftables rules of Services, and triggers the packets' release.
         self.scale_to_zero.install_packet_holder(self.network.pods.rules, partial(self.reporter.record, None))
@@ -324,6 +322,12 @@ class AgentParts:
             self.session,
             settings.master_wait_seconds,
         )
+
+    def _yield_host_ports(self, host_ports: Iterable[HostPortKey]) -> None:
+        """Closes the port of the health checks or of the kubelet's API if a pod needs it as a hostPort."""
+        self.network.health_ports.yield_to(host_ports)
+        if self.kubelet_api.yield_to(host_ports):
+            self.reporter.node_changed()
 
     async def _pod_cidrs_changed(self) -> None:
         """Fails the pods whose IP addresses are no longer valid after a change of the node's pod CIDRs."""

@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import errno
 import socket
+from collections.abc import Iterable
 from functools import cached_property
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -17,11 +18,13 @@ from orchestra_agent.server.monitoring.metering import MeteredParts
 if TYPE_CHECKING:
     from orchestra.pb.streams_v1_pb2 import KubeletRequest
     from orchestra_agent.masters.session.master_session import MasterSession
+    from orchestra_agent.network.pod_network.host_ports import HostPortKey
     from orchestra_agent.node.address import NodeAddress
     from orchestra_agent.server.http.certificate import ServingCertificate
     from orchestra_agent.server.http.pages import Pages
     from orchestra_agent.server.http.server import HttpsServer
     from orchestra_agent.server.streams.call import StreamCall
+    from orchestra_agent.settings import AgentSettings
 
 log = get_logger("agent.kubelet")
 
@@ -36,6 +39,7 @@ class NodeParts(MeteredParts, Protocol):
 
     address: "NodeAddress"
     session: "MasterSession"
+    settings: "AgentSettings"
 
 
 class KubeletApi:
@@ -48,6 +52,8 @@ class KubeletApi:
         self._address = ""
         # The port that they have, or 0 if there are none.
         self._port = 0
+        # The TCP ports that the node's pods have as hostPorts.
+        self._host_ports: set[int] = set()
         self._has_warned = False
         self._is_closed = False
         self._server: HttpsServer | None = None
@@ -59,7 +65,7 @@ class KubeletApi:
         cluster without access control, keeps the port closed, because no caller could be authenticated.
         """
         parts = self._parts
-        wanted = parts.context.settings.kubelet_port
+        wanted = parts.settings.kubelet_port
         if not wanted or parts.identity.tls is None or self._is_closed:
             self._stop_listening()
         elif not self._listeners or self._address != parts.address.value:
@@ -68,12 +74,25 @@ class KubeletApi:
             self._open(wanted)
         return self._port
 
+    def yield_to(self, host_ports: "Iterable[HostPortKey]") -> bool:
+        """Leaves the hostPorts of the node's pods to them. Returns whether the API's port has changed."""
+        wanted = self._parts.settings.kubelet_port
+        before = self._host_ports
+        self._host_ports = {port for protocol, _, port in host_ports if protocol == "TCP"}
+        is_released = wanted in before - self._host_ports
+        port = self._port
+        if not port or not (port in self._host_ports or is_released):
+            return False
+        self._stop_listening()
+        return self.listen() != port
+
     def _open(self, wanted: int) -> None:
-        for port in (wanted, *SUBSTITUTE_PORTS):
+        ports = [port for port in (wanted, *SUBSTITUTE_PORTS) if port not in self._host_ports]
+        for port in ports:
             try:
                 self._add_listener(self._address, port)
             except OSError as error:
-                if error.errno == errno.EADDRINUSE and port != SUBSTITUTE_PORTS[-1]:
+                if error.errno == errno.EADDRINUSE and port != ports[-1]:
                     continue
                 if not self._has_warned:
                     log.warning(
