@@ -22,7 +22,7 @@ RENEW_INTERVAL_NS: Final = 10 * NS_PER_SECOND
 
 
 class NodeLease:
-    """What a Node says about its Lease. It is small, because each watch of Leases keeps one for each node."""
+    """The fields of a Node that determine its Lease. Each watch of Leases keeps one for each node."""
 
     __slots__ = ("_changed_ns", "_created_ns", "is_renewed", "name", "node_uid")
 

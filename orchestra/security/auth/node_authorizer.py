@@ -13,6 +13,7 @@ Source: Kubernetes, "Using Node Authorization".
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from orchestra.objects.nodes import LEASE_NAMESPACE
 from orchestra.security.auth.model import ORCHESTRA_API_GROUP, Attributes, User
 
 # The groups of callers that authenticate with a join token.
@@ -29,7 +30,6 @@ CONNECT_AGENT: Final = Attributes("connect", ORCHESTRA_API_GROUP, "agents")
 # The right to make the calls that masters make to each other.
 CONNECT_PEER: Final = Attributes("connect", ORCHESTRA_API_GROUP, "members")
 
-NODE_LEASE_NAMESPACE: Final = "kube-node-lease"
 
 _READ: Final = "get list watch"
 _READ_WRITE_ONE: Final = "create delete get patch update"
@@ -112,7 +112,7 @@ def allows_node_or_join_token(
 
     if resource == "leases":
         # A create request has no name in its path, so admission checks the name.
-        is_own = attributes.namespace == NODE_LEASE_NAMESPACE and (
+        is_own = attributes.namespace == LEASE_NAMESPACE and (
             attributes.name == node or attributes.verb == "create"
         )
         return is_own and is_granted_by(_OWN_NAME)

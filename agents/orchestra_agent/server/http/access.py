@@ -70,7 +70,7 @@ class User(NamedTuple):
 
 
 class Client(NamedTuple):
-    """What a TLS connection shows of its client."""
+    """The client of a TLS connection."""
 
     # Its IP address.
     address: str
@@ -80,7 +80,7 @@ class Client(NamedTuple):
 
 
 class Reviews(Protocol):
-    """The questions to the masters. Each raises CallError if it gets no answer."""
+    """The reviews that the masters perform. Each raises CallError if no master responds."""
 
     async def token(self, token: str) -> User | None:
         """Returns the user of a bearer token, or None if it is invalid."""

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 log = get_logger("agent.kubelet")
 
 _RENEW_AFTER_NS: Final = 6 * 3600 * NS_PER_SECOND
-# The same for a certificate that lacks the node's name or address, because the conflict may end.
+# A certificate that lacks the node's name or address is renewed sooner, because the conflict may end.
 _RENEW_INCOMPLETE_AFTER_NS: Final = 60 * NS_PER_SECOND
 _RETRY_AFTER_NS: Final = 2 * NS_PER_SECOND
 _CALL_TIMEOUT_SECONDS: Final = 5.0

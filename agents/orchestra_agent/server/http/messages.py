@@ -25,7 +25,7 @@ _TARGET: Final = re.compile(r"/[!-~]*")
 
 
 class Request(NamedTuple):
-    """What a client asks for."""
+    """A parsed HTTP request."""
 
     method: str
     # Percent-decoded. Authorization and routing both use exactly this text.
@@ -43,7 +43,7 @@ class Request(NamedTuple):
 
 
 class Response(NamedTuple):
-    """The answer to a request. Its sender closes a `body` that is a generator."""
+    """An HTTP response. Its sender closes a `body` that is a generator."""
 
     status: int
     body: bytes | AsyncGenerator[bytes, None]

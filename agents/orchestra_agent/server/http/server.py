@@ -39,7 +39,7 @@ _IDLE_SECONDS: Final = 90.0
 # How long a client may take to read one piece of a response.
 _WRITE_SECONDS: Final = 60.0
 _CLOSE_SECONDS: Final = 2.0
-# What a client can cause by sending nothing or nonsense, or by disconnecting. OSError includes TLS errors.
+# The errors from a client that sends nothing or nonsense, or disconnects. OSError includes TLS errors.
 _CLIENT_ERRORS: Final = (OSError, asyncio.IncompleteReadError)
 
 

@@ -83,7 +83,7 @@ _IO_FIELDS: Final = {"rbytes": "read_bytes", "wbytes": "written_bytes", "rios": 
 _PRESSURE_RESOURCES: Final = ("cpu", "memory", "io")
 # The period of a CPU limit, in microseconds.
 _CPU_PERIOD_US: Final = 100_000
-# The same for files about the whole machine.
+# Like _CGROUP_V2_FIELDS, for the files about the whole machine.
 _NODE_FIELDS: Final = {
     "/proc/meminfo": {"MemFree:": ("free_bytes", 1024), "AnonPages:": ("rss_bytes", 1024)},
     "/proc/vmstat": {"pgfault": ("page_faults", 1), "pgmajfault": ("major_page_faults", 1)},

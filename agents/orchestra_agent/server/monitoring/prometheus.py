@@ -162,7 +162,7 @@ async def _add_volumes(metrics: Metrics, parts: "MeteredParts") -> None:
                 "kubelet_volume_stats_capacity_bytes", "A volume's size.", stats.capacity_bytes, **claim
             )
         if stats.available_bytes is not None:
-            help_ = "What can still be written to a volume."
+            help_ = "A volume's free space."
             metrics.gauge("kubelet_volume_stats_available_bytes", help_, stats.available_bytes, **claim)
         if stats.used_bytes is not None:
             metrics.gauge(

@@ -77,7 +77,8 @@ async def issue(
     }
     omissions = [f"{host}: {why}" for host, why in refusals.items() if why]
     if omissions:
-        log.warning("a node's serving certificate lacks a name", node=name, why="; ".join(omissions))
+        # The agent logs a warning once, but repeats its request every minute.
+        log.debug("a node's serving certificate lacks a name", node=name, why="; ".join(omissions))
     hosts = [host for host, why in refusals.items() if not why]
     # `chain` has the cross-certificates for clients that trust only an earlier CA.
     signer, chain = gate.keys.signer()

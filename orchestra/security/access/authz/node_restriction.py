@@ -19,13 +19,13 @@ from orchestra.objects.codec.zero_values import same
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import Kind
 from orchestra.objects.names import is_restricted_node_label
+from orchestra.objects.nodes import LEASE_NAMESPACE
 from orchestra.objects.pods.references import config_references
 from orchestra.objects.pods.service_accounts import account_of, projected_tokens
 from orchestra.objects.pods.static_pods import MIRROR, mirrored_hash
 from orchestra.objects.volumes import are_bound, claim_names
 from orchestra.pb import core
 from orchestra.security.auth.model import NODE_PREFIX, Attributes
-from orchestra.security.auth.node_authorizer import NODE_LEASE_NAMESPACE
 from orchestra.store.informer import BY_NODE, Informer
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Request
 
@@ -114,8 +114,8 @@ def write_refusal(node: str, request: Request[Any]) -> str:
         return _pod_refusal(node, request)
     if kind is kinds.PERSISTENT_VOLUME_CLAIM:
         return _claim_refusal(node, request)
-    if kind is kinds.LEASE and request.namespace != NODE_LEASE_NAMESPACE:
-        return f'can only access leases in the "{NODE_LEASE_NAMESPACE}" system namespace'
+    if kind is kinds.LEASE and request.namespace != LEASE_NAMESPACE:
+        return f'can only access leases in the "{LEASE_NAMESPACE}" system namespace'
     if kind in (kinds.LEASE, kinds.CSI_NODE) and _name_of(request) != node:
         what = "node lease" if kind is kinds.LEASE else kind.kind
         return f"can only access {what} with the same name as the requesting node"
