@@ -34,18 +34,26 @@ EXPRESSIONS_MAX: Final = 256
 _INSTRUCTIONS_MAX: Final = cel.QUICK_COST
 
 
-def _bounded_map(value: cel.CelType) -> cel.CelType:
-    """Returns a map type with the size limits of a device, for the estimate of an expression's cost."""
-    key = cel.SchemaType("string", {"maxLength": 16})
-    return cel.SchemaType("map", {"maxProperties": 32}, params=(key, value))
+class _BoundedMap(cel.SchemaType):
+    """A map type with the size limits of a device, for the estimate of an expression's cost."""
+
+    __slots__ = ()
+
+    def __init__(self, value: cel.CelType) -> None:
+        key = cel.SchemaType("string", {"maxLength": 16})
+        super().__init__("map", {"maxProperties": 32}, params=(key, value))
+
+    def field(self, name: str) -> cel.CelType:
+        """Tells the estimate that `map.name` is a value. Otherwise it would assume an unlimited string."""
+        return self.params[1]
 
 
 _DEVICE: Final = cel.object_type(
     "kubernetes.DRADevice",
     {
         "driver": cel.STRING,
-        "attributes": _bounded_map(_bounded_map(cel.DYN)),
-        "capacity": _bounded_map(_bounded_map(QUANTITY)),
+        "attributes": _BoundedMap(_BoundedMap(cel.DYN)),
+        "capacity": _BoundedMap(_BoundedMap(QUANTITY)),
     },
 )
 _ENVIRONMENT: Final = cel.Environment({"device": _DEVICE}, sized_variable="device", has_bind=True)

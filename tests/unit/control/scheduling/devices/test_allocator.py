@@ -17,6 +17,7 @@ from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import shape_of
 from orchestra.control.scheduling.model.work_budget import DecisionPaused
 from orchestra.objects.devices import FINALIZER, reserve
+from orchestra.objects.generic.validation import validate_create
 from tests.unit.control.node_autoscaler import test_plan as autoscaler
 from tests.unit.control.scheduling.devices.making import (
     DRIVER,
@@ -121,12 +122,16 @@ def test_a_claim_gets_the_first_devices_that_satisfy_it(wanted, others, expected
         '"pci.example.com" in device.attributes && !("other.example.com" in device.attributes)',
         '!has(device.attributes["other.example.com"].bus) && size(device.attributes) == 2',
         f'{OF_DRIVER}.exists(name, name == "model")',
+        f'{OF_DRIVER}.model.lowerAscii().matches("^.*big.*$")',
+        f'cel.bind(gpu, {OF_DRIVER}, gpu.model.split("-").exists(word, word.contains("ig")))',
+        f"{OF_DRIVER}.model in {[f'GPU-{index:036}' for index in range(200)] + ['big']}",
     ],
 )
 def test_selectors_see_attributes_and_capacities_by_domain(expression: str) -> None:
     rich = device("rich", {"capacity": {"memory": {"value": {"string": "16Gi"}}}}, model="big", bus=1)
     rich.attributes["firmware"].version = "1.10.0"
     rich.attributes["pci.example.com/shared"].bool = True
+    assert validate_create(device_class(expression)) == []
     assert outcome(claim("c", option(1, expression)), slice_of("a1", rich)) == "rich"
     assert "no matching" in outcome(claim("c", option(1, f"!({expression})")), slice_of("a1", rich))
 
