@@ -75,7 +75,8 @@ def eviction_time(
         matching = [each for each in tolerations if _tolerates(each, taint)]
         if not matching:
             return 0
-        limits = [each.tolerationSeconds for each in matching if each.HasField("tolerationSeconds")]
-        if limits:
-            times.append(taint.timeAdded.seconds + max(0, min(limits)))
+        # As in Kubernetes, a toleration without a time limit takes precedence over all others.
+        if all(each.HasField("tolerationSeconds") for each in matching):
+            limit = min(each.tolerationSeconds for each in matching)
+            times.append(taint.timeAdded.seconds + max(0, limit))
     return min(times, default=None)

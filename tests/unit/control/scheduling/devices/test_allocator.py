@@ -17,7 +17,9 @@ from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import shape_of
 from orchestra.control.scheduling.model.work_budget import DecisionPaused
 from orchestra.objects.devices import FINALIZER, reserve
+from orchestra.objects.devices.taints import eviction_time
 from orchestra.objects.generic.validation import validate_create
+from orchestra.pb import resource
 from tests.unit.control.node_autoscaler import test_plan as autoscaler
 from tests.unit.control.scheduling.devices.making import (
     DRIVER,
@@ -262,6 +264,13 @@ def test_a_costly_selector_is_an_error() -> None:
     digits = str(list(range(10)))
     costly = "".join(f"{digits}.all({name}, " for name in "abcde") + "true)))))"
     assert "cost limit exceeded" in outcome(claim("c", option(1, costly)), FOUR)
+
+
+def test_a_toleration_without_a_time_limit_takes_precedence() -> None:
+    taints = [resource.DeviceTaint(key="hot", effect="NoExecute", timeAdded={"seconds": 1000})]
+    limited = [resource.DeviceToleration(operator="Exists", tolerationSeconds=each) for each in (60, 30)]
+    assert eviction_time(taints, limited) == 1030
+    assert eviction_time(taints, [*limited, resource.DeviceToleration(key="hot", operator="Exists")]) is None
 
 
 def test_why_counts_the_devices_that_earlier_replicas_take() -> None:
