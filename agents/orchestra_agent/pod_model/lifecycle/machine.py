@@ -154,7 +154,10 @@ class PodMachine:
         else:
             to_restart = []
         if not to_restart:
-            pod.stage = Stage.CLOSED
+            # ResourceClaims stay prepared across a reboot. From STOPPING, `resume` goes through the closing
+            # of the sandbox, which unprepares them before the pod is reported as finished.
+            must_unprepare = pod.plan.has_resource_claims and pod.stage is not Stage.CLOSED
+            pod.stage = Stage.STOPPING if must_unprepare else Stage.CLOSED
             return
         pod.stage = Stage.OPENING
         for container in (*pod.init_containers, *to_restart):

@@ -109,6 +109,8 @@ class PodPlan:
     grace_ns: int = 30 * NS_PER_SECOND
     # activeDeadlineSeconds, or 0 for no deadline.
     deadline_ns: int = 0
+    # Whether the pod has ResourceClaims (dynamic resource allocation).
+    has_resource_claims: bool = False
     # The crash-loop back-off: copies of the three fields of BackoffPlan.
     backoff_initial_ns: int = 10 * NS_PER_SECOND
     backoff_max_ns: int = 300 * NS_PER_SECOND
@@ -221,6 +223,7 @@ def plan_of(pod: core.Pod, backoff: BackoffPlan) -> PodPlan:
         tuple(ephemeral_plan(c) for c in spec.ephemeralContainers),
         grace_ns=spec.terminationGracePeriodSeconds * NS_PER_SECOND if has_grace else 30 * NS_PER_SECOND,
         deadline_ns=spec.activeDeadlineSeconds * NS_PER_SECOND,
+        has_resource_claims=bool(spec.resourceClaims),
         backoff_initial_ns=backoff.initial_ns,
         backoff_max_ns=backoff.max_ns,
         backoff_reset_ns=backoff.reset_ns,

@@ -305,6 +305,7 @@ async def test_devices_survive_restarts_of_the_agent_and_the_machine(place, tmp_
     plugin = DevicePlugin("example.com/kept", 2, tmp_path)
     driver = DraDriver()
     await allocated_claim(place, "kept")
+    await allocated_claim(place, "held")
     async with plugin.running(place), driver.running(place):
         await place.create(
             job("keeps", wanting(plugin, 1, f"echo has $IDS; {SLEEP}"), restartPolicy="Always")
@@ -312,6 +313,8 @@ async def test_devices_survive_restarts_of_the_agent_and_the_machine(place, tmp_
         await claiming(place, "ends", "kept", SLEEP)
         await place.log_until("keeps", "has 1")
         await place.until(POD, "ends", is_running)
+        await claiming(place, "fails", "held", SLEEP)
+        await place.until(POD, "fails", is_running)
         await restart_agent(place)
         assert not (kubelet_folder(place) / "device-plugins/kept.sock").exists()
     await place.create(job("next", wanting(plugin, 1, "echo $IDS"), nodeName="n1"))
@@ -323,11 +326,15 @@ async def test_devices_survive_restarts_of_the_agent_and_the_machine(place, tmp_
 
     await restart_agent(place, with_machine=True, meanwhile=place.delete(POD, "ends", grace_seconds=0))
     await until_event(place, "keeps", "FailedAllocateDevices", "has not listed its devices")
+    await until_event(place, "fails", "FailedUnprepareDynamicResources", "is not registered")
+    assert (await place.get(POD, "fails")).status.phase == "Running"
     plugin.calls.clear()
+    driver.calls.clear()
     async with plugin.running(place), driver.running(place):
         await until(lambda: plugin.calls)
         await place.log_until("keeps", "has 1")
-        await until(lambda: driver.calls == [("prepare", "kept"), ("unprepare", "kept")])
+        assert (await place.until(POD, "fails", is_over)).status.phase == "Failed"
+        await until(lambda: sorted(driver.calls) == [("unprepare", "held"), ("unprepare", "kept")])
     assert plugin.calls == [("pre-start", "1")]
 
 
