@@ -7,6 +7,7 @@ import argparse
 import os
 import re
 import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -16,7 +17,7 @@ from functools import partial
 from pathlib import Path
 
 from scripts.official import beyond, gateway, images, results, virtual_nodes
-from scripts.official.cluster import NODES, POOL, NotStarted, cluster
+from scripts.official.cluster import NODES, POOL, NotStarted, Terminated, cluster, raise_on_sigterm
 from scripts.official.drivers import run as drivers
 from scripts.official.images import SUITE
 from scripts.programs import search_path
@@ -150,8 +151,10 @@ def _run_part(
         with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log) as process:
             try:
                 process.wait()
-            except KeyboardInterrupt:
-                # Ginkgo has got the terminal's signal too, and writes the report that --resume needs.
+            except KeyboardInterrupt as interrupt:
+                # After SIGINT, Ginkgo writes the report that --resume needs. Ctrl-C has sent it already.
+                if isinstance(interrupt, Terminated):
+                    process.send_signal(signal.SIGINT)
                 process.wait()
                 if report.exists():
                     record.add(results.read(report))
@@ -233,6 +236,7 @@ def main() -> int:
         path = os.pathsep.join((str(Path(sys.executable).parent), search_path()))
         words = ["unshare", "--net", "--mount", *sys.orig_argv]
         os.execvpe(words[0], words, {**kept, _INSIDE: "1", "PATH": path})
+    raise_on_sigterm()
     logs = (options.logs or Path(tempfile.mkdtemp(prefix="conformance-logs-"))).absolute()
     logs.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="conformance-", ignore_cleanup_errors=True) as work:
@@ -242,6 +246,8 @@ def main() -> int:
             return _run(options, Path(work), logs)
         except NotStarted as error:
             sys.exit(f"conformance: {error}; the logs are in {logs}")
+        except Terminated:
+            return 143
         except KeyboardInterrupt:
             return 130
 

@@ -5,6 +5,7 @@ It is made inside the caller's network and mount namespaces, which have no way o
 
 import json
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -27,6 +28,21 @@ _ORCHESTRA = str(Path(sys.executable).with_name("orchestra"))
 
 class NotStarted(Exception):
     """The cluster has not come up. The message says what was missing."""
+
+
+class Terminated(KeyboardInterrupt):
+    """The process has received SIGTERM. Unlike with Ctrl-C, its child processes have received no signal."""
+
+
+def raise_on_sigterm() -> None:
+    """Makes SIGTERM raise Terminated, so that the caller stops its cluster before it exits."""
+
+    def handle(*_: object) -> None:
+        # A second signal must not interrupt the clean-up. Child processes would inherit SIG_IGN.
+        signal.signal(signal.SIGTERM, lambda *_: None)
+        raise Terminated
+
+    signal.signal(signal.SIGTERM, handle)
 
 
 def _ip(*lines: str, inside: str = "") -> None:

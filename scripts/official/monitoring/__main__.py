@@ -16,7 +16,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from scripts.official.cluster import NODES, NotStarted, cluster
+from scripts.official.cluster import NODES, NotStarted, Terminated, cluster, raise_on_sigterm
 from scripts.official.monitoring import charts, images, queries, report
 from scripts.official.monitoring.charts import METRICS_SERVER, PLAIN, RELEASES, STACK, run
 from scripts.official.monitoring.queries import Prometheus, QueryFailed
@@ -132,6 +132,7 @@ def main() -> int:
         path = os.pathsep.join((str(Path(sys.executable).parent), search_path()))
         words = ["unshare", "--net", "--mount", *sys.orig_argv]
         os.execvpe(words[0], words, {**kept, _INSIDE: "1", "PATH": path, "PYTHONUNBUFFERED": "1"})
+    raise_on_sigterm()
     logs = (options.logs or Path(tempfile.mkdtemp(prefix="monitoring-logs-"))).absolute()
     logs.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="monitoring-", ignore_cleanup_errors=True) as work:
@@ -143,6 +144,8 @@ def main() -> int:
             sys.exit(f"monitoring-report: {error}; the logs are in {logs}")
         except subprocess.CalledProcessError as error:
             sys.exit(f"monitoring-report: `{' '.join(map(str, error.cmd[:3]))}` failed: {error.stderr}")
+        except Terminated:
+            return 143
         except KeyboardInterrupt:
             return 130
 
