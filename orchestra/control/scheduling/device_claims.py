@@ -64,10 +64,15 @@ _NS_PER_UNIT: Final = 1000
 Write: TypeAlias = Callable[[], Coroutine[None, None, object]]
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _Assumption:
-    """An allocation that has been decided, but that the informer does not show yet."""
+    """An allocation that has been decided, but that the informer does not show yet.
 
+    It can end while its write is under way, and the claim may then get a new assumption for another pod.
+    """
+
+    claim: resource.ResourceClaim
+    allocation: resource.AllocationResult
     # The revision of the claim that the write of the allocation requires. None until that write begins.
     revision: int | None = None
     # Whether that write has failed in a way that leaves open if it will be stored.
@@ -78,9 +83,9 @@ class _Reservation(NamedTuple):
     """The writes that a pod's claims need before the pod may be bound."""
 
     pod: core.Pod
-    # The claims that have their devices already, and the others, each with its new allocation.
+    # The claims that have their devices already, and the new allocations of the others.
     allocated: Sequence[resource.ResourceClaim]
-    new: Sequence[tuple[resource.ResourceClaim, resource.AllocationResult]]
+    new: Sequence[_Assumption]
 
 
 def _assumption_key(uid: str) -> str:
@@ -167,9 +172,10 @@ class DeviceClaims:
         if self._inventory.set_allocation(uid, claim.status.allocation if is_allocated else None):
             self._record_opening()
         assumption = self._assumed.get(uid)
-        required = None if assumption is None else assumption.revision
-        if new is None or (required is not None and _revision(new) > required):
-            self._forget(uid)
+        if assumption is not None:
+            required = assumption.revision
+            if new is None or (required is not None and _revision(new) > required):
+                self._forget(assumption)
         self._retry_pods_of(claim)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
@@ -297,10 +303,11 @@ class DeviceClaims:
 
     def _assume(self, pod: core.Pod, needs: DeviceNeeds, node: str) -> _Reservation:
         """Counts the devices for a pod on `node` as used. The caller must pass the result to `_reserve`."""
-        new = list(zip(needs.unallocated, needs.allocations_on(node), strict=True))
-        for claim, allocation in new:
-            self._assumed[claim.metadata.uid] = _Assumption()
-            self._inventory.set_allocation(_assumption_key(claim.metadata.uid), allocation)
+        new = [_Assumption(*each) for each in zip(needs.unallocated, needs.allocations_on(node), strict=True)]
+        for assumption in new:
+            uid = assumption.claim.metadata.uid
+            self._assumed[uid] = assumption
+            self._inventory.set_allocation(_assumption_key(uid), assumption.allocation)
         self._waiting.pop(name_of(pod), None)
         # Where this pod has found devices, the next one may too.
         self._record_opening()
@@ -309,21 +316,23 @@ class DeviceClaims:
     def abandon_writes(self) -> None:
         """Gives up the writes that are under way, after a crash of the scheduler has cancelled them."""
         self._releasing.clear()
-        for uid in list(self._assumed):
-            self._give_up(uid)
+        for assumption in list(self._assumed.values()):
+            self._give_up(assumption)
 
-    def _forget(self, uid: str) -> None:
-        self._assumed.pop(uid, None)
-        if self._inventory.set_allocation(_assumption_key(uid), None):
-            self._record_opening()
+    def _forget(self, assumption: _Assumption) -> None:
+        """Ends an assumption, unless it has ended already."""
+        uid = assumption.claim.metadata.uid
+        if self._assumed.get(uid) is assumption:
+            del self._assumed[uid]
+            if self._inventory.set_allocation(_assumption_key(uid), None):
+                self._record_opening()
 
-    def _give_up(self, uid: str) -> None:
+    def _give_up(self, assumption: _Assumption) -> None:
         """Ends an assumption whose write has not begun. Any other has to stay until the claim changes."""
-        assumption = self._assumed.get(uid)
-        if assumption is not None and assumption.revision is not None:
-            assumption.is_in_doubt = True
+        if assumption.revision is None:
+            self._forget(assumption)
         else:
-            self._forget(uid)
+            assumption.is_in_doubt = True
 
     async def _reserve(self, reservation: _Reservation) -> bool:
         """Writes the allocations, and reserves all claims for the pod. Returns whether that has succeeded."""
@@ -334,7 +343,7 @@ class DeviceClaims:
                 # Even a reservation that the informer shows is checked, because `_release` may have ended it.
                 await self._mutate(claim, partial(_add_reservation, claim, pod), "status")
             while unwritten:
-                await self._allocate(*unwritten[0], pod)
+                await self._allocate(unwritten[0], pod)
                 del unwritten[0]
         except ApiError as error:
             log.info("claims could not be reserved, retrying", pod=name_of(pod), error=error)
@@ -342,31 +351,29 @@ class DeviceClaims:
                 self._recorder.record(pod, "Warning", "FailedScheduling", f"Cannot allocate claims: {error}")
             # The pod waits for its back-off, and only the claims' other pods are retried below.
             self._cache().queue.failed(name_of(pod), self._clock.monotonic_ns(), unschedulable=False)
-            for claim, _ in unwritten:
-                self._give_up(claim.metadata.uid)
-                self._retry_pods_of(claim)
+            for assumption in unwritten:
+                self._give_up(assumption)
+                self._retry_pods_of(assumption.claim)
             return False
         return True
 
-    async def _allocate(
-        self, claim: resource.ResourceClaim, allocation: resource.AllocationResult, pod: core.Pod
-    ) -> None:
+    async def _allocate(self, assumption: _Assumption, pod: core.Pod) -> None:
         """Adds the finalizer, and then the allocation with the pod's reservation. Raises: ApiError."""
-        uid = claim.metadata.uid
+        claim = assumption.claim
         allocated = copy_of(await self._mutate(claim, _add_finalizer))
-        assumption = self._assumed.get(uid)
+        is_assumed = self._assumed.get(claim.metadata.uid) is assumption
         cached_revision = self._claims.revision_of((claim.metadata.namespace, claim.metadata.name))
-        if assumption is None or cached_revision is None or cached_revision > _revision(allocated):
+        if not is_assumed or cached_revision is None or cached_revision > _revision(allocated):
             raise Conflict(f'resourceclaim "{claim.metadata.name}" has changed')
         assumption.revision = _revision(allocated)
-        allocated.status.allocation.CopyFrom(allocation)
+        allocated.status.allocation.CopyFrom(assumption.allocation)
         devices.reserve(allocated, pod)
         try:
             await self._objects.update(allocated, subresource="status")
         except ApiError as error:
             if error.is_from_review or isinstance(error, Forbidden | Invalid):
                 # The write was refused, so it is certainly not stored.
-                self._forget(uid)
+                self._forget(assumption)
             raise
 
     async def _release(self, pod: core.Pod, claims: Sequence[resource.ResourceClaim]) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import SystemClock
-from orchestra.base.errors import Invalid
+from orchestra.base.errors import Forbidden, Invalid
 from orchestra.control.controllers.devices.loader import DevicesLoader
 from orchestra.control.controllers.framework.contract import ControllerContext
 from orchestra.control.controllers.framework.liveness import Liveness
@@ -23,6 +23,7 @@ from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.worker_pool import sleep_with_replacement
 from tests.unit.control.controllers.cluster import RecordedEvents
 from tests.unit.control.scheduling.devices.making import (
     DRIVER,
@@ -303,6 +304,37 @@ async def test_an_allocation_with_an_unknown_outcome_keeps_its_device(delay: flo
         assert store.commit.done()
         assert sorted(map(allocated, await cluster.claims())) == [[], ["a/only-one"]]
         assert sorted(await cluster.nodes()) == ["", "a"]
+
+
+class SlowStore(MemoryStore):
+    """Like a slow admission webhook, it refuses the first allocation after 1 s, and delays the second by 5 s."""
+
+    allocations = 0
+
+    async def txn(self, request):
+        if all(word in repr(request) for word in ("/resourceclaims/", "only-one")):
+            self.allocations += 1
+            if self.allocations == 1:
+                await sleep_with_replacement(1)
+                raise Forbidden("refused")
+            if self.allocations == 2:
+                await sleep_with_replacement(5)
+        return await super().txn(request)
+
+
+async def test_a_late_refusal_does_not_free_the_device_of_a_later_allocation() -> None:
+    cluster = await new_cluster(SlowStore())
+    async with cluster.leader():
+        await cluster.create(slice_of("a", "only-one"), claim("c"), claim("other"), pod_using("p1", "c"))
+        # This change ends the assumption for p1, so that p2 allocates the claim again.
+        await cluster.objects.mutate(
+            RESOURCE_CLAIM, "default", "c", lambda live: live.metadata.labels.update(changed="yes")
+        )
+        await cluster.create(pod_using("p2", "c"))
+        await cluster.create(pod_using("p3", "other"))
+        await cluster.remove(POD, "p1")
+        await asyncio.sleep(20)
+        assert list(map(allocated, await cluster.claims())) == [["a/only-one"], []]
 
 
 async def test_a_taint_evicts_the_pods_of_its_devices_when_their_toleration_ends(cluster: Cluster) -> None:
