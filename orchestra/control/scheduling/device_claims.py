@@ -29,6 +29,7 @@ from orchestra.control.scheduling.devices.constraints import (
     is_available_on,
 )
 from orchestra.control.scheduling.devices.inventory import DeviceInventory
+from orchestra.control.scheduling.devices.pacing import SearchPacing
 from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.objects import devices
 from orchestra.objects.copying import copy_of
@@ -53,12 +54,6 @@ log = get_logger("scheduler")
 # After a change that may provide devices, this many waiting pods are retried at once, in the queue's order.
 # The others are retried when their back-off ends, so that one free device does not cost an attempt for each.
 _RETRIED_AT_ONCE: Final = 16
-# A pod is "slow" if an attempt has found no node for it in at least this many estimated microseconds. After
-# such an attempt, all slow pods pause for _REST_FACTOR times as long. So they never use more than a fifth of
-# the scheduler's time, however many they are.
-_SLOW_UNITS: Final = 20_000
-_REST_FACTOR: Final = 4
-_NS_PER_UNIT: Final = 1000
 
 # A step that the scheduler runs at the end of its round, concurrently with those for other pods.
 Write: TypeAlias = Callable[[], Coroutine[None, None, object]]
@@ -128,9 +123,7 @@ class DeviceClaims:
         self._releasing: set[str] = set()
         # The keys of the pods whose last attempt has found no node, each with its position in the queue.
         self._waiting: dict[str, tuple[int, int]] = {}
-        # The keys of the slow pods, and the monotonic time until which they pause.
-        self._slow: set[str] = set()
-        self._rest_until_ns = 0
+        self._pacing = SearchPacing()
         # Whether devices may have become available since the last call of `retry_waiting`.
         self._has_opening = False
 
@@ -183,7 +176,7 @@ class DeviceClaims:
             return
         if new is None or new.spec.nodeName:
             self._waiting.pop(name_of(old), None)
-            self._slow.discard(name_of(old))
+            self._pacing.forget(old)
         elif old.status.resourceClaimStatuses != new.status.resourceClaimStatuses:
             self._cache().queue.retry(name_of(new))
             self._wake()
@@ -214,16 +207,20 @@ class DeviceClaims:
         """Returns the constraints from a pod's claims. Raises: DecisionPaused."""
         if pod.metadata.uid in self._releasing:
             return DeviceNeeds("its resourceclaims are being deallocated", is_transient=True)
-        if name_of(pod) in self._slow and self._clock.monotonic_ns() < self._rest_until_ns:
-            return DeviceNeeds("the search for its devices pauses", is_transient=True, is_partial=True)
         needs = find_claims(pod, partial(self._claims.get, pod.metadata.namespace))
+        if needs.unallocated and self._pacing.must_pause(pod, self._clock.monotonic_ns()):
+            return DeviceNeeds("the search for its devices pauses", is_transient=True, is_partial=True)
         for claim in needs.unallocated:
             if claim.metadata.uid in self._assumed:
                 needs.obstacle = f'resourceclaim "{claim.metadata.name}" is being allocated'
                 needs.is_transient = True
         if not needs.obstacle:
             cycle = self._cache().cycle
-            self._planner.restrict(needs, cycle, cycle.potential_nodes(shape))
+            needs.units = self._pacing.units_so_far(pod)
+            try:
+                self._planner.restrict(needs, cycle, cycle.potential_nodes(shape))
+            finally:
+                self._pacing.record_progress(pod, needs.units)
         return needs
 
     def why_no_devices(self, pods: Sequence[core.Pod], node: str) -> str:
@@ -245,6 +242,7 @@ class DeviceClaims:
 
     def reserve_before(self, bind: Write, pod: core.Pod, needs: DeviceNeeds, node: str) -> Write:
         """Assumes a pod's devices on `node`. Returns a write that reserves its claims, and then binds it."""
+        self._pacing.forget(pod)
         reservation = self._assume(pod, needs, node)
 
         async def reserve_and_bind() -> None:
@@ -266,6 +264,7 @@ class DeviceClaims:
         `node` is the node on which it waits for its volumes or for its victims, or None if none fits.
         """
         if node is not None:
+            self._pacing.forget(pod)
             if is_preempting or not needs.unallocated:
                 return []
             # The pod's volumes are about to be provisioned on this node, so it must not lose the devices.
@@ -277,14 +276,10 @@ class DeviceClaims:
             return [reserve]
         queue = self._cache().queue
         now_ns = self._clock.monotonic_ns()
-        if needs.units >= _SLOW_UNITS:
-            self._slow.add(name_of(pod))
-            self._rest_until_ns = now_ns + _REST_FACTOR * needs.units * _NS_PER_UNIT
-        elif not needs.is_transient:
-            self._slow.discard(name_of(pod))
         if needs.is_partial:
             queue.retry_soon(name_of(pod), now_ns)
         if not needs.is_transient:
+            self._pacing.record_failure(pod, now_ns)
             self._waiting[name_of(pod)] = queue.rank(name_of(pod))
         releasable = [
             claim

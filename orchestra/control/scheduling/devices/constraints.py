@@ -6,9 +6,9 @@ nodes to the pod's shape (`PodShape.volume_nodes`).
 
 An "attempt" is the search for one pod on all nodes. Its results are cached, and the pods of one template
 share them, so that after an allocation only the node that has changed is searched again. An attempt may be
-interrupted by DecisionPaused (see `model/work_budget.py`), and is then repeated. It also ends after
-ATTEMPT_UNITS_MAX in total, so that other pods get their turn. The nodes that it has not reached count as
-unsuitable, and the next attempt continues with them.
+interrupted by DecisionPaused (see `model/work_budget.py`), and is then repeated with the work so far in
+`DeviceNeeds.units`. It ends after ATTEMPT_UNITS_MAX in total, so that other pods get their turn. The nodes
+that it has not reached count as unsuitable, and the next attempt continues with them.
 """
 
 from collections import OrderedDict
@@ -143,8 +143,6 @@ class DevicePlanner:
         self._inventory = inventory
         # By the serialized requests of the claims. The least recently used one is dropped.
         self._demands: OrderedDict[tuple[bytes, ...], _Demand] = OrderedDict()
-        # The work of the current attempt. It is not 0 between calls only if the last one was interrupted.
-        self._attempt_units = 0
 
     def restrict(self, needs: DeviceNeeds, cycle: SchedulingCycle, nodes: NodeSet) -> None:
         """Completes what `find_claims` has returned. Raises: DecisionPaused.
@@ -171,8 +169,6 @@ class DevicePlanner:
                 self._search_nodes(needs, cycle, nodes)
             except UnsatisfiableClaim as problem:
                 needs.obstacle = str(problem)
-            needs.units = self._attempt_units
-            self._attempt_units = 0
 
     def _demand_of(self, claims: Sequence[resource.ResourceClaim]) -> _Demand:
         """Returns the cache entry for a list of claims. Raises: UnsatisfiableClaim."""
@@ -203,9 +199,8 @@ class DevicePlanner:
         rejected: dict[str, set[str]] = {}
         for matched, matching_nodes in by_selectors.items():
             for node in cycle.nodes_of(matching_nodes & nodes):
-                result = self._result_at(
-                    demand, node.name if node.name in with_devices else "", matched, cycle
-                )
+                local_name = node.name if node.name in with_devices else ""
+                result = self._result_at(needs, demand, local_name, matched, cycle)
                 if result is None:
                     needs.is_partial = True
                     rejected.setdefault(_NOT_SEARCHED, set()).add(node.name)
@@ -219,20 +214,20 @@ class DevicePlanner:
         needs.nodes += [(names - rejected[reason], reason) for reason in sorted(rejected)]
 
     def _result_at(
-        self, demand: _Demand, node: str, selectors: tuple[bytes, ...], cycle: SchedulingCycle
+        self, needs: DeviceNeeds, demand: _Demand, node: str, selectors: tuple[bytes, ...], cycle: SchedulingCycle
     ) -> SearchResult | None:
         """Returns the result for a location, or None if the attempt has no work left to compute it."""
         version = self._inventory.version_at(node)
         cached = demand.results.get((node, selectors))
         if cached is not None and cached[0] == version:
             return cached[1]
-        if self._attempt_units > ATTEMPT_UNITS_MAX:
+        if needs.units > ATTEMPT_UNITS_MAX:
             return None
         budget = cycle.view.node_index.work_budget
 
         def spend_on_selectors(units: int) -> None:
-            self._attempt_units += units
-            if self._attempt_units > ATTEMPT_UNITS_MAX:
+            needs.units += units
+            if needs.units > ATTEMPT_UNITS_MAX:
                 raise _AttemptOver
             budget.spend(units)
 
@@ -241,6 +236,6 @@ class DevicePlanner:
         except _AttemptOver:
             return None
         demand.results[node, selectors] = version, result
-        self._attempt_units += result.units
+        needs.units += result.units
         budget.spend(result.units)
         return result

@@ -27,6 +27,7 @@ ALL_NODES: Final = b""
 _SELECTIONS_KEPT: Final = 512
 # The estimated microseconds of evaluating one selector, besides what its CEL cost accounts for.
 _EVALUATION_UNITS: Final = 20
+_COMPILING_UNITS_PER_CHARACTER: Final = 10
 
 # A counter that devices of one pool share: (the name of the slice that defines it, counter set, counter).
 # Amounts of counters are in billionths.
@@ -121,14 +122,16 @@ class Slice:
     def select(self, expressions: tuple[str, ...], spend: Callable[[int], None]) -> Selection:
         """Evaluates CEL selectors, all of which a device must match.
 
-        `spend` is told the estimated microseconds after each device. It may raise an exception, and the next
-        call then continues with the next device.
+        `spend` is told the estimated microseconds after each compilation and each device. It may raise an
+        exception, and the next call then continues from there.
         """
         selection = self._selections.get(expressions)
         if selection is None:
             if len(self._selections) == _SELECTIONS_KEPT:
                 del self._selections[next(iter(self._selections))]
             selection = self._selections[expressions] = Selection()
+        if selection.evaluated < len(self.devices) and selection.fatal_error is None:
+            _compile(expressions, spend)
         while selection.evaluated < len(self.devices) and selection.fatal_error is None:
             units = _evaluate(expressions, self.devices[selection.evaluated], selection)
             selection.evaluated += 1
@@ -136,11 +139,19 @@ class Slice:
         return selection
 
 
+def _compile(expressions: Sequence[str], spend: Callable[[int], None]) -> None:
+    """Fills the cache of compiled selectors one at a time, because all together may take seconds."""
+    for expression in expressions:
+        misses_before = selectors.compile_selector.cache_info().misses
+        selectors.compile_selector(expression)
+        if selectors.compile_selector.cache_info().misses != misses_before:
+            spend(_COMPILING_UNITS_PER_CHARACTER * len(expression))
+
+
 def _evaluate(expressions: Sequence[str], device: Device, selection: Selection) -> int:
     """Records in `selection` whether a device matches, and returns the estimated microseconds."""
     budget = cel.CostBudget(selectors.EVALUATION_COST_MAX)
     work_before = budget.work_left
-    compiled_before = selectors.compile_selector.cache_info().misses
     evaluations = 0
     try:
         for expression in expressions:
@@ -156,10 +167,7 @@ def _evaluate(expressions: Sequence[str], device: Device, selection: Selection) 
         selection.errors[device.id.name] = evaluations - 1, str(error)
     # Three units of CEL's cost or work take about a microsecond.
     cost = selectors.EVALUATION_COST_MAX - budget.cost_left + work_before - budget.work_left
-    # Compiling takes about ten microseconds for each character.
-    has_compiled = selectors.compile_selector.cache_info().misses != compiled_before
-    compiling = 10 * sum(map(len, expressions[:evaluations])) if has_compiled else 0
-    return 1 + evaluations * _EVALUATION_UNITS + cost // 3 + compiling
+    return 1 + evaluations * _EVALUATION_UNITS + cost // 3
 
 
 def amount_of(quantity: meta.Quantity) -> int | None:

@@ -11,12 +11,13 @@ from orchestra.control.scheduling.advice.model import ClusterSnapshot, Simulated
 from orchestra.control.scheduling.advice.subject import SchedulingSubject
 from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.devices.constraints import DeviceNeeds, DevicePlanner
-from orchestra.control.scheduling.devices.inventory import DeviceInventory
+from orchestra.control.scheduling.devices.inventory import DeviceInventory, Location
 from orchestra.control.scheduling.devices.simulation import SimulatedDevices
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import shape_of
 from orchestra.control.scheduling.model.work_budget import DecisionPaused
 from orchestra.objects.devices import FINALIZER, reserve
+from orchestra.objects.devices.selectors import compile_selector
 from orchestra.objects.devices.taints import eviction_time
 from orchestra.objects.generic.validation import validate_create
 from orchestra.pb import resource
@@ -245,8 +246,9 @@ def test_a_hopeless_search_gives_up_and_later_attempts_reach_the_other_nodes() -
     wanted = claim("c", option(12), constraints=[{"distinctAttribute": f"{DRIVER}/bus"}])
 
     def attempt() -> DeviceNeeds:
+        needs = DeviceNeeds()
         while True:
-            needs = DeviceNeeds(unallocated=[wanted])
+            needs = DeviceNeeds(unallocated=[wanted], units=needs.units)
             try:
                 with cycle.view.node_index.work_budget.limited(1500):
                     planner.restrict(needs, cycle, cycle.view.node_index.all)
@@ -258,6 +260,20 @@ def test_a_hopeless_search_gives_up_and_later_attempts_reach_the_other_nodes() -
     assert (first.is_partial, first.solutions) == (True, {})
     second = attempt()
     assert second.nodes == [({"a5"}, "timed out trying to allocate devices")]
+
+
+def test_the_scheduler_can_pause_between_the_compilations_of_selectors() -> None:
+    def pause(units: int) -> None:
+        raise DecisionPaused
+
+    inventory = DeviceInventory()
+    inventory.set_slice("a1", FOUR)
+    (devices,) = inventory.slices_at(Location("a1", ()))
+    compile_selector.cache_clear()
+    for compiled in (1, 2):
+        with pytest.raises(DecisionPaused):
+            devices.select(("1 > 0", "2 > 0"), pause)
+        assert compile_selector.cache_info().currsize == compiled
 
 
 def test_a_costly_selector_is_an_error() -> None:

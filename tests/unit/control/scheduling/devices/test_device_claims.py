@@ -274,6 +274,20 @@ async def test_pods_with_hopeless_searches_take_turns(cluster: Cluster) -> None:
     assert searches() >= before + 3
 
 
+async def test_a_flood_of_hopeless_pods_does_not_hold_up_the_pods_behind_it() -> None:
+    cluster = await new_cluster()
+    await cluster.create(slice_of("a", *(device(f"d{index}", bus=index % 11) for index in range(48))))
+    for index in range(8):
+        request = option(12, f"{index} >= 0")
+        wanted = claim(f"c{index}", request, constraints=[{"distinctAttribute": f"{DRIVER}/bus"}])
+        await cluster.create(wanted, pod_using(f"p{index}", f"c{index}"))
+    await cluster.create(pod_using("plain", resourceClaims=[]))
+    async with cluster.leader():
+        await cluster.create()
+        assert (await cluster.pod("plain")).spec.nodeName
+        assert sum("timed out" in message for _, _, message in cluster.events.events) == 4
+
+
 class DoubtfulStore(MemoryStore):
     """Reports a timeout for the first allocation, and still tries to commit it after `delay` seconds."""
 
