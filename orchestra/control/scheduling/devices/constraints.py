@@ -214,7 +214,12 @@ class DevicePlanner:
         needs.nodes += [(names - rejected[reason], reason) for reason in sorted(rejected)]
 
     def _result_at(
-        self, needs: DeviceNeeds, demand: _Demand, node: str, selectors: tuple[bytes, ...], cycle: SchedulingCycle
+        self,
+        needs: DeviceNeeds,
+        demand: _Demand,
+        node: str,
+        selectors: tuple[bytes, ...],
+        cycle: SchedulingCycle,
     ) -> SearchResult | None:
         """Returns the result for a location, or None if the attempt has no work left to compute it."""
         version = self._inventory.version_at(node)

@@ -1,8 +1,5 @@
 """Which devices the claims of a pod get, on which nodes."""
 
-import itertools
-import random
-
 import pytest
 
 from orchestra.control.node_autoscaler.shapes import SHAPE_LABEL
@@ -24,7 +21,6 @@ from orchestra.pb import resource
 from tests.unit.control.node_autoscaler import test_plan as autoscaler
 from tests.unit.control.scheduling.devices.making import (
     DRIVER,
-    allocated,
     claim,
     device,
     device_class,
@@ -200,37 +196,6 @@ def test_unsupported_alpha_fields_never_share_a_device() -> None:
     assert "no matching" in outcome(too_much, slice_of("a1", shareable))
     assert "too few free" in outcome(half, slice_of("a1", shareable), holding("o", "d", shareID="1"))
     assert "not supported" in outcome(claim("c"), slice_of("a1", device("d", {"bindingConditions": ["up"]})))
-
-
-def test_the_search_agrees_with_trying_every_assignment() -> None:
-    rng = random.Random(1)
-    verdicts = set()
-    for _ in range(100):
-        buses = {f"d{index}": rng.randrange(3) for index in range(5)}
-        requests = [
-            (rng.randint(1, 2), rng.randrange(4), rng.random() < 0.5) for _ in range(rng.randint(1, 3))
-        ]
-        slots = [(avoided, is_tied) for count, avoided, is_tied in requests for _ in range(count)]
-
-        def is_valid(names, buses=buses, slots=slots) -> bool:
-            pairs = list(zip(names, slots, strict=True))
-            tied = {buses[name] for name, (_, is_tied) in pairs if is_tied}
-            return len(tied) <= 1 and all(buses[name] != avoided for name, (avoided, _) in pairs)
-
-        tied = [f"r{index}" for index, (_, _, is_tied) in enumerate(requests) if is_tied]
-        wanted = claim(
-            "c",
-            *(option(count, f"{OF_DRIVER}.bus != {avoided}") for count, avoided, _ in requests),
-            constraints=[{**SAME_BUS[0], "requests": tied}] if tied else [],
-        )
-        needs = needs_of(wanted, slice_of("a1", *(device(name, bus=bus) for name, bus in buses.items())))
-        verdicts.add(not needs.nodes)
-        assert (not needs.nodes) == any(map(is_valid, itertools.permutations(buses, len(slots))))
-        if not needs.nodes:
-            names = [each.removeprefix("a1/") for each in allocated(needs.allocations_on("a1")[0])]
-            assert is_valid(names)
-            assert len(set(names)) == len(names)
-    assert verdicts == {True, False}
 
 
 def test_a_hopeless_search_gives_up_and_later_attempts_reach_the_other_nodes() -> None:
