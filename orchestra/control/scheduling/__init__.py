@@ -3,7 +3,8 @@
 These modules read API objects through informers, and write them to the control plane's object store:
 
     cache        holds the known nodes and pods, and the queue of pending pods
-    scheduler    takes pods from that queue, and runs the scheduling cycle
+    scheduler    takes pods from that queue, in batches
+    placement    chooses the node for one pod
     binding      writes the chosen node to the pod
     device_claims  allocates the ResourceClaims of pods, and is loaded with the first such pod
     preemptor    evicts pods of a lower priority

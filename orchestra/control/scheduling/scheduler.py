@@ -22,9 +22,8 @@ is a PersistentVolumeClaim. The cache has these parts:
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
-from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
@@ -32,18 +31,17 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.scheduling.algorithm.fit_check import why_unplaced
-from orchestra.control.scheduling.algorithm.preemption import Preemption
 from orchestra.control.scheduling.binding import Binder
 from orchestra.control.scheduling.cache import SchedulerCache
-from orchestra.control.scheduling.model.pod_shape import PodShape, as_placed, shape_of
 from orchestra.control.scheduling.model.pod_states import (
     affects_scheduling,
     has_new_spec_or_labels,
 )
 from orchestra.control.scheduling.model.work_budget import DecisionPaused
 from orchestra.control.scheduling.nearest_node import NearestNodeReporter
+from orchestra.control.scheduling.placement import Placer
 from orchestra.control.scheduling.preemptor import Preemptor
-from orchestra.control.scheduling.volume_constraints import PodClaims, VolumeNeeds
+from orchestra.control.scheduling.volume_constraints import PodClaims
 from orchestra.objects.kinds import (
     CSI_DRIVER,
     CSI_STORAGE_CAPACITY,
@@ -72,7 +70,6 @@ from orchestra.store.storage_capacity import CapacityTracker, refused_node
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
     from orchestra.control.scheduling.device_claims import DeviceClaims
-    from orchestra.control.scheduling.devices.constraints import DeviceNeeds
     from orchestra.control.scheduling.meter import SchedulerMeter
     from orchestra.pb import networking
 
@@ -80,33 +77,12 @@ if TYPE_CHECKING:
 BATCH = 256
 # A round ends once its decisions have taken this long, so that later decisions see the latest changes.
 ROUND_NS = NS_PER_SECOND // 10
-# Choosing a node may require evaluating thousands of nodes. That work is counted in units of about a
-# microsecond. After this many units, the exception DecisionPaused interrupts the attempt, so that other tasks
-# can run. The pod is queued again, and its next attempt reuses the results so far, which are cached.
-WORK_BUDGET_UNITS = 1500
 
 _Write = Callable[[], Coroutine[None, None, object]]
 # Yields to the event loop once a time budget for the loop's current iteration is spent. `for_cache` selects
 # the budget that is reserved for the informers and the scheduler. The default budget is shared with the
 # controllers, whose hundreds of tasks would starve the scheduler.
 _yield_if_due = partial(yield_if_due, for_cache=True)
-
-
-class _Attempt(NamedTuple):
-    """The result of trying to place one pod."""
-
-    # The node on which the pod is now reserved, or None.
-    node: str | None
-    # The constraints of the pod's claims. If no node fits without preemption, `needs.obstacle` says why.
-    # `needs.unbound` has the claims that get their volumes only once a node is chosen. `needs.refused` lists
-    # the nodes' local disks that are too full for those volumes, each with the space that is needed on it.
-    needs: VolumeNeeds
-    # The victims that have to leave `node` first, or None.
-    preemption: Preemption | None
-    # If all nodes were filtered out and preemption does not help: the shape, with its volume constraints.
-    rejected_shape: PodShape | None
-    # The constraints of the pod's ResourceClaims, or None if it has none.
-    devices: "DeviceNeeds | None"
 
 
 class Scheduler:
@@ -161,7 +137,8 @@ class Scheduler:
     def _reset(self) -> None:
         self._cache = cache = SchedulerCache(self._informers, self._clock, self._wake.set)
         self._queue = cache.queue
-        self._claims = PodClaims(self._volumes, cache.view, self.space)
+        claims = PodClaims(self._volumes, cache.view, self.space)
+        self._placer = Placer(cache, claims, self.selections, self._preemptor, self.space, self._clock)
         self._binder = Binder(self._objects, cache, self._preemptor, self.space, self._recorder, self._clock)
 
     def start(self, supervisor: Supervisor) -> None:
@@ -388,7 +365,7 @@ class Scheduler:
         cache = self._cache
         uid = self._cache.uids[key]
         began_ns = self._clock.monotonic_ns()
-        node, needs, preemption, rejected_shape, devices = self._place(key, uid, pod)
+        node, needs, preemption, rejected_shape, devices = self._placer.place(key, uid, pod, self._devices)
         if self._meter is not None:
             self._meter.decided(began_ns, has_node=node is not None and preemption is None)
         # When room appears for a group of unschedulable pods, only its first pod is retried. If this was such
@@ -437,74 +414,3 @@ class Scheduler:
         writes.append(partial(self._binder.prepare, pod, node, needs, preemption))
         # A preemption ends the round, because the next decisions have to see its victims as terminating.
         return preemption is None
-
-    def _place(self, key: str, uid: str, pod: core.Pod) -> _Attempt:
-        """Chooses a node for a pod, and reserves the pod there in the view. Raises: DecisionPaused.
-
-        After a preemption the pod does not fit yet, but its reservation keeps other pods from taking the
-        resources that its victims free.
-        """
-        cache = self._cache
-        view = self._cache.view
-        cycle = self._cache.cycle
-        shape = shape_of(pod)
-        # The name of one NetworkPolicy that selects the pod, or "".
-        policy = self.selections.first_of(pod)
-        previous_name = view.node_of(uid) or cache.previous_nodes.get(uid)
-        if previous_name:
-            cache.previous_nodes[uid] = previous_name
-        view.release(uid)
-        cache.reserved.pop(uid, None)
-        needs = self._claims.needs(pod)
-        node = None
-        preemption = None
-        rejected_shape = None
-        devices = None
-        if self._devices is not None and pod.spec.resourceClaims and not needs.obstacle:
-            with view.node_index.work_budget.limited(WORK_BUDGET_UNITS):
-                devices = self._devices.needs(
-                    pod, replace(shape, volume_nodes=tuple(needs.nodes), policy=policy)
-                )
-            needs.obstacle = devices.obstacle
-            needs.nodes += devices.nodes
-        if not needs.obstacle:
-            constrained = shape
-            if needs.nodes or policy:
-                # `needs.nodes` has the sets of nodes to which the pod's volumes restrict it. If a
-                # NetworkPolicy selects the pod, it is also restricted to nodes that can enforce policies.
-                constrained = replace(shape, volume_nodes=tuple(needs.nodes), policy=policy)
-            # The node of an earlier attempt is kept if it fits, because volumes may be provisioned there.
-            # `needs.selected_node` is that node according to the selected-node annotation of the claims.
-            previous = view.nodes.get(previous_name or needs.selected_node)
-            with view.node_index.work_budget.limited(WORK_BUDGET_UNITS):
-                if needs.avoided:
-                    constrained = cycle.preferring(constrained, view.nodes.keys() - needs.avoided)
-                if previous is not None and cycle.rejection_reason(constrained, previous) is None:
-                    node = previous.name
-                else:
-                    decision = cycle.choose(constrained)
-                    node = decision.node
-                    needs.obstacle = "" if decision.node else decision.message
-                if node is None:
-                    preemption = self._preemptor.plan(cache, pod, constrained)
-            if node is None:
-                # Retry the pod once a disk that was too full for its claims has enough space.
-                self.space.notify_when_satisfiable(needs.refused)
-                if preemption:
-                    node = preemption.node
-                else:
-                    rejected_shape = constrained
-        elif needs.exclusive_users:
-            constrained = replace(shape, volume_nodes=tuple(needs.nodes), policy=policy)
-            preemption = self._preemptor.plan_for_claim(cache, pod, constrained, needs.exclusive_users)
-            node = preemption.node if preemption else None
-        cache.previous_nodes.pop(uid, None)
-        if node is not None:
-            # `as_placed` drops the node affinity, which no longer matters. A DaemonSet's pods differ only in
-            # that, so they then share one shape object.
-            view.place(uid, node, as_placed(shape))
-            cache.reserved[uid] = key
-        if previous_name not in (None, node):
-            # The pod has given up a reservation, which other pods may need.
-            self._queue.retry_unschedulable(self._clock.monotonic_ns())
-        return _Attempt(node, needs, preemption, rejected_shape, devices)

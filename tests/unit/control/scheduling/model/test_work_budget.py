@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.scheduling import scheduler
+from orchestra.control.scheduling import placement
 from orchestra.control.scheduling.algorithm.preemption import why_preemption_cannot_help
 from orchestra.control.scheduling.algorithm.queue import RETRIES_PER_SECOND, SchedulingQueue
 from orchestra.control.scheduling.algorithm.resource_fit import NodeReasons
@@ -71,7 +71,7 @@ def test_only_changed_nodes_are_evaluated_again_for_a_preemption():
 
 
 async def test_a_scheduler_that_pauses_at_every_step_still_preempts(monkeypatch):
-    monkeypatch.setattr(scheduler, "WORK_BUDGET_UNITS", 1)
+    monkeypatch.setattr(placement, "WORK_BUDGET_UNITS", 1)
     async with scheduling() as (objects, _):
         for name in "abc":
             await add_node(objects, name)
