@@ -13,6 +13,7 @@ import orchestra.aio.rpc  # noqa: F401 - sets the environment that gRPC reads wh
 from orchestra.base import log as logging
 from scripts.benchmarks import (
     autoscaling,
+    csi_volumes,
     dashboard,
     definitions,
     dns,
@@ -67,6 +68,8 @@ BENCHMARKS: dict[str, Benchmark] = {
     "image_pod_start_ms": real_node.real_node,
     "pods_per_s_one_node": real_node.real_node,
     "exec_command_ms": real_node.real_node,
+    "csi_pod_start_ms": csi_volumes.csi_pod_start_ms,
+    "csi_new_claim_pod_start_ms": csi_volumes.csi_pod_start_ms,
     "pod_overhead_mb": node.pod_overhead_mb,
     "pods_per_s": rate.pods_per_s,
     "scale": scale.scale,

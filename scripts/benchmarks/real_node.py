@@ -33,10 +33,10 @@ STARTS = 30
 AT_ONCE = 100
 ROUNDS = 3
 COMMANDS = 30
-_IMAGE = "library/sleeper:1"
+IMAGE = "library/sleeper:1"
 _PODS = "/api/v1/namespaces/default/pods"
 _REPLICA_SETS = "/apis/apps/v1/namespaces/default/replicasets"
-_POD = {"containers": [{"name": "c", "image": _IMAGE}], "terminationGracePeriodSeconds": 1}
+_POD = {"containers": [{"name": "c", "image": IMAGE}], "terminationGracePeriodSeconds": 1}
 # Each measurement begins on a node that has finished the work of the one before.
 _PAUSE_SECONDS = 0.2
 _LONG_PAUSE_SECONDS = 3.0
@@ -74,9 +74,9 @@ class _Pods:
                         self._running.setdefault(metadata["name"], now)
                     self._changed.set()
 
-    async def start(self, name: str) -> float:
+    async def start(self, name: str, spec: Mapping[str, object] = _POD) -> float:
         """Creates a pod. Returns the seconds until it is seen Running."""
-        return await self._create(_PODS, {"metadata": {"name": name}, "spec": _POD}, 1)
+        return await self._create(_PODS, {"metadata": {"name": name}, "spec": spec}, 1)
 
     async def start_many(self, count: int) -> float:
         """Creates a ReplicaSet. Returns the seconds until all its pods are seen Running."""
@@ -165,7 +165,7 @@ def _command_ms(words: Sequence[str], environment: Mapping[str, str]) -> float:
 def images(folder: Path) -> Iterator[Registry]:
     """Runs a registry with the image of the pods, and with the one of Kubernetes' sandboxes."""
     with registry(folder) as served:
-        for name in (_IMAGE, PAUSE):
+        for name in (IMAGE, PAUSE):
             served.push(name, [busybox()], {"Cmd": ["sleep", "1d"]})
         yield served
 
@@ -187,13 +187,18 @@ async def _theirs(folder: Path, served: Registry) -> _Times:
         return await _measure(user, "kubectl", user.environment, 1)
 
 
-async def real_node() -> list[Figure]:
-    """A pod from its creation until a watcher sees Running, 100 at once, and the whole command `exec`."""
+def install_kubernetes() -> None:
+    """Installs the programs of real Kubernetes and of the registry, and puts them on PATH."""
     if os.geteuid() != 0 or not has_cgroup_v1():
         raise RuntimeError("the node of real Kubernetes needs root and cgroup v1")
     for name in ("images", "network", "etcd", "kubelet", "kubectl", "kube-apiserver"):
         install(name)
     os.environ["PATH"] = search_path()
+
+
+async def real_node() -> list[Figure]:
+    """A pod from its creation until a watcher sees Running, 100 at once, and the whole command `exec`."""
+    install_kubernetes()
     with tempfile.TemporaryDirectory(prefix="orchestra-bench-") as name, images(Path(name)) as served:
         own = await ours(Path(name, "ours"), served)
         real = await _theirs(Path(name, "real"), served)

@@ -10,7 +10,7 @@ import json
 import os
 import secrets
 import subprocess
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -30,7 +30,7 @@ _ADDRESS = "10.200.0.1"
 _PODS = "10.201.0.0/24"
 _CGROUPS = Path("/sys/fs/cgroup")
 
-# It runs as process 1 of the node, whose containers end with it.
+# It runs as process 1 of the node, whose containers end with it. Its arguments are a further command to run.
 _BOOT = f"""
 hostname {NODE}
 umount -l /sys; mount -t sysfs sysfs /sys; mount -t tmpfs tmpfs /sys/fs/cgroup
@@ -49,6 +49,7 @@ mount --make-rshared /
 containerd --config containerd.toml &
 until [ -S /run/containerd/containerd.sock ]; do sleep .1; done
 kubelet --kubeconfig kubeconfig --config kubelet.json --node-ip {_ADDRESS} &
+if (($#)); then "$@" & fi
 wait -n
 """
 _CONTAINERD = """
@@ -182,11 +183,15 @@ class Programs(contextlib.ExitStack):
 
 @contextlib.asynccontextmanager
 async def real_kubernetes(
-    folder: Path, registry: str, kubelet_settings: Mapping[str, object] | None = None
+    folder: Path,
+    registry: str,
+    kubelet_settings: Mapping[str, object] | None = None,
+    node_program: Sequence[str] = (),
 ) -> AsyncIterator[Kubectl]:
     """Yields the shell of the user `admin` once the node is ready. `registry` stands in for docker.io.
 
-    `kubelet_settings` replace fields of the kubelet's configuration.
+    `kubelet_settings` replace fields of the kubelet's configuration. `node_program` is a command that runs
+    beside the kubelet, in the node's namespaces.
     """
     (folder / "networks").mkdir(parents=True)
     for name, text in {
@@ -218,7 +223,8 @@ async def real_kubernetes(
         start("scheduler", "kube-scheduler", *common)
         enter = "".join(f"echo $$ >{each}/cgroup.procs; " for each in cgroups)
         apart = ("--mount", "--uts", "--ipc", "--cgroup", "--pid", "--mount-proc", "--kill-child")
-        start("node", "sh", "-ec", f'{enter} exec "$@"', "sh", "unshare", *apart, "bash", "-euc", _BOOT)
+        boot = ("bash", "-euc", _BOOT, "boot", *node_program)
+        start("node", "sh", "-ec", f'{enter} exec "$@"', "sh", "unshare", *apart, *boot)
         # It builds this document at the first request, which a busy machine does not answer in kubectl's
         # time.
         await until_good("explain configmap --output plaintext-openapiv2")
