@@ -88,8 +88,13 @@ def why_not_mountable(attachment: storage.VolumeAttachment | None, pod: core.Pod
     return ""
 
 
-def why_still_attached(attachment: storage.VolumeAttachment, *, is_node_down: bool) -> str:
-    """Explains what an attachment waits for, if no pod on its node wants the volume any more."""
+def why_still_attached(
+    attachment: storage.VolumeAttachment, node_object: core.Node | None, *, is_node_down: bool
+) -> str:
+    """Explains what an attachment waits for, if no pod on its node wants the volume any more.
+
+    `node_object` is None if the attachment's Node has been deleted.
+    """
     node = attachment.spec.nodeName
     if attachment.metadata.HasField("deletionTimestamp"):
         if error := attachment.status.detachError.message:
@@ -99,7 +104,9 @@ def why_still_attached(attachment: storage.VolumeAttachment, *, is_node_down: bo
         return f"node {node} has not unmounted it yet"
     if is_fenced(attachment):
         return f"node {node} is down, and the volume moves when the node's lease has expired"
+    if node_object is None:
+        return f"node {node} was deleted without unmounting it, and the volume moves after 6 minutes"
     return (
-        f"node {node} is down, and may still be writing to it. The volume moves after 6 minutes, or at once "
-        f"if you switch the node off and run `orchestra taint node {node} {OUT_OF_SERVICE_TAINT}:NoExecute`"
+        f"node {node} is down, and may still be writing to it. To move the volume, make sure that the "
+        f"machine is switched off, and run `orchestra taint node {node} {OUT_OF_SERVICE_TAINT}:NoExecute`"
     )

@@ -2,6 +2,7 @@
 
 import pytest
 
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.attachments import plans
 from tests.seeds import seeds
 from tests.simulation.cluster import attachments
@@ -25,7 +26,8 @@ async def cut_off(world: World, app: str = "fenced") -> None:
     await world.until(wants(lambda: not ready(world, app), "the node's loss"), 10.0)
     if world.state.by_uid(old.metadata.uid) is not None:
         await attachments.delete_pod(world, old, grace_seconds=0)
-    await world.sleep(10.0)
+    # The pod that is not fenced keeps running, also beyond the time after which Kubernetes detaches by force.
+    await world.sleep(10.0 if app == "fenced" else plans.FORCE_DETACH_NS / NS_PER_SECOND + 10.0)
     assert ready(world, app) == (app == "fenced")
     world.network.join(old.spec.nodeName)
     await world.converge()

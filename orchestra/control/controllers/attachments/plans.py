@@ -10,8 +10,11 @@ status.volumesInUse. A node that is down cannot do that, so the volume is then *
 - at once, if an administrator has given the node the taint node.kubernetes.io/out-of-service;
 - when the node's lease has expired, if the attachment is fenced (see `objects/volumes/csi.py`), because the
   node has then stopped the volume's pods;
-- otherwise after FORCE_DETACH_NS, as in Kubernetes. The pods may still be running then, so this is done only
-  if something waits for the detach.
+- after FORCE_DETACH_NS, if an administrator or a node autoscaler has deleted the Node, as in Kubernetes.
+
+In all other cases the volume stays attached, because the node may only be cut off, with its pods still
+writing. The absence of the pods' objects proves nothing: unlike Kubernetes, Orchestra removes them from a lost
+node by itself.
 
 Source: Kubernetes' pkg/controller/volume/attachdetach.
 """
@@ -123,7 +126,6 @@ def plan_volume(observed: VolumeObserved, now_ns: int, wall_ns: int) -> VolumePl
     # If nodes compete for the volume, the one with the oldest pod wins.
     for user in sorted(observed.users, key=_age_order):
         users_by_node.setdefault(user.pod.spec.nodeName, []).append(user)
-    is_awaited = False
     for node, users in users_by_node.items():
         own = next((each for each in observed.attachments if each.spec.nodeName == node), None)
         if own is not None:
@@ -132,7 +134,6 @@ def plan_volume(observed: VolumeObserved, now_ns: int, wall_ns: int) -> VolumePl
             # The node's agent is too old for CSI, and reports that itself.
             continue
         elif blocker := _blocking_attachment(observed, users, [*observed.attachments, *plan.attach]):
-            is_awaited = True
             plan.events += [_multi_attach_event(observed, user, blocker) for user in users]
         else:
             plan.attach.append(_new_attachment(node, users))
@@ -140,7 +141,7 @@ def plan_volume(observed: VolumeObserved, now_ns: int, wall_ns: int) -> VolumePl
     for attachment in observed.attachments:
         is_unwanted = attachment.spec.nodeName not in users_by_node
         if is_unwanted and not _is_being_deleted(attachment) and _is_managed(observed, attachment):
-            _plan_detach(plan, observed, attachment, now_ns, is_awaited=is_awaited)
+            _plan_detach(plan, observed, attachment, now_ns)
     return plan
 
 
@@ -228,34 +229,27 @@ def _plan_existing(
 
 
 def _plan_detach(
-    plan: VolumePlan,
-    observed: VolumeObserved,
-    attachment: storage.VolumeAttachment,
-    now_ns: int,
-    *,
-    is_awaited: bool,
+    plan: VolumePlan, observed: VolumeObserved, attachment: storage.VolumeAttachment, now_ns: int
 ) -> None:
-    """Adds the deletion of an attachment that its node does not want, or the time at which it is due.
-
-    `is_awaited` means that another node waits for the volume.
-    """
+    """Adds the deletion of an attachment that its node does not want, or the time at which it is due."""
     node, down_since_ns = observed.nodes[attachment.spec.nodeName]
-    if node is not None and observed.name not in node.status.volumesInUse:
+    # A Node that a user has created again, while its agent was away, has an empty list that proves nothing.
+    has_agents_list = down_since_ns is None or _accepts_attachments(node)
+    if node is not None and has_agents_list and observed.name not in node.status.volumesInUse:
         plan.detach.append(Detach(attachment, forced_because=""))
+        return
+    if down_since_ns is None:
+        # A connected agent unmounts the volume. Its machine is running, whatever taints the Node has.
         return
     if node is not None and is_out_of_service(node):
         plan.detach.append(Detach(attachment, "the node is marked as out of service"))
         return
-    if down_since_ns is None:
-        return
-    # An attachment also keeps its PersistentVolume from being reclaimed, and a deleted node will not return.
-    is_claimed = any(volume.status.phase == "Bound" for volume in observed.volumes.values())
     if csi.is_fenced(attachment):
         wait_ns = safe_after_ns(observed.lease_ns)
         why = "the node is down, and its lease has expired"
-    elif is_awaited or node is None or not is_claimed:
-        wait_ns = max(FORCE_DETACH_NS, safe_after_ns(observed.lease_ns))
-        why = "the node has been down for 6 minutes"
+    elif node is None:
+        wait_ns = FORCE_DETACH_NS
+        why = "the node was deleted, and has been down for 6 minutes"
     else:
         return
     left_ns = down_since_ns + wait_ns - now_ns
@@ -293,9 +287,7 @@ def _multi_attach_event(
     if parts:
         text = f"Volume is already used by {' and '.join(parts)}"
     else:
-        is_down = observed.nodes[node].down_since_ns is not None
-        text = (
-            "Volume is already exclusively attached to one node and can't be attached to another: "
-            + csi.why_still_attached(blocker, is_node_down=is_down)
-        )
+        holder = observed.nodes[node]
+        why = csi.why_still_attached(blocker, holder.node, is_node_down=holder.down_since_ns is not None)
+        text = f"Volume is already exclusively attached to one node and can't be attached to another: {why}"
     return PodEvent(user.pod, "Warning", FAILED, _message("Multi-Attach error", user, text))

@@ -40,7 +40,7 @@ from orchestra.objects.kinds import ApiObject, Kind, ObjectT, kind_of
 from orchestra.objects.kinds.families import WorkloadOrCronJob
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.placement import NEAREST_NODE_EVENT_REASON, unscheduled_message
-from orchestra.objects.pods.readiness import is_marked_node_lost, is_ready, readiness_gate_statuses
+from orchestra.objects.pods.readiness import is_marked_node_lost, readiness_gate_statuses
 from orchestra.objects.pods.start_order import SERVICE_LABEL, has_start_order_gate
 from orchestra.objects.volumes import csi
 from orchestra.objects.volumes.matching import claim_key
@@ -301,7 +301,7 @@ class CauseChain:
             attachments,
             self._now_ns,
             nodes_with_users={each.spec.nodeName for each in users},
-            down_nodes={name for name, node in nodes.items() if node is None or not is_ready(node)},
+            nodes=nodes,
         )
 
     def _add_missing(self, name: ObjectName, depth: int) -> None:

@@ -5,12 +5,13 @@ not Events, which expire. Each returns a step without `ref` and `depth`, or None
 is BUSY while the driver is probably at work, and BAD if the user has to act.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight.formatting import sentence
 from orchestra.objects import volumes
+from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.times import ns_of
 from orchestra.objects.volumes import csi
 from orchestra.pb import core, meta, storage
@@ -96,11 +97,12 @@ def attachment_step(
     now_ns: int,
     *,
     nodes_with_users: set[str],
-    down_nodes: set[str],
+    nodes: Mapping[str, core.Node | None],
 ) -> pb.Step | None:
     """Explains why a volume that needs attaching is not attached to a pod's node.
 
-    `attachments` are all those of the volume, and `nodes_with_users` have unfinished pods that use it.
+    `attachments` are all those of the volume, and `nodes` has their Nodes, with None for a deleted one.
+    `nodes_with_users` have unfinished pods that use the volume.
     """
     node = pod.spec.nodeName
     driver = volume.spec.persistentVolumeSource.csi.driver
@@ -125,8 +127,10 @@ def attachment_step(
         )
         step.advice.add(text=f"Stop that pod, or run this one on {other} too.")
         return step
-    why = csi.why_still_attached(blocker, is_node_down=other in down_nodes)
+    other_node = nodes[other]
+    is_down = other_node is None or not is_ready(other_node)
+    why = csi.why_still_attached(blocker, other_node, is_node_down=is_down)
     text = f"It cannot be attached to node {node} yet: {why}."
     if is_detaching:
         return _waiting_step(blocker.metadata.deletionTimestamp, now_ns, text, "external-attacher", driver)
-    return pb.Step(state=pb.BAD if other in down_nodes else pb.BUSY, text=text)
+    return pb.Step(state=pb.BAD if is_down else pb.BUSY, text=text)

@@ -9,7 +9,7 @@ from orchestra.base.errors import PreconditionFailed
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD, VOLUME_ATTACHMENT
 from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT
 from orchestra.objects.volumes import csi
-from orchestra.pb import meta, storage
+from orchestra.pb import core, meta, storage
 from orchestra.store.objects import WriteOptions
 from orchestra.store.objects.reservations import none_created_after, unchanged_since_read
 from tests.unit.control import csi_objects
@@ -171,7 +171,7 @@ async def test_nothing_is_attached_to_a_node_whose_agent_lacks_csi(disks):
 
 @pytest.mark.parametrize(
     ("fenced", "is_node_deleted", "seconds"),
-    [([True], False, 33), ([False], False, 360), ([True, False], False, 360), ([True], True, 33)],
+    [([True], False, 33), ([True], True, 33), ([False], True, 360), ([True, False], True, 360)],
 )
 async def test_the_volume_of_a_dead_node_moves_when_that_is_safe(disks, fenced, is_node_deleted, seconds):
     await disks.add()
@@ -192,18 +192,34 @@ async def test_the_volume_of_a_dead_node_moves_when_that_is_safe(disks, fenced, 
     assert "ForceDetached" in disks.world.notes.reasons()
 
 
-async def test_a_volume_that_nothing_waits_for_stays_until_its_node_is_out_of_service(disks):
+def mark_out_of_service(node):
+    node.spec.taints.add(key=OUT_OF_SERVICE_TAINT, effect="NoExecute")
+
+
+@pytest.mark.parametrize("is_node_replaced", [False, True])
+async def test_a_volume_that_may_be_written_stays_until_its_node_is_out_of_service(disks, is_node_replaced):
     await disks.add()
     await disks.mount("first", "n1")
     disks.world.kill_node("n1")
+    if is_node_replaced:
+        await disks.objects.delete(NODE, "", "n1")
+        await disks.objects.create(core.Node(metadata={"name": "n1"}))
     await disks.remove("first")
+    await disks.run("next", "n2")
     await asyncio.sleep(3600)
     assert disks.states() == {"n1": "wanted"}
+    assert f"orchestra taint node n1 {OUT_OF_SERVICE_TAINT}" in disks.events("next")[-1][1]
+    await disks.change(NODE, "n1", mark_out_of_service)
+    assert disks.states() == {"n1": "detaching"}
 
-    def taint(node):
-        node.spec.taints.add(key=OUT_OF_SERVICE_TAINT, effect="NoExecute")
 
-    await disks.change(NODE, "n1", taint)
+async def test_a_connected_node_keeps_a_mounted_volume_despite_the_taint_out_of_service(disks):
+    await disks.add()
+    await disks.mount("first", "n1")
+    await disks.change(NODE, "n1", mark_out_of_service)
+    await disks.remove("first")
+    assert disks.states() == {"n1": "wanted"}
+    await disks.report("n1")
     assert disks.states() == {"n1": "detaching"}
 
 
@@ -215,11 +231,7 @@ async def test_the_taint_out_of_service_ends_the_wait_for_the_lease(disks):
     await disks.objects.create(pod)
     disks.world.kill_node("n1")
     await disks.remove("first")
-
-    def taint(node):
-        node.spec.taints.add(key=OUT_OF_SERVICE_TAINT, effect="NoExecute")
-
-    await disks.change(NODE, "n1", taint)
+    await disks.change(NODE, "n1", mark_out_of_service)
     assert (disks.world.pods.list(), disks.states()) == ([], {"n1": "detaching"})
 
 
