@@ -116,7 +116,7 @@ def attachment_step(
             )
         text = f"It waits for the driver {driver} to attach it to node {node}."
         return _waiting_step(own.metadata.creationTimestamp, now_ns, text, "external-attacher", driver)
-    blocker = own or next(iter(attachments), None)
+    blocker = own if own is not None or csi.allows_many_nodes(volume) else next(iter(attachments), None)
     if blocker is None:
         return pb.Step(state=pb.BUSY, text=f"It is about to be attached to node {node}.")
     other = blocker.spec.nodeName

@@ -4,7 +4,7 @@ import asyncio
 
 from orchestra.control.insight.permissions import CallerPermissions
 from orchestra.control.insight.why.chain import CauseChain
-from orchestra.control.insight.why.csi_volumes import change_step
+from orchestra.control.insight.why.csi_volumes import attachment_step, change_step
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME_CLAIM, POD, VOLUME_ATTACHMENT
 from orchestra.objects.volumes import csi
 from orchestra.pb import insight_v1_pb2 as pb
@@ -64,6 +64,18 @@ def test_an_infeasible_change_of_attributes_is_a_failure():
     claim.status.modifyVolumeStatus.status = "Infeasible"
     step = change_step(claim, DRIVER)
     assert (step.state, step.text.endswith("Invalid parameters.")) == (pb.BAD, True)
+
+
+def test_a_shared_volume_does_not_wait_for_its_other_nodes():
+    step = attachment_step(
+        csi_objects.pod("second", "n2", "data"),
+        csi_objects.csi_volume("data", "ReadWriteMany"),
+        [storage.VolumeAttachment(spec={"nodeName": "n1"})],
+        now_ns=0,
+        nodes_with_users={"n1", "n2"},
+        nodes={},
+    )
+    assert step.text == "It is about to be attached to node n2."
 
 
 async def test_a_pod_waits_for_its_agent_its_driver_and_its_attachment():
