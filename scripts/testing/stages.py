@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 from scripts.programs import DEBIAN, FOR_TESTS, ROOT
 
-_SEEDS = {"group": 1000, "cluster": 200}
-_SEEDS_PER_STEP = {"group": 200, "cluster": 25}
+_SEEDS = {"group": 1000, "cluster": 200, "attachments": 100}
+_SEEDS_PER_STEP = {"group": 200, "cluster": 25, "attachments": 25}
 # The default run plays each scripted scenario of tests/simulation with seed 1.
 _SCENARIO_SEEDS = "2..3"
 _FUZZ_SECONDS = 60

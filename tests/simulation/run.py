@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from concurrent.futures import Future, ProcessPoolExecutor
 
 from tests.simulation import trace
-from tests.simulation.worlds import ATTACHMENTS, BOTH, CLUSTER, GROUP, Outcome, kind_of, play
+from tests.simulation.worlds import ALL, ATTACHMENTS, CLUSTER, GROUP, Outcome, kind_of, play
 
 # How many worlds wait for each process, so that none is idle.
 AHEAD = 3
@@ -48,10 +48,10 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--seeds", default="1..20", help="A..B, or one seed")
     parser.add_argument(
         "--world",
-        choices=(GROUP, CLUSTER, ATTACHMENTS, BOTH),
-        default=BOTH,
-        help="members of the store alone, whole clusters, clusters with CSI volumes, or (as usual) the "
-        "first two by the seed",
+        choices=(GROUP, CLUSTER, ATTACHMENTS, ALL),
+        default=ALL,
+        help="members of the store alone, whole clusters, clusters with CSI volumes, or (as usual) any "
+        "of them by the seed",
     )
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="processes")
     parser.add_argument("--seconds", type=float, help="virtual seconds of turbulence")

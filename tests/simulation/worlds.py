@@ -11,8 +11,9 @@ GROUP = "group"
 CLUSTER = "cluster"
 # A whole cluster whose pods use CSI volumes.
 ATTACHMENTS = "attachments"
-BOTH = "both"
-# One seed in so many is a whole cluster, when both kinds are played.
+# The seed chooses among the three worlds.
+ALL = "all"
+# With ALL, one seed in so many is a whole cluster, and another one is a cluster with CSI volumes.
 CLUSTER_EVERY = 10
 
 
@@ -27,11 +28,11 @@ class Outcome:
     failure: str = ""
 
 
-def kind_of(seed: int, wanted: str = BOTH) -> str:
+def kind_of(seed: int, wanted: str = ALL) -> str:
     """The sort of world that a seed is."""
-    if wanted != BOTH:
+    if wanted != ALL:
         return wanted
-    return CLUSTER if seed % CLUSTER_EVERY == 0 else GROUP
+    return {0: CLUSTER, 5: ATTACHMENTS}.get(seed % CLUSTER_EVERY, GROUP)
 
 
 def play(seed: int, kind: str, turbulent_seconds: float | None = None) -> Outcome:
