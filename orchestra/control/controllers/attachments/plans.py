@@ -13,8 +13,8 @@ status.volumesInUse. A node that is down cannot do that, so the volume is then *
 - after FORCE_DETACH_NS, if an administrator or a node autoscaler has deleted the Node, as in Kubernetes.
 
 In all other cases the volume stays attached, because the node may only be cut off, with its pods still
-writing. The absence of the pods' objects proves nothing: unlike Kubernetes, Orchestra removes them from a lost
-node by itself.
+writing. The absence of the pods' objects proves nothing: unlike Kubernetes, Orchestra removes them from a
+lost node by itself.
 
 Source: Kubernetes' pkg/controller/volume/attachdetach.
 """

@@ -112,9 +112,10 @@ def ties_to_node(
     # `names_class` is whether the claim specifies a StorageClass at all, even as "".
     name = volumes.storage_class_name_of(claim) if volumes.names_class(claim) else default_class(classes)
     # The built-in provisioner keeps a volume on one node, unless the StorageClass asks for copies on other
-    # nodes. All its parameters are about such copies, except `folder`, which selects the volume's directory.
+    # nodes. All its parameters are about such copies, except those for the volume's directory and its form.
+    local_parameters = {volumes.FOLDER_PARAMETER, volumes.SOURCE_PARAMETER}
     return any(
-        each.provisioner == volumes.PROVISIONER and set(each.parameters) <= {volumes.FOLDER_PARAMETER}
+        each.provisioner == volumes.PROVISIONER and set(each.parameters) <= local_parameters
         for each in classes
         if each.metadata.name == name
     )

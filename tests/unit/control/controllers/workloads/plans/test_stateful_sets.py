@@ -212,6 +212,8 @@ def test_only_data_on_one_node_ties_a_pod() -> None:
     assert not stateful_set_claims.ties_to_node(claim, None, [default])
     default.metadata.annotations[volumes.DEFAULT_CLASS] = "true"
     assert stateful_set_claims.ties_to_node(claim, None, [default])
+    default.parameters["volumeSource"] = "csi"
+    assert stateful_set_claims.ties_to_node(claim, None, [default])
     shared, disk = storage.PersistentVolume(), storage.PersistentVolume()
     shared.spec.persistentVolumeSource.nfs.path = disk.spec.persistentVolumeSource.local.path = "/data"
     assert not stateful_set_claims.ties_to_node(claim, shared, [default])
