@@ -37,7 +37,9 @@ async def check(release: Path, backup: Path, *, status_differs: tuple[str, ...] 
     async with serving(store) as master:
         now = objects(await printed(master.address, "get", kinds(before), "-A", "-o", "yaml"))
         history = await printed(master.address, "rollout", "history", "-n", "shop", "deploy/front")
-    assert now.keys() == before.keys()
+    # A node's Lease is not stored, but derived from its Node.
+    node_leases = {("Lease", "kube-node-lease", name) for kind, _, name in before if kind == "Node"}
+    assert now.keys() - node_leases == before.keys()
     for key, each in before.items():
         if key[0] in status_differs:
             assert not list(lost(each.get("spec", {}), now[key].get("spec", {}))), key
