@@ -43,6 +43,12 @@ def set_source(volume: storage.PersistentVolume, source: str) -> None:
     volume.metadata.annotations[volumes.HOLD] = f'it is getting a copy of persistentvolume "{source}"'
 
 
+def clear_source(volume: storage.PersistentVolume) -> None:
+    """Undoes `set_source`, for a volume that has its data."""
+    for name in (COPY_SOURCE, COPY_PROBLEM, volumes.HOLD):
+        volume.metadata.annotations.pop(name, None)
+
+
 def has_data_source(claim: storage.PersistentVolumeClaim) -> bool:
     """Whether a claim asks for a volume that has data already."""
     return claim.spec.HasField("dataSource") or claim.spec.HasField("dataSourceRef")

@@ -26,6 +26,7 @@ from typing import Final
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects import volumes
 from orchestra.objects.times import ns_of
+from orchestra.objects.volumes import snapshots
 from orchestra.objects.volumes.copies import (
     COPIES,
     REPLICA,
@@ -38,7 +39,6 @@ from orchestra.objects.volumes.copies import (
     write_copies,
 )
 from orchestra.objects.volumes.failover_readiness import REPLICA_STATE
-from orchestra.objects.volumes.snapshots import COPY_SOURCE
 from orchestra.objects.volumes.versions import FAILURE, FOUND, VERSION, advance, version_of
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import storage
@@ -51,7 +51,6 @@ TAKEOVER_NS: Final = 24 * 3600 * NS_PER_SECOND
 # provisioning.
 _RECORD_ANNOTATIONS: Final = (
     COPIES,
-    COPY_SOURCE,  # If present, the volume is still to be filled with a copy of another.
     REPLICA_STATE,  # The state of the volume's replica.
     VERSION,
     volumes.COPY_NODES,  # The other nodes that have a copy.
@@ -69,6 +68,12 @@ def _copy_record(volume: storage.PersistentVolume, record: storage.PersistentVol
         volume.metadata.annotations.pop(name, None)
         if name in record.metadata.annotations:
             volume.metadata.annotations[name] = record.metadata.annotations[name]
+    # The source of a copy is never taken from a record: a node could ask for any other volume's data.
+    stored_source = snapshots.source_of(volume)
+    if stored_source and snapshots.source_of(record):
+        snapshots.set_source(volume, stored_source)
+    elif stored_source or snapshots.source_of(record):
+        snapshots.clear_source(volume)
     volumes.set_node(volume, volumes.node_of(record))
     # `size` is the capacity in bytes. A volume never shrinks, so the larger size is the newer.
     if version_of(record).size > version_of(volume).size:
@@ -114,10 +119,12 @@ def recreated_volume(
     # This call only validates the annotation COPIES.
     read_copies(volume)
     volume.metadata.annotations[volumes.PROVISIONED_BY] = volumes.PROVISIONER
-    volume.metadata.annotations[FOUND] = (
-        f"{_NOTICE_PREFIX}: it lacked this volume, whose data is on node {node}. "
-        "A new claim of the same name gets it"
-    )
+    if snapshots.is_snapshot_volume(volume):
+        use = "A VolumeSnapshotContent with its name as the snapshotHandle gets it"
+    else:
+        use = "A new claim of the same name gets it"
+    notice = f"{_NOTICE_PREFIX}: it lacked this volume, whose data is on node {node}. {use}"
+    volume.metadata.annotations[FOUND] = notice
     return volume
 
 

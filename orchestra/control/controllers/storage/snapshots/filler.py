@@ -160,6 +160,5 @@ class VolumeFiller:
 
 
 def _mark_filled(volume: storage.PersistentVolume) -> None:
-    for name in (snapshots.COPY_SOURCE, snapshots.COPY_PROBLEM, volumes.HOLD):
-        volume.metadata.annotations.pop(name, None)
+    snapshots.clear_source(volume)
     advance(volume, new_data=True)

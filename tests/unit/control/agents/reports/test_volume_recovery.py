@@ -7,6 +7,7 @@ import pytest
 from orchestra.control.agents.reports.volume_recovery import TAKEOVER_NS, adopt_node_record, recreated_volume
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
+from orchestra.objects.volumes import snapshots
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.versions import VERSION, version_of
 from orchestra.pb import agent_v1_pb2 as wire
@@ -103,3 +104,19 @@ def test_only_a_volume_that_a_restore_has_lost_is_brought_back():
     assert not recreated_volume("n2", report, RESTORED_NS)
     report.held.metadata.deletionTimestamp.seconds = 1
     assert not recreated_volume("n1", report, RESTORED_NS)
+
+
+@pytest.mark.parametrize("stored_source", ["", "pvc-own"])
+def test_a_node_cannot_choose_the_volume_that_it_gets_a_copy_of(stored_source):
+    world, stored = moved()
+    snapshots.set_source(world.volume, "pvc-of-another-node")
+    if stored_source:
+        snapshots.set_source(stored, stored_source)
+    assert told(world, "n1", stored, None)
+    assert (snapshots.source_of(stored), bool(volumes.why_held(stored))) == (
+        stored_source,
+        bool(stored_source),
+    )
+
+    recreated = recreated_volume("n2", wire.VolumeReport(held=world.volume, has_data=True), RESTORED_NS)
+    assert (snapshots.source_of(recreated), volumes.why_held(recreated)) == ("", "")
