@@ -30,6 +30,7 @@ from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.printers.ages import time_since_ns
 from orchestra.objects.printers.storage import storage_size_text
+from orchestra.objects.volumes import snapshots
 from orchestra.objects.volumes.copies import MOVE, REMOVE, RESTORE, SNAPSHOT, Copies, Copy, Task, read_copies
 from orchestra.objects.volumes.copies import title as describe_task
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER
@@ -139,12 +140,18 @@ def _volume_row(volume: storage.PersistentVolume) -> list[str]:
         status += f", no failover: {reason}"
     if copies.chores:
         status += f", to clear up on {','.join(sorted({chore.node for chore in copies.chores}))}"
+    if source := snapshots.source_of(volume):
+        problem = volume.metadata.annotations.get(snapshots.COPY_PROBLEM)
+        status = f"getting a copy of {source}" + (f": waiting, {problem}" if problem else "")
+    is_snapshot = snapshots.is_snapshot_volume(volume)
+    if is_snapshot:
+        status += f", holds the VolumeSnapshot data {volume.metadata.name}"
     return [
         spec.claimRef.namespace,
-        spec.claimRef.name,
+        "<none>" if is_snapshot else spec.claimRef.name,
         volumes.node_of(volume),
         storage_size_text(spec.capacity),
-        spec.storageClassName,
+        spec.storageClassName or "<none>",
         f"{copies.replica.node} ({_age(copies.replica)})" if copies.replica else "<none>",
         str(len(copies.snapshots)),
         describe_progress(copies.task) if copies.task else status,

@@ -25,6 +25,7 @@ from orchestra.control.controllers.storage.plans.copies.restore_placement import
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.volumes import copies as record
+from orchestra.objects.volumes import snapshots
 from orchestra.objects.volumes.backups import VOLUMES_PREFIX, SavedVolume, parse_volume_item
 from orchestra.objects.volumes.copies import Copies, Copy
 from orchestra.pb import storage
@@ -108,9 +109,15 @@ async def _volume_to_restore(
     except NotFound:
         if is_named:
             raise
-        session.print_line(
-            f"{title} no longer exists: to get its data, create it with its pod, and name it here"
-        )
+        if saved.volume.startswith(snapshots.VOLUME_PREFIX):
+            session.print_line(
+                f"persistentvolume {saved.volume} is a VolumeSnapshot, and is left as it is: to get its saved "
+                f"data, create the {title} with a pod, and name it here"
+            )
+        else:
+            session.print_line(
+                f"{title} no longer exists: to get its data, create it with its pod, and name it here"
+            )
         return None
     # `has_volume` returns whether the volume's data still exists on its node.
     if is_named or not await session.client.has_volume(volume.metadata.name):

@@ -29,6 +29,7 @@ from orchestra.objects.syntax.documents import read_value
 from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_writer import yaml_text
 from orchestra.objects.volumes.copies import COPIES
+from orchestra.objects.volumes.snapshots import is_snapshot_volume
 from orchestra.objects.volumes.versions import VERSION
 from orchestra.pb import core, meta, storage
 
@@ -54,8 +55,8 @@ _LIST_FOLDERS: Final = r"""for path; do [ ! -d "$path" ] || printf '%s\0' "$path
 class KeptVolume(NamedTuple):
     """A volume that stays on a host, for messages."""
 
-    # NAMESPACE/NAME of its claim.
-    claim: str
+    # "claim NAMESPACE/NAME", or "VolumeSnapshotContent with the snapshotHandle NAME".
+    owner: str
     # The folder with its data.
     path: str
 
@@ -113,7 +114,9 @@ def _describe(remote: RemoteHost, volume: storage.PersistentVolume) -> KeptVolum
     claim = volume.spec.claimRef
     # The volume's path is relative to the agent's data directory, unless its class names another folder.
     path = posixpath.join(_data_dir(remote), volumes.data_path(volume))
-    return KeptVolume(f"{claim.namespace}/{claim.name}", path)
+    if is_snapshot_volume(volume):
+        return KeptVolume(f"VolumeSnapshotContent with the snapshotHandle {volume.metadata.name}", path)
+    return KeptVolume(f"claim {claim.namespace}/{claim.name}", path)
 
 
 def _list_manifest(found: Iterable[ApiObject]) -> dict[str, object]:
@@ -197,9 +200,9 @@ async def adopt_kept_volumes(cluster: SshClusterClient, remote: RemoteHost) -> N
         await cluster.run("create", "-f", "-", stdin=json.dumps(_list_manifest(missing)).encode())
     await _create_if_absent(cluster, _with_namespaces(data_objects_for(kept, data_objects)))
     for volume in missing:
-        claim, path = _describe(remote, volume)
+        owner, path = _describe(remote, volume)
         if volume.spec.claimRef.uid != _SUPERSEDED:
-            remote.show_note(f"a new claim {claim} gets the data that was kept in {path}")
+            remote.show_note(f"a new {owner} gets the data that was kept in {path}")
     await remote.shell.run('rm -f "$1"', manifest_path(remote))
 
 

@@ -74,8 +74,8 @@ async def check_removable(cluster: SshClusterClient, remote: RemoteHost, *, forc
             claim = volume.spec.claimRef
             if is_snapshot_volume(volume):
                 raise OrchestraError(
-                    f"it has the data of a snapshot, volumesnapshotcontent/{claim.name}: delete that "
-                    "snapshot first, or add --force"
+                    f"it has the data of a VolumeSnapshot, in persistentvolume/{volume.metadata.name}: "
+                    "delete that snapshot first, or add --force"
                 )
             raise OrchestraError(
                 f"it has the data of a claim: run `orchestra volume move -n {claim.namespace} {claim.name} "
@@ -140,9 +140,9 @@ async def uninstall(
             await remote.run_orchestra("agent", "--reset", f"--data-dir={folder}")
             if delete_data:
                 await delete_volumes(remote, folder)
-            for claim, path in kept:
+            for owner, path in kept:
                 if not (delete_data and path.startswith(f"{folder}/{VOLUMES_FOLDER}/")):
-                    remote.show_note(f"the data of the claim {claim} stays in {path}")
+                    remote.show_note(f"the data of the {owner} stays in {path}")
         elif folder == DATA_DIRS[MASTER]:
             # Only the default data directory is emptied. One that the user has chosen may hold other files.
             await _delete_master_data(remote, kept)

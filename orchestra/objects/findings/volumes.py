@@ -15,6 +15,7 @@ from collections.abc import Iterator, Sequence
 from orchestra.base.errors import BadRequest
 from orchestra.objects import volumes
 from orchestra.objects.findings.finding import Finding
+from orchestra.objects.volumes import snapshots
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, claim_of
 from orchestra.objects.volumes.versions import FAILURE, FOUND
@@ -34,6 +35,11 @@ def _findings(volume: storage.PersistentVolume) -> Iterator[Finding]:
     annotations = volume.metadata.annotations
     claim = f"claim {namespace}/{name}"
     describe_hint = f"see `orchestra describe pvc -n {namespace} {name}`"
+    if snapshots.is_snapshot_volume(volume):
+        claim = f"VolumeSnapshot data {volume.metadata.name}"
+        describe_hint = f"see `orchestra describe pv {volume.metadata.name}`"
+    if why := annotations.get(snapshots.COPY_PROBLEM):
+        yield Finding(f"{claim} cannot be copied from its source: {why}", describe_hint, is_fatal=False)
     try:
         # The state of the volume's copies is JSON in an annotation. Its `problem` is the last copy error.
         copies = read_copies(volume)

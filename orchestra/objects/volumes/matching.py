@@ -84,6 +84,8 @@ def mismatch(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
     wanted = claim.spec
     offered = volume.spec
     reference = volume.spec.claimRef
+    if snapshots.is_snapshot_volume(volume):
+        return "has the data of a VolumeSnapshot, which a claim can only use as its dataSource"
     if reservation_key(volume) not in (UNBOUND, claim_key(claim)):
         return f"belongs to the claim {reference.namespace}/{reference.name}"
     if reference.uid not in ("", claim.metadata.uid):

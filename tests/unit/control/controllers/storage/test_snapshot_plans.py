@@ -23,7 +23,8 @@ from orchestra.control.controllers.storage.snapshots.snapshot_plans import (
 )
 from orchestra.objects import volumes
 from orchestra.objects.codec.content import content_of, encoded_content
-from orchestra.objects.volumes import snapshots
+from orchestra.objects.findings.volumes import volume_findings
+from orchestra.objects.volumes import matching, snapshots
 from orchestra.pb import custom, storage
 
 NOW = "2026-01-01T00:00:00Z"
@@ -133,3 +134,18 @@ def test_a_deleted_volume_is_erased_only_after_it_has_been_copied(is_being_copie
     volume.metadata.deletionTimestamp.seconds = 1
     step = plan_volume(volume, None, ["n1"], 0, is_being_copied=is_being_copied)
     assert volumes.is_marked_for_erasure(step.obj) != is_being_copied
+
+
+def test_no_claim_is_bound_to_a_snapshot_volume_that_was_recovered_without_a_uid():
+    volume = snapshot_volume()
+    volume.spec.claimRef.ClearField("uid")
+    claim = storage.PersistentVolumeClaim(metadata={"namespace": "default", "name": "c"})
+    assert "has the data of a VolumeSnapshot" in matching.mismatch(claim, volume)
+
+
+def test_doctor_reports_a_copy_that_keeps_failing():
+    volume = snapshot_volume()
+    assert not list(volume_findings([volume]))
+    volume.metadata.annotations[snapshots.COPY_PROBLEM] = "no room"
+    (finding,) = volume_findings([volume])
+    assert "snapshot-uid-s cannot be copied from its source: no room" in str(finding)
