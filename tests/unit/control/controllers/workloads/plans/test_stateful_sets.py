@@ -218,6 +218,8 @@ def test_only_data_on_one_node_ties_a_pod() -> None:
     shared.spec.persistentVolumeSource.nfs.path = disk.spec.persistentVolumeSource.local.path = "/data"
     assert not stateful_set_claims.ties_to_node(claim, shared, [default])
     assert stateful_set_claims.ties_to_node(claim, disk, [])
+    default.parameters["volumeSource"] = "csi"
+    assert stateful_set_claims.ties_to_node(claim, None, [default])
     default.parameters["copySeconds"] = "180"
     assert not stateful_set_claims.ties_to_node(claim, None, [default])
 
