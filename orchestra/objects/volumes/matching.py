@@ -21,6 +21,8 @@ from orchestra.pb import core, storage
 # In cache indexes, this takes the place of a claim's `namespace/name` for a volume that has no claim. Claims
 # that have no volume are listed under it too.
 UNBOUND: Final = "/"
+# Velero's data mover puts this label into the selector of a claim that it restores.
+_VELERO_RESTORE_LABEL: Final = "velero.io/dynamic-pv-restore"
 
 
 def claim_key(claim: storage.PersistentVolumeClaim) -> str:
@@ -128,6 +130,15 @@ def is_reachable(volume: storage.PersistentVolume, node: LabelledNode) -> bool:
     return not terms or any(term_matches(term, node) for term in terms)
 
 
+def awaits_restore(claim: storage.PersistentVolumeClaim) -> bool:
+    """Whether Velero's data mover is going to bring the claim's volume.
+
+    It waits for the scheduler to choose the claim's node. It then fills a volume there under a claim of its
+    own, and binds that volume to this claim.
+    """
+    return _VELERO_RESTORE_LABEL in claim.spec.selector.matchLabels
+
+
 def why_not_provisioned(claim: storage.PersistentVolumeClaim, storage_class: storage.StorageClass) -> str:
     """Returns why no volume can be provisioned for a claim, or "" if there is no known obstacle."""
     # A class is external unless its provisioner is the built-in one or kubernetes.io/no-provisioner.
@@ -137,6 +148,8 @@ def why_not_provisioned(claim: storage.PersistentVolumeClaim, storage_class: sto
         return f'storageclass "{storage_class.metadata.name}" lacks the provisioner {volumes.PROVISIONER}'
     if claim.spec.volumeMode == "Block":
         return "a block device has to be declared as a persistentvolume"
+    if awaits_restore(claim):
+        return ""
     if claim.spec.HasField("selector"):
         return "no volume is made for a claim with a selector"
     if snapshots.has_data_source(claim) and not snapshots.data_source(claim)[0]:

@@ -154,6 +154,8 @@ def _provision(claim: Claim, observed: ClaimObserved) -> BinderStep:
                 # Add the finalizer before creating the volume. Otherwise the claim could be deleted before
                 # `_plan_deletion` has set CLAIM_DELETED on the volume, whose data would then not be erased.
                 return BinderStep("update", with_finalizer(claim, volumes.CLAIM_PROTECTION))
+            if matching.awaits_restore(claim):
+                return _wait_for_restore(claim, node.metadata.name)
             if snapshots.has_data_source(claim):
                 return _ask_for_copy(claim, node.metadata.name)
             volume = new_volume(claim, storage_class, node.metadata.name)
@@ -183,6 +185,14 @@ def _ask_provisioner(claim: Claim, storage_class: storage.StorageClass, node: co
         f"the claim {matching.waiting_for_provisioner_message(storage_class)}. If no volume appears, check "
         "that this provisioner is installed and running"
     )
+    return BinderStep(event=("Normal", "ExternalProvisioning", message))
+
+
+def _wait_for_restore(claim: Claim, node: str) -> BinderStep:
+    """Tells Velero the node on which to restore a claim's volume."""
+    if claim.metadata.annotations.get(volumes.SELECTED_NODE) != node:
+        return BinderStep("update", with_annotation(claim, volumes.SELECTED_NODE, node))
+    message = f"the claim waits for Velero to restore its volume on node {node}"
     return BinderStep(event=("Normal", "ExternalProvisioning", message))
 
 

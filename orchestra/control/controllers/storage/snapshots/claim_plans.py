@@ -43,6 +43,7 @@ def plan_copy(claim: storage.PersistentVolumeClaim, observed: CopyObserved) -> S
         or node is None
         or storage_class.provisioner != volumes.PROVISIONER
         or matching.why_not_provisioned(claim, storage_class)
+        or matching.awaits_restore(claim)
         or not matching.is_in_topology(storage_class, node.metadata.labels)
         or volumes.CLAIM_PROTECTION not in claim.metadata.finalizers
     ):

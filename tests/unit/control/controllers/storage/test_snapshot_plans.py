@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.control.controllers.storage.plans.claims import new_volume
+from orchestra.control.controllers.storage.plans.claims import ClaimObserved, new_volume, plan_claim
 from orchestra.control.controllers.storage.plans.volumes import plan_volume
 from orchestra.control.controllers.storage.snapshots.content_plans import (
     CONTENT_PROTECTION,
@@ -25,7 +25,7 @@ from orchestra.objects import volumes
 from orchestra.objects.codec.content import content_of, encoded_content
 from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.volumes import matching, snapshots
-from orchestra.pb import custom, storage
+from orchestra.pb import core, custom, storage
 
 NOW = "2026-01-01T00:00:00Z"
 
@@ -149,3 +149,15 @@ def test_doctor_reports_a_copy_that_keeps_failing():
     volume.metadata.annotations[snapshots.COPY_PROBLEM] = "no room"
     (finding,) = volume_findings([volume])
     assert "snapshot-uid-s cannot be copied from its source: no room" in str(finding)
+
+
+def test_a_claim_that_velero_restores_keeps_its_node_and_gets_no_empty_volume():
+    claim = storage.PersistentVolumeClaim(metadata={"finalizers": [volumes.CLAIM_PROTECTION]})
+    claim.metadata.annotations[volumes.SELECTED_NODE] = "n1"
+    claim.spec.selector.matchLabels["velero.io/dynamic-pv-restore"] = "x"
+    storage_class = storage.StorageClass(provisioner=DRIVER)
+    assert not matching.why_not_provisioned(claim, storage_class)
+    step = plan_claim(
+        claim, ClaimObserved(storage_class=storage_class, node=core.Node(metadata={"name": "n1"}))
+    )
+    assert (step.verb, step.event[2]) == ("", "the claim waits for Velero to restore its volume on node n1")
