@@ -57,6 +57,7 @@ from orchestra.control.controllers.start_order.loader import StartOrderLoader
 from orchestra.control.controllers.storage import volume_copies
 from orchestra.control.controllers.storage.attributes_classes import AttributesClassesReconciler
 from orchestra.control.controllers.storage.binder import BinderReconciler
+from orchestra.control.controllers.storage.command_locks import CommandLocks
 from orchestra.control.controllers.storage.ephemeral_volumes import EphemeralVolumesReconciler
 from orchestra.control.controllers.storage.snapshots.loader import SnapshotsLoader
 from orchestra.control.controllers.storage.storage_classes import StorageClassesReconciler
@@ -215,9 +216,11 @@ class ControllerGroup:
                 # Creates the Service kube-dns, whose queries the agents answer.
                 Controller("dns-service", DnsServiceReconciler(context), 1),
             )
-        self._snapshots = None if run_commands is None else SnapshotsLoader(context, run_commands)
+        self._snapshots: SnapshotsLoader | None = None
         if run_commands is not None:
-            copies = volume_copies.VolumeCopiesReconciler(context, run_commands, why_unplaced)
+            locks = CommandLocks(run_commands)
+            self._snapshots = SnapshotsLoader(context, locks.run)
+            copies = volume_copies.VolumeCopiesReconciler(context, locks.run, why_unplaced)
             self.controllers += (Controller("volume-copies", copies, volume_copies.WORKERS),)
 
     def start(self, supervisor: Supervisor) -> None:

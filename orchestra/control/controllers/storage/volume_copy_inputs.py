@@ -29,6 +29,7 @@ from orchestra.control.controllers.storage.plans.copies.model import (
 )
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE
+from orchestra.objects.volumes import snapshots
 from orchestra.objects.volumes.copies import MOVE, read_copies
 from orchestra.pb import core, storage
 from orchestra.store.informer import BY_NODE
@@ -130,6 +131,9 @@ class VolumeObserver:
         returns "". It also skips a volume whose data is to be erased after its deletion or that of its claim.
         """
         if volume is None or not volumes.node_of(volume) or volumes.is_marked_for_erasure(volume):
+            return None
+        if snapshots.source_of(volume):
+            # It has no data to replicate until it has been filled from its source.
             return None
         storage_class = self.caches.classes.get("", volume.spec.storageClassName)
         memory = self.memories.get(volume.metadata.name) or VolumeMemory()

@@ -19,7 +19,7 @@ from orchestra.control.controllers.storage.volume_copies import RunCommands
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.volumes import snapshots
-from orchestra.objects.volumes.copies import RESTORED_FOLDER, SNAPSHOTS_FOLDER, read_copies, title
+from orchestra.objects.volumes.copies import RESTORED_FOLDER, SNAPSHOTS_FOLDER, read_copies
 from orchestra.objects.volumes.versions import advance
 from orchestra.pb import storage
 from orchestra.pb.copies_v1_pb2 import CopyCommand
@@ -34,13 +34,15 @@ _PROBLEM_CHARS_MAX: Final = 1000
 _BUSY_RECHECK_NS: Final = NS_PER_SECOND // 2
 
 
-def why_busy(source: storage.PersistentVolume) -> str:
-    """Returns why a volume cannot be copied yet, or "". Raises: BadRequest if its record is damaged."""
-    if task := read_copies(source).task:
-        return f"its {title(task)} is under way"
-    if volumes.PROVIDED not in source.metadata.annotations:
-        return "its node has not made it yet"
-    return source.metadata.annotations.get(volumes.HOLD, "")
+def _is_busy(source: storage.PersistentVolume) -> bool:
+    """Whether a volume has a task such as a move, is on hold, or has no folder yet.
+
+    Raises: BadRequest if its annotation COPIES is damaged.
+    """
+    annotations = source.metadata.annotations
+    return (
+        bool(read_copies(source).task) or volumes.HOLD in annotations or volumes.PROVIDED not in annotations
+    )
 
 
 def _command(
@@ -61,9 +63,8 @@ def _command(
 
 
 def _needs_copy(volume: storage.PersistentVolume) -> bool:
-    return bool(
-        snapshots.source_of(volume) and volumes.node_of(volume)
-    ) and not volumes.is_marked_for_erasure(volume)
+    is_unfilled = bool(snapshots.source_of(volume) and volumes.node_of(volume))
+    return is_unfilled and not volumes.is_marked_for_erasure(volume)
 
 
 class VolumeFiller:
@@ -77,11 +78,28 @@ class VolumeFiller:
         self.informers = (self._volumes,)
         # The failures in a row, by the new volume's name.
         self._failures: Counter[str] = Counter()
-        # The names of the sources that are being read. A node runs one command at a time on a volume.
+        # The names of the sources that are being read. A second copy of one would only keep a worker waiting.
         self._sources_in_use: set[str] = set()
         # For each running copy, by the new volume's name: set if that volume is deleted.
         self._abandoned: dict[str, asyncio.Event] = {}
-        self.close = self._volumes.subscribe(self._volume_changed)
+        self._unsubscribes = (
+            self._volumes.subscribe(self._volume_changed),
+            context.liveness.subscribe(self._node_changed),
+        )
+
+    def close(self) -> None:
+        """Stops following the volumes and the nodes."""
+        for unsubscribe in self._unsubscribes:
+            unsubscribe()
+
+    def _node_changed(self, node: str) -> None:
+        """Retries the failed copies from or to a node at once, because its agent may have connected."""
+        for name in self._failures:
+            volume = self._volumes.get("", name)
+            if volume is not None:
+                source = self._volumes.get("", snapshots.source_of(volume))
+                if any(each is not None and volumes.node_of(each) == node for each in (volume, source)):
+                    self.queue.add(name)
 
     def all_keys(self) -> list[str]:
         """Returns the names of the volumes that are not filled yet."""
@@ -120,17 +138,20 @@ class VolumeFiller:
 
     async def _fill(self, volume: storage.PersistentVolume) -> None:
         """Fills the volume, unless its source is busy. Raises: ApiError."""
+        source = self._volumes.get("", snapshots.source_of(volume))
+        is_usable = (
+            source is not None and volumes.node_of(source) and not volumes.is_marked_for_erasure(source)
+        )
+        if source is not None and is_usable and _is_busy(source):
+            return
         # The data exists already if an earlier leader has failed just before its last write. It also does if
         # the cluster was restored from a backup, and pods may then have written to it.
         has_data = (await self._run_commands([_command(volume, CopyCommand.LOOK)])).kept
         if not has_data:
-            source = self._volumes.get("", snapshots.source_of(volume))
             if source is None or not volumes.node_of(source):
                 raise NotFound(f'its source, persistentvolume "{snapshots.source_of(volume)}", is gone')
             if volumes.is_marked_for_erasure(source):
                 raise Unavailable(volumes.why_held(source))
-            if why_busy(source):
-                return
             await self._run_commands(
                 [
                     _command(source, CopyCommand.SEND, volumes.DATA_FOLDER, RESTORED_FOLDER),
