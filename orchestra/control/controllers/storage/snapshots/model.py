@@ -181,10 +181,22 @@ def is_deleted(obj: ApiObject) -> bool:
     return obj.metadata.HasField("deletionTimestamp")
 
 
+def error_change(old: Json, new: Json) -> tuple[str, str] | None:
+    """Returns the old and the new message if two statuses differ only in their errors, and otherwise None."""
+    if {**old, "error": None} != {**new, "error": None}:
+        return None
+    return _error_message(old), _error_message(new)
+
+
+def _error_message(status: Json) -> str:
+    error = status.get("error")
+    return str(error.get("message", "")) if isinstance(error, Mapping) else ""
+
+
 def error_field(message: str, status: Json, now: str) -> Json:
     """Returns the field `error` of a new status. It keeps the old time if the message is the same."""
     if not message:
         return {}
-    old = status.get("error")
-    is_same = isinstance(old, Mapping) and old.get("message") == message
-    return {"error": old if is_same else {"message": message, "time": now}}
+    return {
+        "error": status["error"] if _error_message(status) == message else {"message": message, "time": now}
+    }

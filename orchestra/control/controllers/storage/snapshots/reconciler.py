@@ -17,7 +17,13 @@ from orchestra.control.controllers.storage.snapshots.content_plans import (
     plan_content,
     volume_name,
 )
-from orchestra.control.controllers.storage.snapshots.model import Content, Snapshot, SnapshotClass, Step
+from orchestra.control.controllers.storage.snapshots.model import (
+    Content,
+    Snapshot,
+    SnapshotClass,
+    Step,
+    error_change,
+)
 from orchestra.control.controllers.storage.snapshots.snapshot_plans import SnapshotObserved, plan_snapshot
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, ApiObject
@@ -64,6 +70,8 @@ class SnapshotsReconciler:
         self._context = context
         self._recorder = context.recorder("snapshot-controller")
         self._writes: OwnWrites[ObjectKey] = OwnWrites(context.objects)
+        # By a snapshot's uid: the `error_change` of the last write to its status.
+        self._error_changes: dict[str, tuple[str, str] | None] = {}
         self._custom = caches
         self._snapshots = caches[SNAPSHOT]
         self._contents = caches[CONTENT]
@@ -118,6 +126,8 @@ class SnapshotsReconciler:
 
     def _snapshot_changed(self, old: custom.CustomObject | None, new: custom.CustomObject | None) -> None:
         obj = latest(old, new)
+        if new is None:
+            self._error_changes.pop(obj.metadata.uid, None)
         self._enqueue(SNAPSHOT, [obj])
         self.queue.add(ObjectKey(CONTENT, "", Snapshot.of(obj).content_name))
         self._enqueue(CLAIM, self._claims_waiting_for(SNAPSHOT, *key_of(obj)))
@@ -173,6 +183,10 @@ class SnapshotsReconciler:
         except AlreadyExists:
             # Another worker, or Kubernetes' snapshot-controller, was faster. Its write queues the key again.
             return DONE
+        if key.kind == SNAPSHOT and step.verb == "status":
+            assert isinstance(obj, custom.CustomObject) and isinstance(step.obj, custom.CustomObject)
+            change = error_change(Snapshot.of(obj).status, Snapshot.of(step.obj).status)
+            self._error_changes[obj.metadata.uid] = change
         if step.event is not None:
             self._recorder.record(obj, *step.event)
         return ReconcileResult(requeue_after_ns=0) if step.verb else DONE
@@ -209,6 +223,7 @@ class SnapshotsReconciler:
             volume=None if claim is None else self._storage.volume_of(claim),
             classes=[SnapshotClass.of(each) for each in self._custom[SNAPSHOT_CLASS].list()],
             waiting_claims=[each.metadata.name for each in self._claims_waiting_for(SNAPSHOT, *key_of(obj))],
+            last_error_change=self._error_changes.get(obj.metadata.uid),
         )
         return plan_snapshot(snapshot, observed)
 

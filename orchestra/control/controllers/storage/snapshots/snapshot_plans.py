@@ -21,6 +21,7 @@ from orchestra.control.controllers.storage.snapshots.model import (
     Snapshot,
     SnapshotClass,
     Step,
+    error_change,
     error_field,
     is_deleted,
     new_object,
@@ -53,6 +54,8 @@ class SnapshotObserved:
     classes: Sequence[SnapshotClass] = ()
     # The names of the unbound claims that have the snapshot as their data source.
     waiting_claims: Sequence[str] = ()
+    # The `error_change` of this controller's last write to the snapshot's status.
+    last_error_change: tuple[str, str] | None = None
 
 
 def plan_snapshot(snapshot: Snapshot, observed: SnapshotObserved) -> Step:
@@ -61,10 +64,14 @@ def plan_snapshot(snapshot: Snapshot, observed: SnapshotObserved) -> Step:
     if is_deleted(snapshot.obj):
         return _plan_deletion(snapshot, observed) if is_protected else Step()
     if not (is_protected or _is_ours(snapshot, observed)):
-        return Step()
+        # Without a class and a volume, the driver is unknown. The status belongs to that driver's controller.
+        why = _why_no_volume(snapshot, observed) if snapshot.claim and not snapshot.status else ""
+        return Step(event=("Warning", "SnapshotPending", why)) if why else Step()
     if not is_protected:
         return Step("update", with_finalizer(snapshot.obj, SNAPSHOT_PROTECTION))
     content = observed.content
+    if content is not None and content.driver != DRIVER:
+        return Step("update", without_finalizer(snapshot.obj, SNAPSHOT_PROTECTION))
     if content is None:
         if snapshot.bound_content or snapshot.given_content:
             return _fail(
@@ -101,13 +108,19 @@ def _plan_deletion(snapshot: Snapshot, observed: SnapshotObserved) -> Step:
     return Step("update", without_finalizer(snapshot.obj, SNAPSHOT_PROTECTION))
 
 
+def _why_no_volume(snapshot: Snapshot, observed: SnapshotObserved) -> str:
+    """Returns why the snapshot's claim has no volume, or "" if it has one."""
+    if observed.volume is not None:
+        return ""
+    problem = "does not exist" if observed.claim is None else "is not bound"
+    return f'persistentvolumeclaim "{snapshot.claim}" {problem}'
+
+
 def _plan_content(snapshot: Snapshot, observed: SnapshotObserved) -> Step:
     """Returns the next step towards creating the content of a new snapshot."""
     claim = f'persistentvolumeclaim "{snapshot.claim}"'
-    if observed.claim is None:
-        return _fail(snapshot, observed, f"{claim} does not exist")
     if observed.volume is None:
-        return _fail(snapshot, observed, f"{claim} is not bound")
+        return _fail(snapshot, observed, _why_no_volume(snapshot, observed))
     if not volumes.is_provisioned(observed.volume):
         return _fail(snapshot, observed, f"the volume of {claim} was not made by {DRIVER}")
     if not snapshot.class_name:
@@ -162,6 +175,10 @@ def _set_status(snapshot: Snapshot, observed: SnapshotObserved, content: str, pr
         status["creationTime"] = format_seconds(progress.taken_ns // NS_PER_SECOND)
         status["restoreSize"] = str(quantity_of_bytes(progress.size_bytes))
     if status == snapshot.status:
+        return Step()
+    change = error_change(snapshot.status, status)
+    if change is not None and change == observed.last_error_change:
+        # Kubernetes' snapshot-controller has put its own error back. Replacing it again would never end.
         return Step()
     event: Event | None = None
     if progress.error:

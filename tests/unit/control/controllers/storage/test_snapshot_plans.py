@@ -15,6 +15,7 @@ from orchestra.control.controllers.storage.snapshots.model import (
     Snapshot,
     SnapshotClass,
     Step,
+    with_field,
 )
 from orchestra.control.controllers.storage.snapshots.snapshot_plans import (
     SNAPSHOT_PROTECTION,
@@ -161,3 +162,22 @@ def test_a_claim_that_velero_restores_keeps_its_node_and_gets_no_empty_volume():
         claim, ClaimObserved(storage_class=storage_class, node=core.Node(metadata={"name": "n1"}))
     )
     assert (step.verb, step.event[2]) == ("", "the claim waits for Velero to restore its volume on node n1")
+
+
+def test_an_error_that_kubernetes_controller_puts_back_is_replaced_only_once():
+    theirs = {"readyToUse": False, "error": {"message": "Failed to create snapshot content", "time": NOW}}
+    snapshot = Snapshot.of(with_field(snapshot_of_claim("local").obj, "status", theirs))
+    assert plan_snapshot(snapshot, observed()).verb == "status"
+    change = theirs["error"]["message"], 'persistentvolumeclaim "data" does not exist'
+    assert plan_snapshot(snapshot, observed(last_error_change=change)) == Step()
+
+
+def test_a_snapshot_of_a_missing_claim_gets_an_event_although_its_driver_is_unknown():
+    step = plan_snapshot(snapshot_of_claim(finalizer=""), observed())
+    assert step == Step(event=("Warning", "SnapshotPending", 'persistentvolumeclaim "data" does not exist'))
+
+
+def test_a_snapshot_is_released_when_another_driver_has_made_its_content():
+    content = with_field(content_with({"volumeHandle": "x"}).obj, "spec.driver", "nfs.csi.k8s.io")
+    step = plan_snapshot(snapshot_of_claim("local"), observed(content=Content.of(content)))
+    assert (step.verb, list(step.obj.metadata.finalizers)) == ("update", [])
