@@ -69,7 +69,10 @@ def _why_unusable(claim: storage.PersistentVolumeClaim, observed: CopyObserved) 
         if content is not None and content.driver != DRIVER:
             return f"belongs to the driver {content.driver}, so the claim needs a class of that driver"
         if content is None or not (content.belongs_to(observed.snapshot) and content.progress.is_ready):
-            return "is not ready"
+            error = (
+                "" if content is None or not content.belongs_to(observed.snapshot) else content.progress.error
+            )
+            return f"is not ready: {error}" if error else "is not ready"
         if source is None or not snapshots.is_snapshot_volume(source):
             return "has lost its data"
     elif observed.source_claim is None:

@@ -20,6 +20,7 @@ from orchestra.control.controllers.storage.snapshots.model import (
 from orchestra.objects import volumes
 from orchestra.objects.times import ns_of
 from orchestra.objects.volumes import snapshots
+from orchestra.objects.volumes.versions import FAILURE
 from orchestra.pb import core, storage
 
 # Kubernetes' snapshot-controller adds this finalizer to every content, and leaves its removal to the driver.
@@ -37,6 +38,8 @@ class ContentObserved:
     # The PersistentVolumes with the names `volume_name(content)` and `content.source_volume`.
     volume: storage.PersistentVolume | None = None
     source: storage.PersistentVolume | None = None
+    # Whether the node of `volume` has been deleted from the cluster.
+    is_node_gone: bool = False
 
 
 def volume_name(content: Content) -> str:
@@ -53,10 +56,10 @@ def plan_content(content: Content, observed: ContentObserved) -> Step:
     # A handle that names an ordinary volume must neither expose that volume's data nor erase it.
     volume = observed.volume if observed.volume and snapshots.is_snapshot_volume(observed.volume) else None
     if is_deleted(content.obj):
-        snapshot = observed.snapshot
-        is_in_use = snapshot is not None and content.belongs_to(snapshot) and not is_deleted(snapshot.obj)
         if not is_protected:
             return Step()
+        snapshot = observed.snapshot
+        is_in_use = snapshot is not None and content.belongs_to(snapshot) and not is_deleted(snapshot.obj)
         if not is_in_use:
             if volume is not None and not (content.is_retained or is_deleted(volume)):
                 return Step("delete", volume)
@@ -64,9 +67,15 @@ def plan_content(content: Content, observed: ContentObserved) -> Step:
     elif not is_protected:
         return Step("update", with_finalizer(content.obj, CONTENT_PROTECTION))
     if volume is not None and not is_deleted(volume):
+        annotations = volume.metadata.annotations
+        node = volumes.node_of(volume)
+        if observed.is_node_gone:
+            return _set_unready(content, observed, f"its data is on node {node}, which does not exist")
         if snapshots.source_of(volume):
+            return _set_unready(content, observed, annotations.get(snapshots.COPY_PROBLEM, ""))
+        if FAILURE in annotations:
             return _set_unready(
-                content, observed, volume.metadata.annotations.get(snapshots.COPY_PROBLEM, "")
+                content, observed, f"node {node} cannot provide its data: {annotations[FAILURE]}"
             )
         return _set_ready(content, volume)
     if content.handle or content.given_handle or observed.volume is not None:

@@ -30,7 +30,7 @@ from orchestra.objects.kinds import NODE, ApiObject
 from orchestra.objects.times import format_seconds
 from orchestra.objects.volumes import snapshots
 from orchestra.objects.volumes.snapshots import CLAIM, CONTENT, SNAPSHOT, SNAPSHOT_CLASS
-from orchestra.pb import custom, storage
+from orchestra.pb import core, custom, storage
 from orchestra.store.informer import Informer, latest
 from orchestra.store.volume_caches import VolumeCaches
 
@@ -97,6 +97,7 @@ class SnapshotsReconciler:
         self._unsubscribes = (
             shared.claims.subscribe(self._claim_changed),
             shared.volumes.subscribe(self._volume_changed),
+            self._nodes.subscribe(self._node_changed, replays=False),
         )
 
     def close(self) -> None:
@@ -113,7 +114,7 @@ class SnapshotsReconciler:
             *(ObjectKey(CLAIM, *key_of(each)) for each in claims),
         ]
 
-    # -- what a change queues --------------------------------------------------------------------------
+    # -- handlers of changes ---------------------------------------------------------------------------
 
     def _enqueue(self, kind: str, objects: Iterable[ApiObject]) -> None:
         for obj in objects:
@@ -160,6 +161,10 @@ class SnapshotsReconciler:
         claim = self._storage.claims.get(volume.spec.claimRef.namespace, volume.spec.claimRef.name)
         if claim is not None:
             self._claim_changed(claim, claim)
+
+    def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
+        if old is None or new is None:
+            self._enqueue(CONTENT, self._contents.list())
 
     # -- reconciling -----------------------------------------------------------------------------------
 
@@ -229,11 +234,13 @@ class SnapshotsReconciler:
 
     def _plan_content(self, obj: custom.CustomObject) -> Step:
         content = Content.of(obj)
+        volume = self._storage.volumes.get("", volume_name(content))
         observed = ContentObserved(
             now=self._now(),
             snapshot=self._snapshot(*content.snapshot_key),
-            volume=self._storage.volumes.get("", volume_name(content)),
+            volume=volume,
             source=self._storage.volumes.get("", content.source_volume),
+            is_node_gone=volume is not None and self._nodes.get("", volumes.node_of(volume)) is None,
         )
         return plan_content(content, observed)
 

@@ -26,6 +26,7 @@ from orchestra.objects import volumes
 from orchestra.objects.codec.content import content_of, encoded_content
 from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.volumes import matching, snapshots
+from orchestra.objects.volumes.versions import FAILURE
 from orchestra.pb import core, custom, storage
 
 NOW = "2026-01-01T00:00:00Z"
@@ -181,3 +182,19 @@ def test_a_snapshot_is_released_when_another_driver_has_made_its_content():
     content = with_field(content_with({"volumeHandle": "x"}).obj, "spec.driver", "nfs.csi.k8s.io")
     step = plan_snapshot(snapshot_of_claim("local"), observed(content=Content.of(content)))
     assert (step.verb, list(step.obj.metadata.finalizers)) == ("update", [])
+
+
+@pytest.mark.parametrize(
+    ("annotations", "is_node_gone", "error"),
+    [
+        ({}, True, "its data is on node n1, which does not exist"),
+        ({FAILURE: "data is missing"}, False, "node n1 cannot provide its data: data is missing"),
+    ],
+)
+def test_a_snapshot_whose_data_is_lost_is_not_ready(annotations, is_node_gone, error):
+    volume = snapshot_volume()
+    snapshots.clear_source(volume)
+    volume.metadata.annotations.update(annotations)
+    seen = ContentObserved(NOW, volume=volume, is_node_gone=is_node_gone)
+    status = content_of(plan_content(content_with({"volumeHandle": "pvc-1"}), seen).obj)["status"]
+    assert (status["readyToUse"], status["error"]["message"]) == (False, error)
