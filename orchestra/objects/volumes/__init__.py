@@ -149,6 +149,11 @@ def names_class(claim: storage.PersistentVolumeClaim) -> bool:
     return claim.spec.HasField("storageClassName") or CLASS_ANNOTATION in claim.metadata.annotations
 
 
+def name_for(claim: storage.PersistentVolumeClaim) -> str:
+    """Returns the name of the volume that the built-in provisioner creates for a claim."""
+    return f"pvc-{claim.metadata.uid}"
+
+
 def data_path(volume: storage.PersistentVolume) -> str:
     """Returns the path of a `local` volume, or of a provisioned volume in the form of a CSI volume, or ""."""
     source = volume.spec.persistentVolumeSource

@@ -42,7 +42,7 @@ from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.placement import NEAREST_NODE_EVENT_REASON, unscheduled_message
 from orchestra.objects.pods.readiness import is_marked_node_lost, readiness_gate_statuses
 from orchestra.objects.pods.start_order import SERVICE_LABEL, has_start_order_gate
-from orchestra.objects.volumes import csi
+from orchestra.objects.volumes import csi, snapshots
 from orchestra.objects.volumes.matching import claim_key
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.pod_owners import WORKLOADS
@@ -313,7 +313,11 @@ class CauseChain:
     async def _explain_claim(self, claim: storage.PersistentVolumeClaim, depth: int) -> None:
         volume = self._volume_of(claim)
         state, status, _ = health.of_claim(claim, volume)
-        if state == pb.IDLE:
+        awaited: pb.Step | None
+        if state == pb.IDLE and snapshots.awaits_copy(claim):
+            unfilled = self._find(kinds.PERSISTENT_VOLUME, "", volumes.name_for(claim))
+            awaited = csi_volumes.copy_step(claim, unfilled)
+        elif state == pb.IDLE:
             awaited = csi_volumes.provisioning_step(claim, self._now_ns)
         elif state == pb.WELL and volume is not None and csi.is_csi(volume):
             awaited = csi_volumes.change_step(claim, volume.spec.persistentVolumeSource.csi.driver)

@@ -13,7 +13,7 @@ from orchestra.control.insight.formatting import sentence
 from orchestra.objects import volumes
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.times import ns_of
-from orchestra.objects.volumes import csi
+from orchestra.objects.volumes import csi, snapshots
 from orchestra.pb import core, meta, storage
 from orchestra.pb import insight_v1_pb2 as pb
 
@@ -55,6 +55,23 @@ def provisioning_step(claim: storage.PersistentVolumeClaim, now_ns: int) -> pb.S
     if node := annotations.get(volumes.SELECTED_NODE):
         text += f", for node {node}"
     return _waiting_step(claim.metadata.creationTimestamp, now_ns, f"{text}.", "provisioner", provisioner)
+
+
+def copy_step(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVolume | None) -> pb.Step:
+    """Explains a claim that waits for the built-in provisioner's copy of its data source.
+
+    `volume` is the volume that is being filled for the claim, if it exists yet.
+    """
+    source = " ".join(snapshots.data_source(claim))
+    if volume is None:
+        step = pb.Step(state=pb.BAD, text=f"It waits until the {source} can be copied.")
+        describe = f"orchestra describe pvc {claim.metadata.name} -n {claim.metadata.namespace}"
+        step.advice.add(text="Its Events give the reason.", commands=[describe])
+        return step
+    text = f"The {source} is being copied into its volume on node {volumes.node_of(volume)}."
+    if problem := volume.metadata.annotations.get(snapshots.COPY_PROBLEM):
+        return pb.Step(state=pb.BAD, text=f"{text} {sentence(f'that keeps failing: {problem}')}")
+    return pb.Step(state=pb.BUSY, text=text)
 
 
 def change_step(claim: storage.PersistentVolumeClaim, driver: str) -> pb.Step | None:

@@ -206,7 +206,7 @@ def _ask_for_copy(claim: Claim, node: str) -> BinderStep:
 def new_volume(claim: Claim, storage_class: storage.StorageClass, node: str) -> Volume:
     """Builds the volume for a claim. It is named after the claim's uid, so a retry creates no second one."""
     volume = Volume()
-    volume.metadata.name = f"pvc-{claim.metadata.uid}"
+    volume.metadata.name = volumes.name_for(claim)
     volume.metadata.annotations[volumes.PROVISIONED_BY] = volumes.PROVISIONER
     if volumes.has_unlimited_size(claim):
         volume.metadata.annotations[volumes.UNLIMITED_SIZE] = "true"

@@ -258,7 +258,7 @@ class SnapshotsReconciler:
         return CopyObserved(
             storage_class=shared.class_of(claim),
             node=self._nodes.get("", claim.metadata.annotations.get(volumes.SELECTED_NODE, "")),
-            volume=shared.volumes.get("", f"pvc-{claim.metadata.uid}"),
+            volume=shared.volumes.get("", volumes.name_for(claim)),
             snapshot=snapshot,
             content=content,
             source_claim=source_claim,
