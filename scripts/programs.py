@@ -150,7 +150,6 @@ _NOT_FOR_TESTS = (
     "conformance-suite",
     "csi-sidecars",
     "coredns",
-    "snapshot-api",
     "invalid-packets",
     "monitoring",
     "gateway-suite",

@@ -1,9 +1,16 @@
 """VolumeSnapshots and clones of Orchestra's own volumes, on a cluster of real processes."""
 
+import gzip
+from pathlib import Path
+
+import pytest
+
 from orchestra.base.errors import NotFound
 from orchestra.objects import volumes
 from orchestra.objects.kinds import EVENT, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
 from orchestra.objects.volumes.snapshots import GROUP
+from orchestra.store.objects.bundled import SNAPSHOTS_FOLDER
+from scripts.bundled_definitions import snapshot_files
 from tests.conformance.place import message
 from tests.integration.clusters import cluster_of, until_objects
 from tests.integration.test_volume_copies import Database, is_of_one_moment
@@ -35,11 +42,12 @@ async def is_gone(client, kind, namespace, name):
 
 async def ask_for_copy(db, name, source, node, size="1Gi"):
     """Creates a claim with a data source, and a pod on `node` that uses it."""
-    spec = {
-        "accessModes": ["ReadWriteOnce"],
-        "resources": {"requests": {"storage": size}},
-        "dataSource": source,
-    }
+    await create_claim_and_pod(db, name, node, size, dataSource=source)
+
+
+async def create_claim_and_pod(db, name, node, size="1Gi", **fields):
+    """Creates a claim with these fields, and a pod on `node` that succeeds if the claim has data."""
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}, **fields}
     await db.create(
         {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": name}, "spec": spec}
     )
@@ -70,7 +78,7 @@ async def copied_folder(db, name, node):
     await until(lambda: db.client.get(POD, "default", name), lambda pod: pod.status.phase == "Succeeded")
     claim = await db.client.get(PERSISTENT_VOLUME_CLAIM, "default", name)
     volume = await db.client.get(PERSISTENT_VOLUME, "", claim.spec.volumeName)
-    return db.cluster.data_dir / node / volume.spec.persistentVolumeSource.local.path
+    return db.cluster.data_dir / node / volumes.data_path(volume)
 
 
 async def test_a_snapshot_outlives_its_claim_and_its_objects_as_backup_tools_expect():
@@ -132,3 +140,46 @@ async def test_a_snapshot_outlives_its_claim_and_its_objects_as_backup_tools_exp
         await client.delete(PERSISTENT_VOLUME_CLAIM, "default", "small")
         await until(lambda: is_gone(client, PERSISTENT_VOLUME, "", handle))
         assert not snapshot_folder.parent.exists()
+
+
+@pytest.mark.exhaustive
+async def test_veleros_data_mover_binds_a_volume_of_its_own_to_a_waiting_claim():
+    async with cluster_of(2) as (cluster, client):
+        db = Database(cluster, client)
+        _, there = await db.start("local")
+        labels = {"velero.io/dynamic-pv-restore": "target"}
+        await create_claim_and_pod(db, "target", there, selector={"matchLabels": labels})
+        await until(
+            lambda: client.get(PERSISTENT_VOLUME_CLAIM, "default", "target"),
+            lambda claim: claim.metadata.annotations.get(volumes.SELECTED_NODE) == there,
+        )
+        await ask_for_copy(db, "mover", {"kind": "PersistentVolumeClaim", "name": "data"}, there)
+        folder = await copied_folder(db, "mover", there)
+        name = folder.parent.name
+
+        async def patch_volume(**fields):
+            await client.patch(PERSISTENT_VOLUME, "", name, fields, "merge")
+
+        await patch_volume(spec={"persistentVolumeReclaimPolicy": "Retain"})
+        await client.delete(POD, "default", "mover")
+        await client.delete(PERSISTENT_VOLUME_CLAIM, "default", "mover")
+        await until(lambda: is_gone(client, PERSISTENT_VOLUME_CLAIM, "default", "mover"))
+        await client.patch(
+            PERSISTENT_VOLUME_CLAIM, "default", "target", {"spec": {"volumeName": name}}, "merge"
+        )
+        reference = {"name": "target", "uid": None, "apiVersion": None, "kind": None}
+        await patch_volume(metadata={"labels": labels}, spec={"claimRef": reference})
+        await until(
+            lambda: client.get(PERSISTENT_VOLUME, "", name), lambda found: found.status.phase == "Bound"
+        )
+        await patch_volume(spec={"persistentVolumeReclaimPolicy": "Delete"})
+        assert await copied_folder(db, "target", there) == folder
+
+
+@pytest.mark.exhaustive
+def test_the_bundled_definitions_are_those_of_the_pinned_release():
+    bundled = {
+        path.name: gzip.decompress(path.read_bytes()) if path.suffix == ".gz" else path.read_bytes()
+        for path in Path(SNAPSHOTS_FOLDER).iterdir()
+    }
+    assert bundled == snapshot_files()
