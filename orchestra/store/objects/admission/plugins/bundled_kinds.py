@@ -27,7 +27,7 @@ _PAGE_SIZE: Final = 200
 
 
 class BundledKindTakeover(Plugin["apiextensions.CustomResourceDefinition"]):
-    """Refuses a CRD that changes the kind or scope of existing objects, or lacks a field of their specs.
+    """Refuses a CRD that changes the kind or scope of existing objects, or lacks one of their fields.
 
     A lost field can be a protection, such as a Gateway's validation of client certificates.
     bundled_kind: returns the kind that a CRD of this name would take over, or None.
@@ -52,7 +52,7 @@ class BundledKindTakeover(Plugin["apiextensions.CustomResourceDefinition"]):
             check = partial(_first_problem, kind, definition, stored)
             if problem := await run_in_thread_if_long(is_long=True, step=check):
                 raise request.forbidden(
-                    f"it would replace the built-in definition of {kind.kind}s, but {problem}. Install a "
+                    f"it would replace the built-in definition of {kind.kind}, but {problem}. Install a "
                     "newer release of this definition, or leave it out (helm install --skip-crds)"
                 )
             start = stored[-1].key + b"\0"
@@ -68,7 +68,9 @@ def _first_problem(kind: Kind, definition: "CustomDefinition", stored: Iterable[
         name = f"{obj.metadata.namespace}/{obj.metadata.name}".removeprefix("/")
         # An object whose version the definition lacks is read as if it had another version.
         version = definition.versions.get(obj.apiVersion, definition.storage)
+        fields = content_of(obj)
         # The status is left out, because its controller writes it again.
-        if unknown := version.schema.prune({"spec": content_of(obj).get("spec")}):
+        fields.pop("status", None)
+        if unknown := version.schema.prune(fields):
             return f'it lacks the field {unknown[0].field}, which "{name}" uses'
     return ""

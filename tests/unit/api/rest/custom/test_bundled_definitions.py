@@ -1,4 +1,4 @@
-"""The Gateway API's kinds are served without CustomResourceDefinitions, and a user's own CRD takes precedence."""
+"""The bundled kinds are served without CustomResourceDefinitions, and a user's own CRD takes precedence."""
 
 import pytest
 
@@ -100,3 +100,21 @@ async def test_the_bundled_definition_returns_when_the_installed_one_is_gone(res
     )
     assert await served() == (True, ["refgrant"])
     await good(rest, "POST", GRANTS, grant("valid", **SPEC))
+
+
+@pytest.mark.parametrize(("fields", "code"), [(["driver", "deletionPolicy"], 201), (["driver"], 403)])
+async def test_the_fields_of_a_kind_without_a_spec_are_checked(rest, fields, code):
+    group = "snapshot.storage.k8s.io"
+    used = {"apiVersion": f"{group}/v1", "kind": "VolumeSnapshotClass", "metadata": {"name": "used"}}
+    await good(
+        rest,
+        "POST",
+        f"/apis/{group}/v1/volumesnapshotclasses",
+        used | {"driver": "a", "deletionPolicy": "Delete"},
+    )
+    definition = manifest(kind="VolumeSnapshotClass", group=group, scope="Cluster")
+    definition["metadata"] = own_definition()["metadata"] | {"name": f"volumesnapshotclasses.{group}"}
+    definition["spec"]["names"]["plural"] = "volumesnapshotclasses"
+    schema = {"type": "object", "properties": {name: {"type": "string"} for name in fields}}
+    definition["spec"]["versions"][0]["schema"] = {"openAPIV3Schema": schema}
+    assert (await rest.ask("POST", DEFINITIONS, definition)).status == code
