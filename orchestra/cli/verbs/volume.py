@@ -145,7 +145,7 @@ def _volume_row(volume: storage.PersistentVolume) -> list[str]:
         status = f"getting a copy of {source}" + (f": waiting, {problem}" if problem else "")
     is_snapshot = snapshots.is_snapshot_volume(volume)
     if is_snapshot:
-        status += f", holds the VolumeSnapshot data {volume.metadata.name}"
+        status += f", data of a VolumeSnapshot ({volume.metadata.name})"
     return [
         spec.claimRef.namespace,
         "<none>" if is_snapshot else spec.claimRef.name,

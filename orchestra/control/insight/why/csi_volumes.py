@@ -64,10 +64,8 @@ def copy_step(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVo
     """
     source = " ".join(snapshots.data_source(claim))
     if volume is None:
-        step = pb.Step(state=pb.BAD, text=f"It waits until the {source} can be copied.")
-        describe = f"orchestra describe pvc {claim.metadata.name} -n {claim.metadata.namespace}"
-        step.advice.add(text="Its Events give the reason.", commands=[describe])
-        return step
+        # The claim's Events, which are shown with this step, give the reason.
+        return pb.Step(state=pb.BAD, text=f"It waits until the {source} can be copied.")
     text = f"The {source} is being copied into its volume on node {volumes.node_of(volume)}."
     if problem := volume.metadata.annotations.get(snapshots.COPY_PROBLEM):
         return pb.Step(state=pb.BAD, text=f"{text} {sentence(f'that keeps failing: {problem}')}")
