@@ -59,7 +59,7 @@ def plan_content(content: Content, observed: ContentObserved) -> Step:
         if not is_protected:
             return Step()
         snapshot = observed.snapshot
-        is_in_use = snapshot is not None and content.belongs_to(snapshot) and not is_deleted(snapshot.obj)
+        is_in_use = snapshot is not None and content.belongs_to(snapshot) and snapshot.needs_content
         if not is_in_use:
             if volume is not None and not (content.is_retained or is_deleted(volume)):
                 return Step("delete", volume)

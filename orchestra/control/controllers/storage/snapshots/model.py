@@ -20,6 +20,10 @@ API_VERSION: Final = f"{GROUP}/v1"
 DRIVER: Final = volumes.PROVISIONER
 DEFAULT_CLASS: Final = "snapshot.storage.kubernetes.io/is-default-class"
 
+# Kubernetes' snapshot-controller removes this finalizer from a deleted snapshot once it has written the
+# content.
+SOURCE_PROTECTION: Final = "snapshot.storage.kubernetes.io/volumesnapshot-as-source-protection"
+
 Json: TypeAlias = Mapping[str, object]
 # Returns the kind of the snapshot API that has this name.
 KindNamed: TypeAlias = Callable[[str], Kind[custom.CustomObject]]
@@ -81,6 +85,15 @@ class Snapshot:
     def content_name(self) -> str:
         """The name of its content. Kubernetes' snapshot-controller chooses the same, so both can run."""
         return self.given_content or f"snapcontent-{self.obj.metadata.uid}"
+
+    @property
+    def needs_content(self) -> bool:
+        """Whether its content must stay.
+
+        After a deletion, Kubernetes' snapshot-controller acts first. If the content disappears while that
+        controller writes it, the content stays in its cache, and it never removes its finalizers.
+        """
+        return not is_deleted(self.obj) or SOURCE_PROTECTION in self.obj.metadata.finalizers
 
 
 @dataclass(frozen=True, slots=True)

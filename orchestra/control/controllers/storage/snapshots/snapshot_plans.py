@@ -102,6 +102,8 @@ def _plan_deletion(snapshot: Snapshot, observed: SnapshotObserved) -> Step:
     if observed.waiting_claims:
         message = f'the snapshot stays until the claim "{min(observed.waiting_claims)}" has its volume'
         return Step(event=("Warning", "SnapshotDeletePending", message))
+    if snapshot.needs_content:
+        return Step()
     content = observed.content
     if content and content.belongs_to(snapshot) and not (content.is_retained or is_deleted(content.obj)):
         return Step("delete", content.obj)

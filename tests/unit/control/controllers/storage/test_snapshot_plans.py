@@ -11,6 +11,7 @@ from orchestra.control.controllers.storage.snapshots.content_plans import (
 )
 from orchestra.control.controllers.storage.snapshots.model import (
     DRIVER,
+    SOURCE_PROTECTION,
     Content,
     Snapshot,
     SnapshotClass,
@@ -198,3 +199,14 @@ def test_a_snapshot_whose_data_is_lost_is_not_ready(annotations, is_node_gone, e
     seen = ContentObserved(NOW, volume=volume, is_node_gone=is_node_gone)
     status = content_of(plan_content(content_with({"volumeHandle": "pvc-1"}), seen).obj)["status"]
     assert (status["readyToUse"], status["error"]["message"]) == (False, error)
+
+
+@pytest.mark.parametrize(("finalizers", "verb"), [([SOURCE_PROTECTION], ""), ([], "delete")])
+def test_a_deleted_snapshot_keeps_its_content_until_kubernetes_controller_has_acted(finalizers, verb):
+    snapshot = snapshot_of_claim()
+    snapshot.obj.metadata.deletionTimestamp.seconds = 1
+    snapshot.obj.metadata.finalizers.extend(finalizers)
+    source = {"volumeHandle": "pvc-1"}
+    assert plan_snapshot(snapshot, observed(content=content_with(source))).verb == verb
+    seen = ContentObserved(NOW, snapshot=snapshot, volume=snapshot_volume())
+    assert (plan_content(content_with(source, is_deleted=True), seen).verb == "delete") == bool(verb)
