@@ -111,8 +111,8 @@ async def _volume_to_restore(
             raise
         if saved.volume.startswith(snapshots.VOLUME_PREFIX):
             session.print_line(
-                f"persistentvolume {saved.volume} is a VolumeSnapshot, and is left as it is: to get its saved "
-                f"data, create the {title} with a pod, and name it here"
+                f"persistentvolume {saved.volume} is a VolumeSnapshot, and is left as it is: to get its "
+                f"saved data, create the {title} with a pod, and name it here"
             )
         else:
             session.print_line(

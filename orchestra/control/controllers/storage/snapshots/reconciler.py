@@ -189,7 +189,8 @@ class SnapshotsReconciler:
             # Another worker, or Kubernetes' snapshot-controller, was faster. Its write queues the key again.
             return DONE
         if key.kind == SNAPSHOT and step.verb == "status":
-            assert isinstance(obj, custom.CustomObject) and isinstance(step.obj, custom.CustomObject)
+            assert isinstance(obj, custom.CustomObject)
+            assert isinstance(step.obj, custom.CustomObject)
             change = error_change(Snapshot.of(obj).status, Snapshot.of(step.obj).status)
             self._error_changes[obj.metadata.uid] = change
         if step.event is not None:
