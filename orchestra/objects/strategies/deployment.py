@@ -60,7 +60,7 @@ DOCS = {
         "observedGeneration": "The latest generation that the controller has processed.",
         "readyReplicas": "Ready pods.",
         "replicas": "Existing pods, of all templates.",
-        "terminatingReplicas": "Not set. In Kubernetes 1.34, this field is behind an alpha feature gate.",
+        "terminatingReplicas": "Terminating pods.",
         "unavailableReplicas": "Pods that are missing or not available.",
         "updatedReplicas": "Pods that use the current template.",
     },

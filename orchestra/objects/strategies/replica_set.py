@@ -43,7 +43,7 @@ DOCS = {
         "observedGeneration": "The latest generation that the controller has processed.",
         "readyReplicas": "Ready pods.",
         "replicas": "Existing pods.",
-        "terminatingReplicas": "Not set. In Kubernetes 1.34, this field is behind an alpha feature gate.",
+        "terminatingReplicas": "Terminating pods.",
     },
 }
 

@@ -188,7 +188,9 @@ class ReplicasReconciler:
         for pods, sign in ((changes.created, 1), (deleted, -1)):
             if pods:
                 active = active.plus(replica_sets.counts_of(owner, pods, planned_ns), sign)
-        status = replica_sets.status(owner, active, failure, self._clock.wall_ns())
+        # The pods that were already terminating, and those that this reconcile has deleted but that remain.
+        terminating = len(plan.terminating) + len(changes.terminating)
+        status = replica_sets.status(owner, active, terminating, failure, self._clock.wall_ns())
         key = key_of(owner)
         is_changed = status != owner.status
         # A complete plan's status is written at once. If the throttle refuses a write, it queues the key

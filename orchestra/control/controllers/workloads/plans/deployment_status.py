@@ -94,10 +94,11 @@ def status_with_counts(
         "availableReplicas": available,
         "unavailableReplicas": max(0, sum(draft.size for draft in drafts) - available),
     }
-    # These fields are left unset if they are 0.
+    # These fields are left unset if they are 0, whereas terminatingReplicas is always set.
     for field, value in values.items():
         if value:
             setattr(status, field, value)
+    status.terminatingReplicas = sum(each.terminatingReplicas for each in statuses)
     if old.HasField("collisionCount"):
         status.collisionCount = old.collisionCount
     status.conditions.extend(old.conditions)

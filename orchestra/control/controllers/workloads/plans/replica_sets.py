@@ -118,6 +118,8 @@ class ReplicasPlan:
     # The active pods. Empty if the input had `uniform_counts` in their place.
     active: tuple[core.Pod, ...]
     counts: PodCounts
+    # The pods that have a deletionTimestamp but have not finished yet.
+    terminating: tuple[core.Pod, ...]
     # The wall time at which the next ready pod becomes available.
     requeue_at_ns: int | None
 
@@ -198,6 +200,7 @@ def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan
         complete=missing <= 0 and counts.ready == counts.replicas,
         active=tuple(active),
         counts=counts,
+        terminating=tuple(terminating),
         requeue_at_ns=min((at for at in available_times if at is not None), default=None),
     )
 
@@ -293,13 +296,9 @@ def counts_of(owner: ReplicaSetLike, active: Sequence[core.Pod], now_ns: int) ->
 
 
 def status(
-    owner: ReplicaSetLike, active: PodCounts, failure: ReplicaFailure | None, now_ns: int
+    owner: ReplicaSetLike, active: PodCounts, terminating: int, failure: ReplicaFailure | None, now_ns: int
 ) -> ReplicasStatus:
-    """Returns the owner's new status, which equals `owner.status` if nothing has changed.
-
-    As in Kubernetes 1.34, terminatingReplicas stays unset. Updating it whenever a pod disappears would cause
-    conflicts for clients that update the owner right after they have scaled it down.
-    """
+    """Returns the owner's new status, which equals `owner.status` if nothing has changed."""
     old = owner.status
     new = type(old)()
     new.replicas = active.replicas
@@ -312,6 +311,8 @@ def status(
     for name, count in counts.items():
         if count:
             setattr(new, name, count)
+    if isinstance(new, apps.ReplicaSetStatus):
+        new.terminatingReplicas = terminating
     copy_conditions(new, old, failure, now_ns)
     return new
 

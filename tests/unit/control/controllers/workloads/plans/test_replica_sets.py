@@ -48,8 +48,8 @@ def created(owner: apps.ReplicaSet, pods: list[core.Pod]) -> int:
     return len(plans.plan(ReplicasObserved(owner, pods), 1000 * S).actions.create)
 
 
-def status_of(of, active, failure, now_ns):
-    return plans.status(of, plans.counts_of(of, active, now_ns), failure, now_ns)
+def status_of(of, active, terminating, failure, now_ns):
+    return plans.status(of, plans.counts_of(of, active, now_ns), len(terminating), failure, now_ns)
 
 
 def test_an_at_most_one_pod_is_replaced_only_when_it_is_gone() -> None:
@@ -104,32 +104,31 @@ def test_requeues_when_the_next_pod_becomes_available() -> None:
     pods = [pod("a", ready_at=100), pod("b", ready_at=95), pod("c", ready_at=None)]
     plan = plans.plan(ReplicasObserved(owner(min_ready=10), pods), 106 * S)
     assert plan.requeue_at_ns == 110 * S
-    status = status_of(owner(min_ready=10), plan.active, None, 106 * S)
+    status = status_of(owner(min_ready=10), plan.active, plan.terminating, None, 106 * S)
     assert (status.readyReplicas, status.availableReplicas) == (2, 1)
 
 
 def test_status() -> None:
     old = owner()
-    full, bare = pod("a"), pod("b", ready_at=None)
+    full, bare, leaving = pod("a"), pod("b", ready_at=None), pod("c", leaving=True)
     full.metadata.labels["tier"] = "front"
-    status = status_of(old, [full, bare], None, 200 * S)
+    status = status_of(old, [full, bare], [leaving], None, 200 * S)
     assert (status.replicas, status.fullyLabeledReplicas, status.readyReplicas) == (2, 1, 1)
-    assert (status.availableReplicas, status.observedGeneration) == (1, 7)
-    assert not status.HasField("terminatingReplicas")
+    assert (status.availableReplicas, status.terminatingReplicas, status.observedGeneration) == (1, 1, 7)
     old.status.CopyFrom(status)
-    assert status_of(old, [full, bare], None, 300 * S) == status
-    failed = status_of(old, [full], ReplicaFailure("FailedCreate", "quota"), 300 * S)
+    assert status_of(old, [full, bare], [leaving], None, 300 * S) == status
+    failed = status_of(old, [full], [], ReplicaFailure("FailedCreate", "quota"), 300 * S)
     assert [(c.type, c.status, c.reason) for c in failed.conditions] == [
         ("ReplicaFailure", "True", "FailedCreate")
     ]
     old.status.CopyFrom(failed)
-    assert status_of(old, [full], ReplicaFailure("FailedCreate", "quota"), 400 * S) == failed
-    assert not status_of(old, [full], None, 400 * S).conditions
+    assert status_of(old, [full], [], ReplicaFailure("FailedCreate", "quota"), 400 * S) == failed
+    assert not status_of(old, [full], [], None, 400 * S).conditions
 
 
 def test_zero_counts_are_absent() -> None:
     """As in Kubernetes' JSON: readyReplicas is absent, replicas is 0."""
-    status = status_of(owner(), [], None, 0)
+    status = status_of(owner(), [], [], None, 0)
     assert status.HasField("replicas")
     assert not status.HasField("readyReplicas")
 
@@ -167,9 +166,9 @@ def test_the_condition_tells_the_newest_cause_of_the_back_off() -> None:
         return ReplicaFailure(backoff.REASON, backoff.message_of(cause))
 
     old = owner(1)
-    first = status_of(old, [], back_off("node n1: OutOfcpu"), 100 * S)
+    first = status_of(old, [], [], back_off("node n1: OutOfcpu"), 100 * S)
     old.status.CopyFrom(first)
-    second = status_of(old, [], back_off("node n2: OutOfcpu"), 200 * S)
+    second = status_of(old, [], [], back_off("node n2: OutOfcpu"), 200 * S)
     [condition] = second.conditions
     assert (condition.reason, condition.lastTransitionTime.seconds) == ("BackOff", 100)
     assert backoff.cause_from_message(condition.message) == "node n2: OutOfcpu"
