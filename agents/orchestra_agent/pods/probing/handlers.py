@@ -36,6 +36,8 @@ from orchestra_agent.runtime.contract import ExecResult, Runtime, RuntimeFailure
 
 # The names of HealthCheckResponse.status by number.
 _GRPC_HEALTH_STATUSES = ("UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN")
+# If the agent notices a probe's timeout this much too late, then the agent or its machine has been stalled.
+_STALL_SECONDS = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,8 +98,10 @@ class HandlerRunner:
 
     async def probe(self, handler: core.ProbeHandler, timeout_s: float) -> ProbeOutcome:
         """Runs a probe, for at most `timeout_s` seconds."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + timeout_s
         try:
-            async with asyncio.timeout(timeout_s):
+            async with asyncio.timeout_at(deadline):
                 if handler.HasField("exec"):
                     return await self._probe_exec(handler.exec.command, timeout_s)
                 if handler.HasField("httpGet"):
@@ -115,6 +119,9 @@ class HandlerRunner:
                     return await asyncio.to_thread(run_in_namespace, check)
                 return await check
         except TimeoutError:
+            if loop.time() - deadline > _STALL_SECONDS:
+                # The container may have answered in time, and must not be restarted for the node's stall.
+                return ProbeOutcome(False, "the node was stalled during the probe", errored=True)
             return _timed_out(handler.exec.command, timeout_s)
         except HttpFailure as failure:
             return ProbeOutcome(passed=False, message=str(failure))

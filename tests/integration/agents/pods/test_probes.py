@@ -2,14 +2,18 @@
 
 import asyncio
 import socket
+import time
 from functools import partial
 from typing import Any
+
+import pytest
 
 from orchestra.base.units import NS_PER_SECOND as NS
 from orchestra.pb import core
 from orchestra_agent.pod_model.lifecycle.events import ProbeResult
 from orchestra_agent.pod_model.lifecycle.plans import ProbeType
 from orchestra_agent.pod_model.spec.environment import HostPort
+from orchestra_agent.pods.probing import handlers
 from orchestra_agent.pods.probing.handlers import HandlerRunner
 from orchestra_agent.pods.probing.probes import Prober
 from orchestra_agent.runtime.contract import ExecResult
@@ -80,7 +84,21 @@ async def test_liveness_probe_begins_after_a_period() -> None:
     assert asyncio.get_running_loop().time() - began >= 1
 
 
-async def test_timeout_has_the_same_message_from_agent_and_spawner() -> None:
+async def test_a_timeout_during_a_stall_of_the_agent_does_not_count(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(handlers, "_STALL_SECONDS", 0.01)
+    handler = core.ProbeHandler()
+    # Only exec handlers use the runtime.
+    runtime: Any = None
+    with listener() as server:
+        handler.httpGet.port.intVal = server.getsockname()[1]
+        asyncio.get_running_loop().call_soon(time.sleep, 0.05)
+        outcome = await HandlerRunner(runtime, "u/c/1", "127.0.0.1", ()).probe(handler, 0.01)
+    assert (outcome.passed, outcome.errored) == (False, True)
+
+
+async def test_timeout_has_the_same_message_from_agent_and_spawner(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(handlers, "_STALL_SECONDS", SECONDS)
+
     class Slow:
         async def exec_sync(self, *_: object) -> ExecResult:
             return await asyncio.get_running_loop().create_future()
