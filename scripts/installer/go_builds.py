@@ -135,22 +135,24 @@ def _csi_sidecars() -> None:
     """
     module = ROOT / "scripts/official/csi_programs"
     folder = TOOLS / "csi-sidecars"
+    provisioner = module.with_name("csi_provisioner")
     suite = module.with_name("suite")
 
     def build() -> None:
         provide("go")
         say(
-            "building the CSI sidecars (once; after the conformance suite, it takes about two minutes of a core)"
+            "building the CSI sidecars (once; after the conformance suite, it takes about five minutes of a core)"
         )
         flags = (f"-gcflags=all={_UNOPTIMIZED}", "-ldflags=-s -w", "-o", f"{folder}/")
         _go(module, "build", *flags, "tool")
+        _go(provisioner, "build", *flags, "tool")
         _go(suite, "build", *flags, "k8s.io/kubernetes/test/images/sample-device-plugin")
         source = run("go", "list", "-m", "-f", "{{.Dir}}", "k8s.io/kubernetes", cwd=suite).splitlines()[-1]
         add_on = folder / "snapshot-add-on"
         shutil.rmtree(add_on, ignore_errors=True)
         run("cp", "-R", "--no-preserve=mode", Path(source, "cluster/addons/volumesnapshots"), add_on)
 
-    make_once(folder.name, module.iterdir(), build)
+    make_once(folder.name, [*module.iterdir(), *provisioner.iterdir()], build)
 
 
 def _cert_manager() -> None:

@@ -21,7 +21,7 @@ SIDECARS = TOOLS / "csi-sidecars"
 HOSTPATH_DRIVER = TOOLS / "hostpathplugin"
 _PREFIX = "conformance-registry-drivers-"
 _UNUSED_SECONDS = 24 * 3600
-# For each program: the tag that the manifests name. `csi_programs/go.mod` has the version that is built.
+# For each program: the tag that the manifests name. The Go modules `csi_*` pin newer versions.
 _SIDECAR_TAGS = {
     "csi-attacher": "v4.8.0",
     "csi-node-driver-registrar": "v2.13.0",

@@ -56,7 +56,6 @@ _LEFT_OUT = {
     "[Feature:OffByDefault]": "needs a beta feature gate that Kubernetes 1.34 has off",
     "[Feature:volumegroupsnapshot]": "needs other manifests, which turn on the sidecars' group snapshots",
     " with v1beta": "needs a beta version of resource.k8s.io, which Kubernetes 1.34 does not serve by default",
-    "[Feature:VolumeAttributesClass]": "needs storage.k8s.io/v1beta1, which Kubernetes 1.34 has off",
     "with any volume data source": "needs the images of a volume populator and its validator",
 }
 # Orchestra has these alpha features, so their specs run although they have the labels in `_GATE_LABELS`.
