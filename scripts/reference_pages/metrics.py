@@ -23,6 +23,12 @@ _MASTERS: Final = "Masters"
 _AGENTS: Final = "Agents"
 _BOTH: Final = "Masters and agents"
 _HEALTH: Final = "Health checks"
+_SCHEDULER: Final = "The scheduler"
+_QUEUES: Final = "The controllers' work queues"
+_STORE: Final = "The store"
+_RULES: Final = "Service rules"
+_DNS: Final = "DNS"
+_WHILE_WANTED: Final = "while a monitoring stack has\n[a Service for it](../how-to/monitoring-charts.md#targets)"
 _MASTER_TERMS: Final = """\
 - The *store* is the database of all API objects, like etcd. The masters replicate it with Raft, and its
   *revision* is a counter that grows with each write.
@@ -39,8 +45,13 @@ _MASTER_TERMS: Final = """\
   `admit` (mutating) or `validating`. `outcome` is `allowed`, `denied`, `failed`, or `ignored` if the call
   failed but the request was let through. `rejected` is `true` for `denied` and `failed`, and otherwise
   `false`.
+- The label `verb` is kube-apiserver's: `GET`, `LIST`, `WATCH`, `POST`, `PUT`, `PATCH`, `APPLY`, `DELETE`, or
+  `CONNECT` for logs, exec and proxies. It is `OTHER` for a path that is no resource of this master. `scope`
+  is `resource`, `namespace` or `cluster`.
 - The `apiserver_flowcontrol_*` metrics are those of Kubernetes' API Priority and Fairness.
 - The *metrics of pods* are the `kube_pod_*` metrics. All are omitted while the cluster has too many pods.
+- A scraper that also has kube-state-metrics
+  [gets no `kube_*` metrics](../how-to/monitoring-charts.md#nothing-is-counted-twice).
 - A gauge that is "1 while" something holds is absent at other times, not 0.
 - The label `part` is the name of a background task."""
 _INTRODUCTIONS: Final = {
@@ -61,6 +72,17 @@ _INTRODUCTIONS: Final = {
     _HEALTH: "Masters and agents serve these at `/metrics/slis` of their APIs. They report the checks behind the health\n"
     "endpoints, such as `/readyz`. The label `name` is the check, `type` is the endpoint (`healthz`,\n"
     "`livez` or `readyz`), and `status` is `success` or `error`.",
+    _SCHEDULER: f"The leader serves these at kube-scheduler's port, 10259, {_WHILE_WANTED}. `queue` is `active`,\n"
+    "`backoff` or `unschedulable`, and `result` is `scheduled`, `unschedulable` or `error`.",
+    _QUEUES: f"The leader serves these at kube-controller-manager's port, 10257, {_WHILE_WANTED}. `name` is the\n"
+    "controller. The queues of the controllers that Kubernetes runs in kube-apiserver, such as `crd-naming`, are\n"
+    "at the leader's API port instead. A queue is measured from its first scrape on.",
+    _STORE: f"Each master serves these at etcd's port, 2381, {_WHILE_WANTED}. A *member* is one master's\n"
+    "part of the store's Raft group. `To` and `From` are the ids of other members.",
+    _RULES: f"An agent serves these at kube-proxy's port, 10249, {_WHILE_WANTED}. A *sync* writes\n"
+    "all pending changes of Services to the node's nftables rules.",
+    _DNS: f"An agent serves these at CoreDNS' port, 9153, {_WHILE_WANTED}. The *cache* has\n"
+    "encoded replies. Its `type` is `success` for a reply with an answer, and otherwise `denial`.",
 }
 _CADVISOR_LABELS: Final = """\
 A sample with an empty `container` label is for a whole pod, or for the node if `pod` is empty too. `id` is a
@@ -69,6 +91,11 @@ quota, and *the disk* is the file system of the agent's data directory."""
 # The section for the metrics of the modules with each prefix. The first match counts.
 _SECTIONS: Final = {
     "agents/orchestra_agent/server/http/health.py": _HEALTH,
+    "orchestra/control/scheduling/": _SCHEDULER,
+    "orchestra/control/controllers/": _QUEUES,
+    "orchestra/master/store_metrics.py": _STORE,
+    "agents/orchestra_agent/network/component_metrics/rules_meter.py": _RULES,
+    "agents/orchestra_agent/network/component_metrics/dns_meter.py": _DNS,
     "agents/": _AGENTS,
     "orchestra/aio/prometheus.py": _BOTH,
     "orchestra/api/rest/healthz.py": _HEALTH,
