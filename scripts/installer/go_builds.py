@@ -228,13 +228,22 @@ def _ingress_nginx() -> None:
     make_once(folder.name, module.iterdir(), build)
 
 
+def _prometheus(module: Path, *flags: object) -> None:
+    """Builds Prometheus with the discovery of Kubernetes alone. That of the clouds is most of its code."""
+    path = "github.com/prometheus/prometheus"
+    source = Path(run("go", "list", "-m", "-f", "{{.Dir}}", path, cwd=module).splitlines()[-1])
+    with tempfile.TemporaryDirectory(dir=TOOLS) as work:
+        main = Path(work, "main.go")
+        text = (source / "cmd/prometheus/main.go").read_text()
+        main.write_text(text.replace(f'"{path}/plugins"', f'"{path}/discovery/kubernetes"'))
+        _go(module, "build", *flags, main)
+
+
 def _monitoring() -> None:
     """Builds the programs of the monitoring charts, and unpacks Debian's Alertmanager and node-exporter."""
     modules = [ROOT / "scripts/official/monitoring" / name for name in ("programs", "metrics_server")]
     folder = TOOLS / "monitoring"
     flags = (f"-gcflags=all={_UNOPTIMIZED}", "-ldflags=-s -w")
-    # These leave out Prometheus' discovery of every cloud, which is most of its code.
-    tags = "-tags=remove_all_sd,enable_kubernetes_sd"
 
     def build() -> None:
         if not shutil.which("apt-get"):
@@ -242,7 +251,8 @@ def _monitoring() -> None:
         provide("go")
         say("building Prometheus, its operator and two exporters (once; about ten minutes of a core)")
         for module in modules:
-            _go(module, "build", *flags, tags, "-o", f"{folder}/", "tool")
+            _go(module, "build", *flags, "-o", f"{folder}/", "tool")
+        _prometheus(modules[0], *flags, "-o", folder / "prometheus")
         if os.geteuid() == 0:
             run(*APT, "update")
         with tempfile.TemporaryDirectory(dir=TOOLS) as work:

@@ -150,7 +150,6 @@ async def test_ports_open_with_their_services_and_close_with_them() -> None:
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("processes", [1, 3])
 async def test_targets_follow_the_leader(processes: int) -> None:
-    """The masters share one address here, so the next leader has to take over the ports."""
     flags = [PATIENT, f"--processes={processes}"]
     async with (
         cluster_of(1, masters=3, keep=False, master_flags=flags) as (cluster, client),
@@ -159,16 +158,18 @@ async def test_targets_follow_the_leader(processes: int) -> None:
         token = await scraper.token("own-job", READ_METRICS)
         for component in MASTER_COMPONENTS:
             await scraper.add_service(component)
-        for is_after_failover in (False, True):
-            if is_after_failover:
-                lost = await cluster.leader()
-                cluster.kill_machine(lost)
-                await cluster.leader(but=lost.name)
-            (target,) = await until(lambda: scraper.targets(CONTROLLER_MANAGER))
+        for running in (3, 2):
+            leader = await cluster.leader()
+            if running == 2:
+                cluster.kill_machine(leader)
+                leader = await cluster.leader(but=leader.name)
+            server = cluster.servers[leader.name]
+            target = f"{server.partition(':')[0]}:{CONTROLLER_MANAGER.port}"
+            await until(lambda: scraper.targets(CONTROLLER_MANAGER), [target].__eq__)
             assert "replicaset" in (await scraper.scrape(target, token)).values_of("workqueue_depth", "name")
-            (target,) = await until(lambda: scraper.targets(ETCD))
-            store = await scraper.scrape(target)
-            assert store.total("etcd_server_has_leader") == 1
-            assert store.total("etcd_network_peer_received_bytes_total") > 0
-            api = await scraper.scrape(cluster.servers[(await cluster.leader()).name], token)
+            members = await until(lambda: scraper.targets(ETCD), lambda found, n=running: len(found) == n)
+            stores = [await scraper.scrape(each) for each in members]
+            assert sum(each.total("etcd_server_is_leader") for each in stores) == 1
+            assert all(each.total("etcd_network_peer_received_bytes_total") > 0 for each in stores)
+            api = await scraper.scrape(server, token)
             assert api.total("kubernetes_build_info") == api.total("etcd_server_is_leader") == 1

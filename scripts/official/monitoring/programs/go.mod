@@ -6,7 +6,6 @@ go 1.26
 tool (
 	github.com/prometheus-operator/prometheus-operator/cmd/operator
 	github.com/prometheus-operator/prometheus-operator/cmd/prometheus-config-reloader
-	github.com/prometheus/prometheus/cmd/prometheus
 	k8s.io/kube-state-metrics/v2
 )
 
