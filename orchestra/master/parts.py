@@ -76,11 +76,18 @@ class MasterParts:
         # Takes part in the leader election, and runs the control plane while this master leads. It is None
         # until this process has imported the control plane's modules.
         self.runner: LeaderRunner | None = None
+        # Each adds metrics to a scrape of this process. The control plane adds one for as long as it exists.
+        self.metrics_sources: list[Callable[[Metrics], None]] = [backend.add_metrics]
 
     def actors(self) -> Sequence[ActorStatus]:
         """Returns the status of all actors of this process."""
         control_plane = self.runner.actors() if self.runner is not None else ()
         return (*self.supervisor.status(), *control_plane, *self.extra_actors())
+
+    def add_metrics(self, metrics: "Metrics") -> None:
+        """Adds the metrics of the store and the control plane to a scrape."""
+        for add in self.metrics_sources:
+            add(metrics)
 
     async def own_metrics(self) -> "Metrics":
         """Returns the metrics of this process, with those of its REST API."""

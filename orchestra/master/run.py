@@ -237,7 +237,7 @@ async def assemble(
             actors=parts.actors,
             # The actors of the parent process, if this is a child process.
             other_actors=lambda: parts.parent_actors(),  # noqa: PLW0108 - the attribute is replaced later
-            add_metrics=backend.add_metrics,
+            add_metrics=parts.add_metrics,
             loop_monitor=loop_monitor,
             cluster_address=settings.cluster_address,
         )

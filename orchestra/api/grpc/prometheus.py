@@ -21,7 +21,6 @@ from orchestra.objects.kinds import (
     MUTATING_WEBHOOK_CONFIGURATION,
     NODE,
     POD,
-    SERVICE,
     Kind,
     ObjectT,
 )
@@ -93,7 +92,7 @@ async def master_metrics(
 
 
 def _add_controllers(metrics: Metrics, informers: Informers) -> None:
-    """Adds what kube-apiserver reports about its controllers, and whether kube-state-metrics is installed."""
+    """Adds what kube-apiserver reports about the controllers that it runs."""
     # Imported here, because only the leader has loaded the controllers.
     from orchestra.control.controllers.framework.queue_metrics import add_queue_metrics
 
@@ -105,9 +104,6 @@ def _add_controllers(metrics: Metrics, informers: Informers) -> None:
                 "aggregator_unavailable_apiservice", "Whether the server of an APIService is unavailable.",
                 int(condition.status != "True"), name=api.metadata.name,
             )  # fmt: skip
-    services = informers.of(SERVICE).iterate_sync()
-    if any(each.metadata.labels.get("app.kubernetes.io/name") == "kube-state-metrics" for each in services):
-        metrics.gauge("orchestra_kube_state_metrics_found", "1 while kube-state-metrics has a Service.", 1)
 
 
 def _add_webhooks(metrics: Metrics, objects: ObjectStore) -> None:

@@ -143,7 +143,7 @@ def main() -> int:
         except (NotStarted, QueryFailed) as error:
             sys.exit(f"monitoring-report: {error}; the logs are in {logs}")
         except subprocess.CalledProcessError as error:
-            sys.exit(f"monitoring-report: `{' '.join(map(str, error.cmd[:3]))}` failed: {error.stderr}")
+            sys.exit(f"monitoring-report: `{' '.join(map(str, error.cmd[:3]))}` failed: {error.stderr:.2000}")
         except Terminated:
             return 143
         except KeyboardInterrupt:

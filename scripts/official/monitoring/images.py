@@ -64,6 +64,9 @@ def provide(names: Collection[str], registry: str) -> None:
             if repository == "prometheus/alertmanager":
                 # Debian's build reads its templates from files.
                 shutil.copytree(PROGRAMS / "debian/usr/share/prometheus", maker.root / "usr/share/prometheus")
+            if repository == "prometheus/node-exporter":
+                # Debian's build reads further metrics from this folder, and raises an alert if it is missing.
+                (maker.root / "var/lib/prometheus/node-exporter").mkdir(parents=True)
             maker.layer("base", f"program-{number}", entry=program.path, user="65534")
             maker.push(f"program-{number}", *(name for name in names if name.startswith(f"{repository}:")))
     stamp.write_text(digest)

@@ -43,8 +43,9 @@ class Prometheus:
             raise QueryFailed(str(error)) from None
 
     def series(self, query: str) -> list[dict[str, str]]:
-        """Returns the labels of each series in the result of an instant query."""
-        return [each["metric"] for each in self.get("query", query=query)["result"]]
+        """Returns the labels of each series in the result of an instant query. A scalar has none."""
+        data = self.get("query", query=query)
+        return [{}] if data["resultType"] == "scalar" else [each["metric"] for each in data["result"]]
 
     def metrics_in(self, query: str) -> set[str]:
         """Returns the names of the metrics that a query selects, according to Prometheus' own parser."""

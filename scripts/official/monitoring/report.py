@@ -97,9 +97,10 @@ def alerts(prometheus: Prometheus) -> bool:
     """
     active = prometheus.get("alerts")["alerts"]
     print("\nAlerts on the healthy cluster:")
-    for each in sorted(active, key=lambda alert: alert["labels"]["alertname"]):
-        description = " ".join(each["annotations"].get("description", "").split())
-        print(f"  {each['state']:8} {each['labels']['alertname']}: {description:.170}")
+    for name, state in sorted({(each["labels"]["alertname"], each["state"]) for each in active}):
+        alike = [each for each in active if (each["labels"]["alertname"], each["state"]) == (name, state)]
+        description = " ".join(alike[0]["annotations"].get("description", "").split())
+        print(f"  {state:8} {len(alike)} x {name}: {description:.170}")
     rules = [rule for group in prometheus.get("rules")["groups"] for rule in group["rules"]]
     failing = [rule for rule in rules if rule["health"] == "err"]
     for rule in failing:

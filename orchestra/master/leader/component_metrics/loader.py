@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.waiting import first_of
+from orchestra.control.controllers.framework.contract import Key, key_of
 from orchestra.control.controllers.framework.runner import AnyController, Controller
 from orchestra.control.controllers.network.plans.endpoint_slices import lists_components
 from orchestra.master.control_plane import ControlPlane
@@ -21,6 +22,7 @@ from orchestra.pb import core, discovery
 from orchestra.store.informer import latest
 
 if TYPE_CHECKING:
+    from orchestra.aio.prometheus import Metrics
     from orchestra.master.leader.component_metrics.ports import ComponentPorts
 
 
@@ -35,6 +37,8 @@ class ComponentMetricsLoader:
         self._endpoints = endpoints
         # The component of each metrics Service, by the Service's name.
         self._components: dict[str, Component] = {}
+        # The keys of the Services of kube-state-metrics.
+        self._state_metrics_services: set[Key] = set()
         self._is_used = asyncio.Event()
         # Set when the ports to open may have changed.
         self._changed = asyncio.Event()
@@ -43,6 +47,10 @@ class ComponentMetricsLoader:
         plane.informers.of(ENDPOINT_SLICE).subscribe(self._slice_changed)
 
     def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
+        if new is not None and new.metadata.labels.get("app.kubernetes.io/name") == "kube-state-metrics":
+            self._state_metrics_services.add(key_of(new))
+        elif old is not None:
+            self._state_metrics_services.discard(key_of(old))
         component = component_of(new)
         if component is None and component_of(old) is None:
             return
@@ -62,8 +70,18 @@ class ComponentMetricsLoader:
 
     async def run(self) -> None:
         """Waits for the first metrics Service, and then serves until it is cancelled."""
-        await self._is_used.wait()
-        await first_of(self._run_ports(), self._run_controller())
+        self._parts.metrics_sources.append(self._add_metrics)
+        try:
+            await self._is_used.wait()
+            await first_of(self._run_ports(), self._run_controller())
+        finally:
+            self._parts.metrics_sources.remove(self._add_metrics)
+
+    def _add_metrics(self, metrics: "Metrics") -> None:
+        # With this gauge, `api/rest/health.py` leaves out the metrics that a scraper would get twice.
+        if self._state_metrics_services:
+            help_text = "1 while kube-state-metrics has a Service."
+            metrics.gauge("orchestra_kube_state_metrics_found", help_text, 1)
 
     async def _run_ports(self) -> None:
         module = await import_in_thread("orchestra.master.leader.component_metrics.ports")
