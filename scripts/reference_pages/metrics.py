@@ -28,7 +28,9 @@ _QUEUES: Final = "The controllers' work queues"
 _STORE: Final = "The store"
 _RULES: Final = "Service rules"
 _DNS: Final = "DNS"
-_WHILE_WANTED: Final = "while a monitoring stack has\n[a Service for it](../how-to/monitoring-charts.md#targets)"
+_WHILE_WANTED: Final = (
+    "while a monitoring stack has\n[a Service for it](../how-to/monitoring-charts.md#targets)"
+)
 _MASTER_TERMS: Final = """\
 - The *store* is the database of all API objects, like etcd. The masters replicate it with Raft, and its
   *revision* is a counter that grows with each write.

@@ -38,7 +38,9 @@ STACK = Release(
         "grafana.enabled": Value("false", "the report evaluates the dashboards' queries itself"),
         "grafana.forceDeployDashboards": Value("true", "keeps the dashboards without Grafana"),
         f"{_WEBHOOKS}.patch.enabled": Value("false", "the report makes the certificate, and sets caBundle"),
-        f"{_WEBHOOKS}.failurePolicy": Value("Ignore", "is the default during an installation with patch.enabled"),
+        f"{_WEBHOOKS}.failurePolicy": Value(
+            "Ignore", "is the default during an installation with patch.enabled"
+        ),
         "alertmanager.alertmanagerSpec.version": Value("v0.25.0", "Debian's release lacks newer flags"),
     },
 )
