@@ -2,7 +2,8 @@
 
 It has the services Identity, Controller and Node, and registers with the agent by itself. It mounts for real,
 so it needs root. As a strict driver does, it refuses a call that comes in the wrong order, or while another
-call for the same volume runs, and notes that in `violations`.
+call for the same volume runs, and notes that in `violations`. It does the same if a volume would be attached
+or mounted on two nodes against its access mode, or mounted on a node from which it has been detached.
 
 In a test's own process, for the agent with the data directory `node`:
 
@@ -81,7 +82,9 @@ class CsiDriver:
         self.registration: registration.RegistrationStatus | None = None
         # For each method, the codes of its next calls.
         self._failures: dict[str, list[Code]] = {}
+        # The methods whose calls wait before they take effect, and those whose responses wait.
         self._held = Counter[str]()
+        self._held_responses = Counter[str]()
         self._busy_volumes: set[str] = set()
         self._cleanup = contextlib.AsyncExitStack()
 
@@ -111,13 +114,17 @@ class CsiDriver:
         self._failures[method] = [code] * times
 
     @contextlib.contextmanager
-    def holding(self, method: str) -> Iterator[None]:
-        """Makes the calls of a method wait until the `with` block ends."""
-        self._held[method] += 1
+    def holding(self, method: str, *, only_response: bool = False) -> Iterator[None]:
+        """Makes the calls of a method wait until the `with` block ends.
+
+        With `only_response`, a call takes effect at once, but its caller does not learn that.
+        """
+        held = self._held_responses if only_response else self._held
+        held[method] += 1
         try:
             yield
         finally:
-            self._held[method] -= 1
+            held[method] -= 1
 
     def requests(self, method: str) -> list[Any]:
         """Returns the requests of a method."""
@@ -185,7 +192,10 @@ class CsiDriver:
         try:
             with self._exclusively("" if name == "NodeGetVolumeStats" else volume_id):
                 await self._apply_faults(name)
-                return handler(request) or GetMessageClass(method.output_type)()
+                response = handler(request) or GetMessageClass(method.output_type)()
+                while self._held_responses[name]:  # noqa: ASYNC110
+                    await asyncio.sleep(_POLL_SECONDS)
+                return response
         except CallError as error:
             await context.abort(error.code, error.details)
         except (OSError, subprocess.CalledProcessError) as error:
@@ -258,11 +268,8 @@ class CsiDriver:
     def ControllerPublishVolume(self, request: Any) -> Any:
         attached = self.storage / "attached" / request.volume_id
         attached.mkdir(parents=True, exist_ok=True)
-        mode = csi.VolumeCapability.AccessMode.Mode.Name(request.volume_capability.access_mode.mode)
         others = set(os.listdir(attached)) - {request.node_id}
-        self._require(
-            mode.startswith("MULTI_NODE") or not others, f"{request.volume_id} is attached to {others}"
-        )
+        self._require(_is_shared(request) or not others, f"{request.volume_id} is attached to {others}")
         (attached / request.node_id).touch()
         return csi.ControllerPublishVolumeResponse(publish_context={"attached-to": request.node_id})
 
@@ -289,17 +296,13 @@ class CsiDriver:
     def NodeStageVolume(self, request: Any) -> None:
         path = self._root.on_node(request.staging_target_path)
         self._require(path.is_dir(), f"the staging folder {path} is missing")
+        self._require_access(request)
         self._bind(self.folder(request.volume_id), path)
 
     def NodeUnstageVolume(self, request: Any) -> None:
         path = self._root.on_node(request.staging_target_path)
-        users = [
-            each.point
-            for each in mountinfo.read()
-            if each.root.endswith(f"/{self.storage.name}/volumes/{request.volume_id}")
-            and each.point in self.mounts()
-        ]
-        self._require(set(users) <= {str(path)}, f"{request.volume_id} is unstaged while it is published")
+        users = self._mounts_on_all_nodes(request.volume_id).intersection(self.mounts())
+        self._require(users <= {str(path)}, f"{request.volume_id} is unstaged while it is published")
         self._unmount(path)
         for device in self._loop_devices(request.volume_id):
             subprocess.run(["losetup", "--detach", device], check=True)
@@ -307,6 +310,7 @@ class CsiDriver:
     def NodePublishVolume(self, request: Any) -> None:
         target = self._root.on_node(request.target_path)
         source = self.folder(request.volume_id)
+        self._require_access(request)
         if request.staging_target_path and "STAGE_UNSTAGE_VOLUME" in self.capabilities:
             source = self._root.on_node(request.staging_target_path)
             self._require(
@@ -342,6 +346,20 @@ class CsiDriver:
         self._require(path in self.mounts(), f"{request.volume_id} is expanded before it is published")
         return csi.NodeExpandVolumeResponse(capacity_bytes=request.capacity_range.required_bytes)
 
+    def _require_access(self, request: csi.NodeStageVolumeRequest | csi.NodePublishVolumeRequest) -> None:
+        volume = request.volume_id
+        # Only ControllerPublishVolume sets this key. A test may also write a VolumeAttachment's status itself.
+        if "attached-to" in request.publish_context:
+            is_attached = (self.storage / "attached" / volume / self.node_id).exists()
+            self._require(is_attached, f"{volume} is mounted on {self.node_id} without being attached")
+            others = self._mounts_on_all_nodes(volume).difference(self.mounts())
+            self._require(_is_shared(request) or not others, f"{volume} is also mounted at {others}")
+
+    def _mounts_on_all_nodes(self, volume_id: str) -> set[str]:
+        """Returns a volume's mount points. The nodes of a test's cluster share one mount namespace."""
+        source = f"/{self.storage.name}/volumes/{volume_id}"
+        return {each.point for each in mountinfo.read() if each.root.endswith(source)}
+
     def _bind(self, source: Path, target: Path) -> bool:
         """Returns False if the target is mounted already."""
         if str(target) in self.mounts():
@@ -367,6 +385,14 @@ class CsiDriver:
             os.truncate(disk, _DEVICE_BYTES)
             subprocess.run(["losetup", "--find", str(disk)], check=True)
         return self._loop_devices(volume_id)[0]
+
+
+def _is_shared(
+    request: csi.ControllerPublishVolumeRequest | csi.NodeStageVolumeRequest | csi.NodePublishVolumeRequest,
+) -> bool:
+    """Whether the request's access mode allows several nodes."""
+    mode = csi.VolumeCapability.AccessMode.Mode.Name(request.volume_capability.access_mode.mode)
+    return mode.startswith("MULTI_NODE")
 
 
 async def _run(arguments: argparse.Namespace) -> None:

@@ -2,7 +2,6 @@
 
 import io
 import re
-import subprocess
 from collections.abc import Iterator
 
 import pytest
@@ -13,41 +12,18 @@ from orchestra.objects.kinds import CONFIG_MAP, NODE, POD
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core, meta
-from orchestra_agent.network.kernel import netns
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of, patient_client
+from tests.integration.link_faults import breakable_network, cut_off, drop, heal
 from tests.needs import needs_pod_network
 from tests.waiting import Wait, until
 
 pytestmark = needs_pod_network
 
 
-def output_of(*words: str) -> str:
-    return subprocess.run(words, check=True, capture_output=True, text=True).stdout
-
-
 @pytest.fixture(autouse=True)
 def own_network() -> Iterator[None]:
-    with netns.entered(None):
-        output_of("ip", "link", "set", "lo", "up")
-        output_of("nft", "table ip faults { chain wire { type filter hook input priority 0; }; }")
+    with breakable_network():
         yield
-
-
-def drop(address: str, which: str = "") -> None:
-    host, _, port = address.rpartition(":")
-    output_of("nft", f"add rule ip faults wire ip daddr {host} tcp dport {port} {which} drop")
-
-
-def heal() -> None:
-    output_of("nft", "flush table ip faults")
-
-
-def cut_off(pid: int, address: str) -> None:
-    """Nothing gets from this process to an address, and nobody makes a new connection to it."""
-    drop(address, "tcp flags syn")
-    lines = output_of("ss", "-Htnp", "state", "established", "dst", address).splitlines()
-    for line in (each for each in lines if f"pid={pid}," in each):
-        drop(address, f"tcp sport {line.split()[2].rpartition(':')[2]}")
 
 
 async def said(server: str, *words: str) -> str:
