@@ -1,5 +1,7 @@
 """The error that the node agent raises when it cannot set up a pod's volume, and its text for Events."""
 
+import contextlib
+from collections.abc import Iterator
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
@@ -27,3 +29,12 @@ def describe_error(error: VolumeFailure | OSError) -> str:
     if isinstance(error, VolumeFailure):
         return str(error)
     return f"{error.strerror}: {error.filename}" if error.filename else str(error.strerror)
+
+
+@contextlib.contextmanager
+def errors_with_volume_name(name: str) -> Iterator[None]:
+    """Turns an error in the `with` block into a VolumeFailure that names the volume, as the kubelet does."""
+    try:
+        yield
+    except (VolumeFailure, OSError) as error:
+        raise VolumeFailure(f'MountVolume.SetUp failed for volume "{name}": {describe_error(error)}') from None

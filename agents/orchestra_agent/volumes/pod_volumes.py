@@ -5,17 +5,17 @@ control plane server. The *spawner* is the process that starts containers, norma
 namespace. A node without Linux namespaces *cannot mount* volumes: its programs find each volume's directory
 through an environment variable.
 
-The task that runs a pod calls `prepare`, has the spawner mount the `tmpfs_volumes`, and calls `populate`.
-While the pod runs it calls `refresh`, and at the end `close` and `release`.
+The task that runs a pod calls `prepare` and `mount_csi_volumes`, has the spawner mount the `tmpfs_volumes`,
+and calls `populate`. While the pod runs it calls `refresh`, and at the end `close` and `release`.
 
-A volume is *persistent* if it is backed by a PersistentVolumeClaim an NFS export or a CSI driver. A volume
+A volume is *persistent* if it is backed by a PersistentVolumeClaim, an NFS export or a CSI driver. A volume
 has *generated* files if it is a configMap, secret, downwardAPI or projected volume. An update swaps these
 files atomically. The *replaced* files stay on disk for a while, because a program may be about to open one.
 """
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 from typing import TypeAlias
@@ -23,7 +23,6 @@ from typing import TypeAlias
 from orchestra.aio.backoff import Backoff
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.references import volume_and_env_references
-from orchestra.objects.volumes import claim_name
 from orchestra.pb import core
 from orchestra_agent.node.kubelet_root import KubeletRoot
 from orchestra_agent.node.operations import OPERATIONS
@@ -31,10 +30,11 @@ from orchestra_agent.pod_model.spec.configs import ConfigCache, NotKnownYet
 from orchestra_agent.pod_model.spec.environment import NodeFacts
 from orchestra_agent.volumes.csi.loader import CsiLoader
 from orchestra_agent.volumes.directory import PodDirectory
-from orchestra_agent.volumes.failures import VolumeFailure, describe_error
+from orchestra_agent.volumes.failures import VolumeFailure, errors_with_volume_name
 from orchestra_agent.volumes.kubelet_views import kubelet_paths
 from orchestra_agent.volumes.mounts import is_persistent, used_volume_names, volume_root
-from orchestra_agent.volumes.persistent_volumes.pod_claims import PersistentVolumes, VolumeAccess
+from orchestra_agent.volumes.persistent_volumes.pod_claims import VolumeAccess
+from orchestra_agent.volumes.persistent_volumes.pod_storage import PodStorage
 from orchestra_agent.volumes.pod_views import views_of
 from orchestra_agent.volumes.sources.atomic_writer import remove_replaced, write_files
 from orchestra_agent.volumes.sources.contents import (
@@ -102,13 +102,12 @@ class PodVolumes:
         access: VolumeAccess | None = None,
         csi: CsiLoader | None = None,
     ) -> None:
-        self._csi = csi
         access = access or VolumeAccess()
         # The node's record of PersistentVolumes, and of the pods that use them.
         self._catalog = access.catalog
         self._views = access.views
-        self._persistent = PersistentVolumes(pod, directory, access, spawner_root)
-        self._has_persistent = any(map(is_persistent, pod.spec.volumes))
+        has_persistent = any(map(is_persistent, pod.spec.volumes))
+        self._storage = PodStorage(pod, directory, access, spawner_root, csi) if has_persistent else None
         self._tokens = tokens
         self.pod = pod
         self._directory = directory
@@ -133,70 +132,39 @@ class PodVolumes:
         """Waits until the volumes' sources exist, and creates their directories.
 
         Returns False if `close` is called meanwhile. `report_failure` is called with the text of each new
-        error. Raises: PodRejected.
+        error.
         """
         if not await self._retry_until_success(partial(asyncio.to_thread, self._prepare), report_failure):
             return False
-        if not self._has_persistent:
+        if self._storage is None:
             return True
         unsubscribe = self._catalog.subscribe(self._changed.set)
         try:
-            is_provided = await self._retry_until_success(
-                self._provide_persistent, report_failure, repeat_on_change=False
-            )
+            provide = partial(self._storage.provide, self.pod, self._node.name)
+            return await self._retry_until_success(provide, report_failure, repeat_on_change=False)
         finally:
             unsubscribe()
-        if not is_provided or not self._persistent.csi_sources():
-            return is_provided
-        # As in the kubelet, a CSI volume that no container uses is not mounted.
-        provide = partial(self._provide_csi, used_volume_names(self.pod), self._changed.set)
+
+    @property
+    def has_csi_volumes(self) -> bool:
+        """Whether the pod needs `mount_csi_volumes`. This is known after `prepare`."""
+        return self._storage is not None and self._storage.has_csi_volumes
+
+    async def mount_csi_volumes(self, report_failure: Callable[[str], None]) -> bool:
+        """Waits until the drivers have published the CSI volumes that a container uses, as the kubelet does.
+
+        It retries, reports failures and returns like `prepare`. Raises: PodRejected.
+        """
+        assert self._storage is not None
+        provide = partial(self._storage.provide_csi, self.pod, used_volume_names(self.pod), self._changed.set)
         return await self._retry_until_success(provide, report_failure, repeat_on_change=False)
 
     async def provide_for_added_container(self, container: str, on_change: Callable[[], None]) -> None:
-        """Sets up the CSI volumes that an ephemeral container is the first to use. It does not wait for them.
-
-        `on_change` is called when it is worth trying again. Raises: as `_provide_csi`.
-        """
-        names = used_volume_names(self.pod, container)
-        await self._provide_csi(
-            {name for name in names if not self._directory.link(name).is_symlink()}, on_change
-        )
-
-    async def _provide_csi(self, names: set[str], on_change: Callable[[], None]) -> None:
-        """Has the drivers publish the CSI volumes among `names`.
-
-        Raises: VolumeFailure, NotKnownYet, PodRejected, OSError.
-        """
-        sources = {name: each for name, each in self._persistent.csi_sources().items() if name in names}
-        if not sources:
-            return
-        if self._csi is None:
-            raise VolumeFailure("this node does not support csi")
-        manager = await self._csi.manager()
-        from orchestra_agent.volumes.csi.pod_links import link_volumes
-
-        link_volumes(manager, self.pod, sources, self._directory, on_change)
-
-    async def _provide_persistent(self) -> None:
-        """Sets up the pod's PersistentVolumes and NFS exports. Raises: VolumeFailure, NotKnownYet."""
-        # This registers the pod as a user of its claims' volumes.
-        self._persistent.acquire(self._node.name)
-        csi_sources = self._persistent.csi_sources()
-        try:
-            for volume in filter(is_persistent, self.pod.spec.volumes):
-                bound = self._catalog.volume_of(self.pod.metadata.namespace, claim_name(self.pod, volume))
-                # `provide` only checks a CSI volume, whose mount is timed in `volumes/csi`.
-                is_csi = volume.name in csi_sources
-                timing = (
-                    contextlib.nullcontext()
-                    if is_csi
-                    else OPERATIONS.storage("volume_mount", plugin_of(volume, bound))
-                )
-                with _errors_with_volume_name(volume), timing:
-                    await asyncio.to_thread(self._persistent.provide, volume, fs_group(self.pod))
-        finally:
-            # `provide` may have created a file system on a blank device, which is reported as an Event.
-            self._persistent.record_format_events()
+        """Sets up the CSI volumes that an ephemeral container is the first to use, by `provide_csi`."""
+        if self._storage is not None:
+            used = used_volume_names(self.pod, container)
+            missing = {name for name in used if not self._directory.link(name).is_symlink()}
+            await self._storage.provide_csi(self.pod, missing, on_change)
 
     async def populate(self, report_failure: Callable[[str], None]) -> bool:
         """Writes the volumes' files. Call it once the `tmpfs_volumes` are mounted.
@@ -219,14 +187,8 @@ class PodVolumes:
 
         `is_running` is whether the pod may still have processes, and so still uses its persistent volumes.
         """
-        if is_running and self._has_persistent:
-            # This registers the pod in `_catalog` as a user of those volumes again.
-            self._persistent.resume()
-        if self._has_persistent and self._csi is not None:
-            if is_running:
-                self._csi.resume(self.pod)
-            else:
-                self._csi.release(self.pod)
+        if self._storage is not None:
+            self._storage.resume(self.pod, is_running=is_running)
         if is_running and self.pod.spec.volumes:
             self._views.add(self.pod, self._list_views)
         self._is_populated = True
@@ -321,10 +283,10 @@ class PodVolumes:
         for volume in self.pod.spec.volumes:
             source = volume.volumeSource
             if source.HasField("image") or is_persistent(volume):
-                # An image is pulled when a container that mounts it starts. `_provide_persistent` sets up
-                # the persistent volumes.
+                # An image is pulled when a container that mounts it starts. `_storage` sets up the persistent
+                # volumes.
                 continue
-            with _errors_with_volume_name(volume):
+            with errors_with_volume_name(volume.name):
                 root = volume_root(volume, self._directory)
                 if source.HasField("hostPath"):
                     provide_host_path(core.HostPathVolumeSource(path=str(root), type=source.hostPath.type))
@@ -352,7 +314,7 @@ class PodVolumes:
             source = volume.volumeSource
             if not source.HasField("emptyDir") and not has_generated_files(source):
                 continue
-            with _errors_with_volume_name(volume), OPERATIONS.storage("volume_mount", plugin_of(volume)):
+            with errors_with_volume_name(volume.name), OPERATIONS.storage("volume_mount", plugin_of(volume)):
                 if source.HasField("emptyDir"):
                     is_sticky = self._follows_kubelet_defaults and source.emptyDir.medium == MEMORY
                     provide_empty_dir(
@@ -465,28 +427,10 @@ class PodVolumes:
         It does not wait for CSI drivers, so that a slow one does not keep the pod's resources allocated.
         """
         await self._views.remove(self.pod.metadata.uid)
-        if self._has_persistent:
-            try:
-                await asyncio.to_thread(self._persistent.unmount)
-            except OSError as error:
-                log.warning("cannot unmount a pod's volume", pod=self.pod.metadata.name, why=error)
-            if self._csi is not None:
-                self._csi.release(self.pod)
-            # Records that the pod uses no volumes any more.
-            self._catalog.use(self.pod.metadata.uid, volumes=set())
+        if self._storage is not None:
+            await self._storage.release(self.pod)
 
     async def wait_until_unpublished(self) -> None:
         """Waits until the CSI drivers have unpublished the volumes. Call it after `release`."""
-        if self._has_persistent and self._csi is not None:
-            await self._csi.wait_until_unpublished(self.pod.metadata.uid)
-
-
-@contextlib.contextmanager
-def _errors_with_volume_name(volume: core.Volume) -> Iterator[None]:
-    """Turns an error in the `with` block into a VolumeFailure that names the volume, as the kubelet does."""
-    try:
-        yield
-    except (VolumeFailure, OSError) as error:
-        raise VolumeFailure(
-            f'MountVolume.SetUp failed for volume "{volume.name}": {describe_error(error)}'
-        ) from None
+        if self._storage is not None:
+            await self._storage.wait_until_unpublished(self.pod)

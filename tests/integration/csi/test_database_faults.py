@@ -6,7 +6,8 @@ holds its response, and the failure happens at that moment.
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Iterator
+import math
+from collections.abc import AsyncIterator, Collection, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -99,15 +100,26 @@ async def _site(folder: Path, loss: str) -> AsyncIterator[Site]:
             for name, path in (kubelets | {"controller": folder}).items()
         }
         writer = database.Writer(drivers["controller"].folder("disk"))
-        try:
-            async with asyncio.TaskGroup() as tasks:
-                attaching = tasks.create_task(run_attacher(client, folder / "plugins" / _DRIVER / "csi.sock"))
-                writing = tasks.create_task(writer.run())
-                yield Site(Place(client, cluster, "default"), drivers, writer)
-                attaching.cancel()
-                writing.cancel()
-        finally:
-            assert not [violation for each in drivers.values() for violation in each.violations]
+        async with asyncio.TaskGroup() as group:
+            tasks = [
+                group.create_task(run_attacher(client, folder / "plugins" / _DRIVER / "csi.sock")),
+                group.create_task(writer.run()),
+                group.create_task(_fail_at_violation(drivers.values())),
+            ]
+            yield Site(Place(client, cluster, "default"), drivers, writer)
+            for task in tasks:
+                task.cancel()
+        assert not _violations(drivers.values())
+
+
+def _violations(drivers: Collection[CsiDriver]) -> list[str]:
+    return [violation for each in drivers for violation in each.violations]
+
+
+async def _fail_at_violation(drivers: Collection[CsiDriver]) -> None:
+    """The driver refuses such a call, so the test would otherwise only wait in vain."""
+    violations = await until(lambda: _violations(drivers), seconds=math.inf)
+    raise AssertionError(violations)
 
 
 @contextlib.asynccontextmanager

@@ -100,7 +100,7 @@ class PodSandbox:
             await self._send(events.SandboxFailed(str(error) or type(error).__name__))
 
     def stop_waiting(self) -> None:
-        """Ends the wait for the node's address, because the pod is stopping."""
+        """Ends the wait for the node's address or lease, because the pod is stopping."""
         self._stopping.set()
 
     async def close(self) -> None:
@@ -117,7 +117,7 @@ class PodSandbox:
         return f"{self.pod.metadata.namespace}/{self.pod.metadata.name}"
 
     async def _open(self, network: NetworkAttachment) -> bool:
-        """Opens the sandbox. Returns False if the worker tears the pod down during a wait for its volumes."""
+        """Opens the sandbox. Returns False if the worker tears the pod down during a wait."""
         settings = self._context.settings
         runtime = self._context.runtime
         # The directories are created here, not in the constructor, so that a failure is retried.
@@ -127,13 +127,18 @@ class PodSandbox:
         # sandbox has mounted the tmpfs volumes.
         if not await self._volumes.prepare(self._volume_failed):
             return False
+        # The lease comes before the mount. The masters give the volume to another node when the lease has
+        # expired, so by then this pod must have failed and unmounted it, even if it has never started.
+        if self._volumes.has_csi_volumes and not (
+            await self._wait_for_lease() and await self._volumes.mount_csi_volumes(self._volume_failed)
+        ):
+            return False
         # A pod has no network namespace of its own if it has hostNetwork, or if the node cannot give pods IP
         # addresses. If such a pod declares a port, it needs the node's IP address to listen on.
         if not network.has_own_namespace and any(network.ports.values()):
             await self._wait_for_address()
-        if needs_lease(self.pod):
-            await self._context.wait_for_lease()
-            self.leased = True
+        if not await self._wait_for_lease():
+            return False
         limits = limits_of_pod(self._allocated(), settings.pod_pids_max)
         node_network = self._context.network
         # `has_cluster_ips` is whether the pod can reach Services' cluster IPs and the node's DNS server.
@@ -183,7 +188,23 @@ class PodSandbox:
         self._context.reporter.record(
             self.pod, instructions.RecordEvent("Warning", "AddressMissing", message, container="")
         )
-        waits = [asyncio.ensure_future(event.wait()) for event in (assigned, self._stopping)]
+        await self._wait_unless_stopping(assigned.wait())
+
+    async def _wait_for_lease(self) -> bool:
+        """Waits until the node has its lease, if the pod needs that. Returns False if the pod stops first."""
+        if self.leased or not needs_lease(self.pod):
+            return True
+
+        async def acquire() -> None:
+            await self._context.wait_for_lease()
+            # No await may come before this line, or the lease could expire without stopping the pod.
+            self.leased = True
+
+        await self._wait_unless_stopping(acquire())
+        return self.leased
+
+    async def _wait_unless_stopping(self, awaited: Awaitable[object]) -> None:
+        waits = [asyncio.ensure_future(awaited), asyncio.ensure_future(self._stopping.wait())]
         try:
             await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
         finally:

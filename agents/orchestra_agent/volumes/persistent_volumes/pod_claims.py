@@ -1,6 +1,6 @@
 """Sets up the volumes of one pod that outlive it: those of PersistentVolumeClaims, and inline NFS volumes.
 
-`pod_volumes.py` calls it. The pod's directory has only a symlink to each such volume, so that removing the
+`pod_storage.py` calls it. The pod's directory has only a symlink to each such volume, so that removing the
 directory removes no data. The *catalog* is the node agent's cache of the claims and PersistentVolumes from
 the master (the control plane), and also tracks each volume's *users*: the uids of the pods that use it.
 
