@@ -161,6 +161,22 @@ async def test_a_volume_that_was_detached_meanwhile_is_staged_afresh(node: Node)
     assert node.driver.sequence()[2:] == ["Unpublish", "Unpublish", "Unstage", "Stage", "Publish"]
 
 
+async def test_a_volume_that_is_detached_during_a_slow_stage_is_not_published(node: Node) -> None:
+    metadata = {"name": attachment_name(_NAME, "disk", "n1")}
+    attachment = storage.VolumeAttachment(metadata=metadata, status={"attached": True})
+    node.is_connected = True
+    node.receive(volume_attachment=attachment.SerializeToString(), synced=True)
+    node.receive(volumes_in_use_stored=1)
+    with node.driver.holding("NodeStageVolume"):
+        node.provide()
+        await node.driver.wait_for("NodeStageVolume")
+        attachment.metadata.deletionTimestamp.seconds = 1
+        node.receive(volume_attachment=attachment.SerializeToString())
+    outcome = await until(node.provide)
+    assert "is being detached" in str(outcome)
+    assert node.driver.sequence() == ["Stage"]
+
+
 async def test_a_failed_republish_leaves_the_volume_mounted(node: Node) -> None:
     node.declare(requiresRepublish=True)
     path = await node.mounted()

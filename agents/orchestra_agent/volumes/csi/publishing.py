@@ -97,11 +97,10 @@ class Publisher:
                 if isinstance(inputs, _Inputs):
                     try:
                         with timed("volume_mount", self._volume):
-                            await self._mount(pod, inputs)
+                            publication.is_ready = await self._mount(pod, inputs)
                     except VolumeFailure as error:
                         self._report(pod, str(error))
-                    else:
-                        publication.is_ready = True
+                    if publication.is_ready:
                         publication.on_change()
                         self._context.notify()
                         return
@@ -197,22 +196,31 @@ class Publisher:
             return _Obstacle(failure(why), _ATTACH_PATIENCE_SECONDS)
         return Attachment(attachment.metadata.uid, dict(attachment.status.attachmentMetadata))
 
-    async def _mount(self, pod: core.Pod, inputs: _Inputs) -> None:
-        """Makes one attempt to get the volume ready for the pod. Raises: VolumeFailure."""
+    async def _mount(self, pod: core.Pod, inputs: _Inputs) -> bool:
+        """Makes one attempt to get the volume ready for the pod. Raises: VolumeFailure.
+
+        Returns False if the inputs become outdated. A call may take minutes, during which the node may lose
+        its masters, and the volume may be given to another node.
+        """
         spec = inputs.spec
         name = self._target.name
         is_block = self._target.is_block
         with operation("MapVolume.SetUpDevice" if is_block else "MountVolume.MountDevice", name):
             await stage(self._context, self._volume, inputs.driver, spec, pod, inputs.attachment)
+        if self._is_outdated(pod, inputs):
+            return False
         with operation("MapVolume.MapPodDevice" if is_block else "MountVolume.SetUp", name):
             if self._publication.mount.presence is not Presence.PRESENT:
                 await self._publish(pod, inputs)
             await self._check_published()
+            if self._is_outdated(pod, inputs):
+                return False
             # The files of a running pod keep their modes, on which its programs may depend.
             if not self._publication.is_resumed:
                 await self._change_ownership(pod, inputs)
         with operation("MountVolume.NodeExpandVolume", name):
             await self._expander.expand_if_due(pod, spec)
+        return True
 
     async def _check_published(self) -> None:
         try:
