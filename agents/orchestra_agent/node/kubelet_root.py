@@ -80,13 +80,31 @@ class KubeletRoot:
                 syscalls.mount(path, path, flags=syscalls.MS_BIND | syscalls.MS_REC)
             syscalls.mount("", path, flags=syscalls.MS_SHARED | syscalls.MS_REC)
 
+    @property
+    def belongs_to_kubelet(self) -> bool:
+        """Whether a kubelet uses the folder. It may have been installed after the agent's last run."""
+        return (self.path / _KUBELET_FILE).exists()
+
     def mounts(self) -> list[str]:
-        """Returns the mount points of pods and drivers, and that of `share`, innermost first."""
+        """Returns the mount points of pods and drivers, and that of `share`, innermost first.
+
+        It leaves out a kubelet's mounts, and an administrator's mount at the folder itself.
+        """
+        if self.belongs_to_kubelet:
+            return []
         top = str(self.path)
-        # An administrator may have mounted a disk at the folder. Unlike the bind mount of `share`, that has
-        # the root of a file system as its source.
-        is_disk = any(each.point == top and each.root == "/" for each in mountinfo.read())
-        return [point for point in mounts_below(self.path) if point != top or not is_disk]
+        points = mounts_below(self.path)
+        if top in points and not self._is_bound_to_itself():
+            return [point for point in points if point != top]
+        return points
+
+    def _is_bound_to_itself(self) -> bool:
+        """Whether the mount at the folder shows the directory that it covers, as the one of `share` does."""
+        mount = mountinfo.mount_of(str(self.path))
+        parent = mountinfo.mount_of(str(self.path.parent))
+        if mount is None or parent is None or mount.device != parent.device:
+            return False
+        return Path(mount.root) == Path(parent.root) / self.path.relative_to(parent.point)
 
     def unmount_all(self) -> None:
         """Detaches everything in `mounts`, after the node's pods have ended. Raises: OSError."""
@@ -102,8 +120,8 @@ class KubeletRoot:
                 raise failures[0]
 
     def remove(self) -> None:
-        """Unless a mount is left, deletes the subfolders, and then the folder if it is empty."""
-        if self.mounts():
+        """Deletes the subfolders, and the folder if it is then empty, unless anything still uses them."""
+        if self.belongs_to_kubelet or self.mounts():
             return
         for name in _SUBFOLDERS:
             remove_tree(self.path / name)
@@ -139,7 +157,7 @@ def unmount_kubelet_root(data_dir: Path) -> None:
 
 def _choose_location(link: Path, wanted: Path | None) -> None:
     """Makes `link` a symlink to `wanted`, or with None removes such a symlink. Raises: OSError."""
-    if wanted is not None and (wanted / _KUBELET_FILE).exists():
+    if wanted is not None and KubeletRoot(wanted).belongs_to_kubelet:
         log.warning(
             "the kubelet folder belongs to a kubelet, so only plugins in pods can register with this agent",
             folder=wanted,

@@ -100,6 +100,25 @@ def test_nothing_is_deleted_through_a_mount(tmp_path):
     assert (tmp_path / "data/file").exists()
 
 
+@needs_root
+def test_the_mounts_of_an_administrator_and_of_a_later_kubelet_stay(tmp_path):
+    root = KubeletRoot(tmp_path / "kubelet")
+    for folder in (root.path, tmp_path / "disk/pods/uid"):
+        folder.mkdir(parents=True)
+    syscalls.mount(str(tmp_path / "disk"), str(root.path), flags=syscalls.MS_BIND)
+    try:
+        root.unmount_all()
+        assert mounts_below(root.path) == [str(root.path)]
+
+        (root.path / "cpu_manager_state").touch()
+        root.remove()
+        syscalls.mount("volume", str(root.path / "pods/uid"), "tmpfs")
+        root.unmount_all()
+        assert len(mounts_below(root.path)) == 2
+    finally:
+        syscalls.unmount(str(root.path))
+
+
 def test_the_folder_moves_with_its_flag_but_not_into_a_kubelets(tmp_path):
     data_dir = tmp_path / "agent"
     data_dir.mkdir()
