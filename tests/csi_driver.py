@@ -72,6 +72,7 @@ class CsiDriver:
         self.capabilities = tuple(capabilities)
         self.topology = dict(topology or {})
         self.volumes_max = volumes_max
+        self.ignores_read_only = False
         self._root = KubeletRoot(kubelet.resolve())
         self._report = report
         # The method's name and the request of each call about a volume, in the order of their arrival.
@@ -323,7 +324,7 @@ class CsiDriver:
                 target.touch()
         else:
             target.mkdir(exist_ok=True)
-        if self._bind(source, target) and request.readonly:
+        if self._bind(source, target) and request.readonly and not self.ignores_read_only:
             syscalls.mount("", str(target), flags=syscalls.MS_BIND | syscalls.MS_REMOUNT | syscalls.MS_RDONLY)
 
     def NodeUnpublishVolume(self, request: Any) -> None:

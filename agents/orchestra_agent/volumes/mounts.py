@@ -141,12 +141,13 @@ def mounts_of(
             _prepare_source(mount, kind, root, subpath, spawner_root)
         except VolumeFailure as error:
             raise VolumeFailure(f'volumeMount "{mount.name}": {error}') from None
-        read_only = mount.readOnly or bool(image) or has_generated_files(volume.volumeSource)
+        source = volume.volumeSource
+        read_only = mount.readOnly or bool(image) or has_generated_files(source)
         found.append(
             VolumeMount(
                 source=str(root / subpath),
                 target=mount.mountPath,
-                read_only=read_only or volume.volumeSource.persistentVolumeClaim.readOnly,
+                read_only=read_only or source.persistentVolumeClaim.readOnly or source.csi.readOnly,
                 # The volume's whole directory, without the subPath.
                 volume=str(root),
                 follows_host=mount.mountPropagation == "HostToContainer",

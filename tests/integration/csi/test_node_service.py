@@ -150,6 +150,14 @@ async def test_an_inline_volume_is_only_published_and_may_have_a_sub_path(rig: R
     assert (rig.driver.folder(publish.volume_id) / "a/b/file").read_text() == "hello\n"
 
 
+async def test_an_inline_volume_is_read_only_even_if_its_driver_ignores_that(rig: Rig) -> None:
+    rig.driver.ignores_read_only = True
+    await rig.driver.start()
+    await rig.declare(volumeLifecycleModes=["Ephemeral"])
+    source = {"csi": {"driver": rig.name, "readOnly": True}}
+    assert "Read-only" in await rig.place.output(rig.pod("inline", "touch /data/file 2>&1 || true", source))
+
+
 async def test_a_volume_is_mounted_only_once_a_container_uses_it(rig: Rig) -> None:
     await rig.driver.start()
     await rig.declare()
