@@ -213,6 +213,23 @@ async def test_a_full_node_fails_the_pod_and_lowers_its_limit(rig: Rig) -> None:
     await rig.place.gone(VOLUME_ATTACHMENT, rig.attachment)
 
 
+@pytest.mark.exhaustive
+async def test_a_drivers_volume_limit_is_updated_periodically(rig: Rig) -> None:
+    """It takes twice the shortest period that the API allows."""
+    rig.driver.volumes_max = 5
+    await rig.driver.start()
+    await until(lambda: rig.driver.registration, lambda status: status is not None)
+    await rig.declare(nodeAllocatableUpdatePeriodSeconds=10)
+    # With 0, the driver has no limit.
+    for limit in (8, 0):
+        rig.driver.volumes_max = limit
+        await rig.place.until(
+            CSI_NODE,
+            NODE_NAME,
+            lambda found: [each.allocatable.count for each in _entries(rig, found)] == [rig.driver.volumes_max],
+        )
+
+
 @pytest.mark.parametrize(
     ("method", "code", "expected"),
     [
