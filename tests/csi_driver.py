@@ -149,7 +149,9 @@ class CsiDriver:
     def folder(self, volume_id: str) -> Path:
         """Returns the folder with a volume's files, which is created at its first use."""
         path = self.storage / "volumes" / volume_id
-        path.mkdir(parents=True, exist_ok=True)
+        # With `exist_ok`, mkdir would call stat, which blocks if a test has put a dead mount there.
+        with contextlib.suppress(FileExistsError):
+            path.mkdir(parents=True)
         return path
 
     def mounts(self) -> list[str]:
@@ -296,7 +298,7 @@ class CsiDriver:
 
     def NodeStageVolume(self, request: Any) -> None:
         path = self._root.on_node(request.staging_target_path)
-        self._require(path.is_dir(), f"the staging folder {path} is missing")
+        self._require(str(path) in self.mounts() or path.is_dir(), f"the staging folder {path} is missing")
         self._require_access(request)
         self._bind(self.folder(request.volume_id), path)
 

@@ -98,7 +98,8 @@ class Rig:
             patterns = (
                 "csi/*",
                 "kubelet/pods/*/*/kubernetes.io~csi",
-                "kubelet/plugins/kubernetes.io/csi/**/*.json",
+                "kubelet/plugins/kubernetes.io/csi/*/*/*.json",
+                "kubelet/plugins/kubernetes.io/csi/volumeDevices/*/data",
             )
             return [
                 str(path) for pattern in patterns for path in self.data_dir.glob(pattern)

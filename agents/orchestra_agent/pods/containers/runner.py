@@ -64,6 +64,7 @@ from orchestra_agent.runtime.contract import ContainerSpec, RuntimeFailure, Runt
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.env_files import env_file_reader
 from orchestra_agent.volumes.failures import VolumeFailure
+from orchestra_agent.volumes.files.blocking import BlockingCalls
 from orchestra_agent.volumes.mounts import hidden_volume_warnings, is_persistent
 from orchestra_agent.volumes.tokens.pod_tokens import PodTokens
 
@@ -101,6 +102,7 @@ class ContainerRunner:
         self._context = context
         self._directory = directory
         self._send = send
+        self._blocking = BlockingCalls()
         # The worker sets this for a pod that may need devices.
         self.devices: PodDevices | None = None
         # The probes and the running hook of each container, by the container's name.
@@ -255,7 +257,7 @@ class ContainerRunner:
         may_block = any(map(is_persistent, self.pod.spec.volumes)) or any(
             mount.mountPropagation for mount in container.volumeMounts
         )
-        spec = await asyncio.to_thread(build_spec) if may_block else build_spec()
+        spec = await self._blocking.run(build_spec) if may_block else build_spec()
         if docker is not None:
             spec = await asyncio.to_thread(docker.complete, spec)
             for message in docker.warnings:
