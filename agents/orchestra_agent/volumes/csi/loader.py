@@ -81,7 +81,10 @@ class CsiLoader:
             return self._manager
 
     async def plugin_handler(self) -> "PluginHandler":
-        """Returns the handler for the registration of CSI drivers."""
+        """Returns the handler for the registration of CSI drivers. Raises: OSError."""
+        # For a driver that runs outside of pods, no pod has done this. Done later, the bind mount would cover
+        # the driver's mounts, which then could not be unmounted.
+        await asyncio.to_thread(self._agent.root.share)
         return (await self.manager()).registry
 
     def start_session(self) -> wire.VolumesInUse:
