@@ -9,10 +9,11 @@ because their containers are children of a separate process, the "spawner", whic
 import asyncio
 import contextlib
 from collections.abc import Callable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.aio import notify
 from orchestra.base.log import get_logger
+from orchestra.objects.pods.critical import is_critical
 from orchestra.base.records import dataclass
 from orchestra_agent.daemon.local_store import NodeStateStore
 from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
@@ -21,7 +22,11 @@ from orchestra_agent.pods.managers import node_shutdown
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.csi.loader import CsiLoader
+from orchestra_agent.volumes.kubelet_views import kubelet_paths
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+
+if TYPE_CHECKING:
+    from orchestra_agent.pods.worker import PodWorker
 
 log = get_logger("agent")
 
@@ -105,9 +110,19 @@ class AgentShutdown:
         # them. Pods that no other node can take start here again after the reboot.
         await self.session.say_goodbye(restarting_s=0 if has_move_begun else RESTART_SECONDS)
         self.close()
-        await self._stop_csi_users(max(seconds - critical_s - (loop.time() - began), 0))
+        grace_s = max(seconds - critical_s - (loop.time() - began), 0)
+        # The other pods have the same deadline, so a slow pod with a CSI volume must not delay their signals.
+        stopping_others = asyncio.create_task(self.registry.stop_all(grace_s, self._may_stop_early))
+        try:
+            await self._stop_csi_users(grace_s)
+        finally:
+            stopping_others.cancel()
         left_s = max(seconds - (loop.time() - began), critical_s)
         await node_shutdown.stop_pods(self.registry, left_s, critical_s)
+
+    def _may_stop_early(self, worker: "PodWorker") -> bool:
+        """Whether a pod is not critical, and neither uses a CSI volume nor can be a CSI driver."""
+        return not (is_critical(worker.pod) or self.csi.has_volumes(worker.uid) or kubelet_paths(worker.pod))
 
     async def _stop_csi_users(self, grace_s: float) -> None:
         """Stops the pods that have CSI volumes, while the drivers' pods still run and can unmount them."""

@@ -1,5 +1,7 @@
 """CSI volumes through the loss of the driver's pod, of the agent and of the machine."""
 
+import os
+import signal
 import sys
 from pathlib import Path
 
@@ -114,3 +116,34 @@ async def test_a_stopping_node_has_its_volumes_unstaged_before_it_stops_the_driv
         await rig.run("user", IDLE)
         assert list(rig.data_dir.glob("csi/*"))
     await rig.until_clean()
+
+
+@pytest.mark.exhaustive
+async def test_at_a_shutdown_other_pods_do_not_wait_for_those_with_csi_volumes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for program, answer in (("systemctl", "stopping"), ("runlevel", "N 6")):
+        (tmp_path / program).write_text(f"#!/bin/sh\necho {answer}\n")
+        (tmp_path / program).chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    async with cluster_of(1, keep=False, agent_flags=("--images=ignore",)) as (cluster, client):
+        rig = await new_rig(cluster, client, tmp_path)
+        folder = rig.driver.folder("disk")
+        await rig.declare()
+        await rig.add_volume()
+        # The pod with the CSI volume can finish only after the other pod has got its stop signal.
+        on_stop = {
+            "user": "until [ -e /data/other ]; do sleep 0.05; done; touch /data/user",
+            "other": "touch /data/other",
+        }
+        sources = {"other": {"hostPath": {"path": str(folder)}}}
+        await rig.place.create(_driver_pod(rig))
+        for name, command in on_stop.items():
+            script = f"trap '{command}; exit' TERM; echo ready; sleep infinity & wait"
+            await rig.run(name, script, source=sources.get(name), terminationGracePeriodSeconds=60)
+            await rig.place.log_until(name, "ready")
+        # Without a master, the agent stops the pods itself.
+        cluster.kill(cluster.masters["m1"])
+        os.kill(cluster.agents[NODE_NAME].pid, signal.SIGTERM)
+        await until((folder / "other").exists)
+        await until((folder / "user").exists)
