@@ -35,7 +35,7 @@ def make_staging_folder(root: KubeletRoot, spec: VolumeSpec, staging_path: str) 
 
 
 def remove_staging_folder(root: KubeletRoot, staging_path: str) -> None:
-    """Removes what `make_staging_folder` has created."""
+    """Removes the folder and the file that `make_staging_folder` has created."""
     path = root.on_node(staging_path)
     if staging_path.startswith(BLOCK_FOLDER):
         # Drivers keep notes in this folder, which has none of the volume's data. This stops at mounts.
