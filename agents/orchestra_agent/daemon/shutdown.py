@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final
 
 from orchestra.aio import notify
 from orchestra.base.log import get_logger
-from orchestra.objects.pods.critical import is_critical
 from orchestra.base.records import dataclass
+from orchestra.objects.pods.critical import is_critical
 from orchestra_agent.daemon.local_store import NodeStateStore
 from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
 from orchestra_agent.masters.session.master_session import MasterSession

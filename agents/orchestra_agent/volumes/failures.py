@@ -37,4 +37,6 @@ def errors_with_volume_name(name: str) -> Iterator[None]:
     try:
         yield
     except (VolumeFailure, OSError) as error:
-        raise VolumeFailure(f'MountVolume.SetUp failed for volume "{name}": {describe_error(error)}') from None
+        raise VolumeFailure(
+            f'MountVolume.SetUp failed for volume "{name}": {describe_error(error)}'
+        ) from None

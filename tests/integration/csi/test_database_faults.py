@@ -93,7 +93,10 @@ async def _site(folder: Path, loss: str) -> AsyncIterator[Site]:
         "master_flags": ["--node-lease=9s"] if loss in _NODE_LOSSES else [PATIENT, "--node-lease=1h"],
         "agent_flags": ["--images=ignore", "--network=host"],
     }
-    async with cluster_of(2, keep=False, **options) as (cluster, client), contextlib.AsyncExitStack() as stack:
+    async with (
+        cluster_of(2, keep=False, **options) as (cluster, client),
+        contextlib.AsyncExitStack() as stack,
+    ):
         kubelets = {name: cluster.data_dir / name / "kubelet" for name in cluster.agents}
         drivers = {
             name: await stack.enter_async_context(CsiDriver(_DRIVER, folder, kubelet=path, node_id=name))

@@ -69,7 +69,10 @@ async def _use_node(rig: Rig, tmp_path: Path, stop_server: Callable[[], None]) -
     await place.until(POD, "other", is_running)
 
     admin = await Kubectl.of_new_user(place.client, place.cluster.server, tmp_path)
-    async with api_session(admin) as api, api.get(f"/api/v1/nodes/{NODE_NAME}/proxy/stats/summary") as response:
+    async with (
+        api_session(admin) as api,
+        api.get(f"/api/v1/nodes/{NODE_NAME}/proxy/stats/summary") as response,
+    ):
         assert {"reader", "other"} <= {each["podRef"]["name"] for each in (await response.json())["pods"]}
 
     (scratch,) = rig.data_dir.glob(f"pods/{rig.name}_greedy_*/volumes/scratch")

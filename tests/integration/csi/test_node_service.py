@@ -226,7 +226,9 @@ async def test_a_drivers_volume_limit_is_updated_periodically(rig: Rig) -> None:
         await rig.place.until(
             CSI_NODE,
             NODE_NAME,
-            lambda found: [each.allocatable.count for each in _entries(rig, found)] == [rig.driver.volumes_max],
+            lambda found: (
+                [each.allocatable.count for each in _entries(rig, found)] == [rig.driver.volumes_max]
+            ),
         )
 
 
