@@ -74,7 +74,8 @@ class KubeletViews:
 
     async def _mount(self, uid: str) -> None:
         try:
-            if uid in self._pods and (views := self._pods[uid]()):
+            views = self._pods[uid]() if uid in self._pods else ()
+            if views:
                 root = KubeletRoot.of(self._data_dir)
                 await in_daemon_thread(partial(mount_views, root, uid, views, self._runtime_namespace))
         except OSError as error:

@@ -68,7 +68,7 @@ async def _use_node(rig: Rig, tmp_path: Path, stop_server: Callable[[], None]) -
     await place.create(pod("other", shell(IDLE, volumeMounts=[mount]), volumes=volumes))
     await place.until(POD, "other", is_running)
 
-    admin = await Kubectl.of_new_user(place.client, place.cluster.server, tmp_path)
+    admin = await Kubectl.of_new_user(place.client, place.cluster.server, tmp_path, name=rig.name)
     async with (
         api_session(admin) as api,
         api.get(f"/api/v1/nodes/{NODE_NAME}/proxy/stats/summary") as response,
