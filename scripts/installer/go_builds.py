@@ -14,6 +14,12 @@ from scripts.programs import EXTERNAL_TOOLS, GO_PROGRAMS, PINNED, ROOT, TOOLS
 
 _UNOPTIMIZED = "-N -l -dwarf=false"
 _GATEWAY_SUITE = ROOT / "scripts/official/gateway_suite"
+_SUITE = ROOT / "scripts/official/suite"
+_SUITE_VERSION = PINNED["kubectl"].partition("==")[2]
+_SUITE_FLAGS = (
+    f"-gcflags=all={_UNOPTIMIZED}",
+    f"-ldflags=-s -w -X k8s.io/component-base/version.gitVersion=v{_SUITE_VERSION}",
+)
 
 
 def _go(module: Path, verb: str, *words: object, with_c: bool = False) -> None:
@@ -50,13 +56,7 @@ def program(name: str) -> None:
 
 def _conformance_suite() -> None:
     """Builds Kubernetes' own suite, the program that runs it, and the programs of its images."""
-    module = ROOT / "scripts/official/suite"
     folder = TOOLS / "conformance-suite"
-    version = PINNED["kubectl"].partition("==")[2]
-    flags = (
-        f"-gcflags=all={_UNOPTIMIZED}",
-        f"-ldflags=-s -w -X k8s.io/component-base/version.gitVersion=v{version}",
-    )
     programs = {
         "ginkgo": "github.com/onsi/ginkgo/v2/ginkgo",
         "agnhost": "k8s.io/kubernetes/test/images/agnhost",
@@ -71,11 +71,23 @@ def _conformance_suite() -> None:
         provide("go")
         say("building the conformance suite (once; it takes about ten minutes of a core, and 3 GB of disk)")
         folder.mkdir(exist_ok=True)
-        _go(module, "test", "-c", "-vet=off", *flags, "-o", folder / "e2e.test", ".")
+        _go(_SUITE, "test", "-c", "-vet=off", *_SUITE_FLAGS, "-o", folder / "e2e.test", ".")
         for name, package in programs.items():
-            _go(module, "build", *flags, "-o", folder / name, package)
+            _go(_SUITE, "build", *_SUITE_FLAGS, "-o", folder / name, package)
 
-    make_once(folder.name, module.iterdir(), build)
+    make_once(folder.name, _SUITE.iterdir(), build)
+
+
+def _dra_suite() -> None:
+    """Builds Kubernetes' own suite once more, with the specs of dynamic resource allocation (DRA)."""
+    folder = TOOLS / "dra-suite"
+
+    def build() -> None:
+        provide("go")
+        say("building the specs of DRA (once; after the conformance suite, it takes about a minute of a core)")
+        _go(_SUITE, "test", "-c", "-vet=off", "-tags=dra", *_SUITE_FLAGS, "-o", folder / "e2e.test", ".")
+
+    make_once(folder.name, _SUITE.iterdir(), build)
 
 
 def _gateway_api() -> None:
@@ -136,7 +148,6 @@ def _csi_sidecars() -> None:
     module = ROOT / "scripts/official/csi_programs"
     folder = TOOLS / "csi-sidecars"
     provisioner = module.with_name("csi_provisioner")
-    suite = module.with_name("suite")
 
     def build() -> None:
         provide("go")
@@ -146,8 +157,8 @@ def _csi_sidecars() -> None:
         flags = (f"-gcflags=all={_UNOPTIMIZED}", "-ldflags=-s -w", "-o", f"{folder}/")
         _go(module, "build", *flags, "tool")
         _go(provisioner, "build", *flags, "tool")
-        _go(suite, "build", *flags, "k8s.io/kubernetes/test/images/sample-device-plugin")
-        source = run("go", "list", "-m", "-f", "{{.Dir}}", "k8s.io/kubernetes", cwd=suite).splitlines()[-1]
+        _go(_SUITE, "build", *flags, "k8s.io/kubernetes/test/images/sample-device-plugin")
+        source = run("go", "list", "-m", "-f", "{{.Dir}}", "k8s.io/kubernetes", cwd=_SUITE).splitlines()[-1]
         add_on = folder / "snapshot-add-on"
         shutil.rmtree(add_on, ignore_errors=True)
         run("cp", "-R", "--no-preserve=mode", Path(source, "cluster/addons/volumesnapshots"), add_on)
@@ -266,6 +277,7 @@ def _monitoring() -> None:
 STEPS = {
     "monitoring": _monitoring,
     "conformance-suite": _conformance_suite,
+    "dra-suite": _dra_suite,
     "csi-sidecars": _csi_sidecars,
     "gateway-api": _gateway_api,
     "snapshot-api": _snapshot_api,

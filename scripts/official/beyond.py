@@ -27,7 +27,6 @@ _FEATURES = (
 )
 LABELS = (
     "!Conformance && !Disruptive && !Serial && !Slow && !Flaky && !Alpha && !sig-scheduling && !sig-autoscaling"
-    " && !(DRA && sig-node)"
     f" && Feature: isSubsetOf {{{', '.join(_FEATURES)}}}"
 )
 # Regular expressions for the names of specs that are left out although their labels fit.

@@ -18,6 +18,10 @@ from scripts.official.drivers import images, loop_devices, selection
 from scripts.official.drivers.selection import ListedSpec, Result
 from scripts.official.drivers.spec_queue import SpecQueue
 from scripts.official.images import SUITE
+from scripts.programs import TOOLS
+
+# For each option: the folder with the build of `e2e.test` that has its specs.
+_SUITES = {"csi": SUITE, "dra": TOOLS / "dra-suite"}
 
 
 @contextmanager
@@ -48,14 +52,14 @@ def _install_snapshot_controller(kubeconfig: Path) -> None:
         raise NotStarted(f"kubectl could not install the snapshot controller: {done.stderr.strip()}")
 
 
-def _listed_specs() -> list[ListedSpec]:
-    """Returns all specs of the suite. A dry run takes seconds, so its list is kept beside the suite."""
-    stamp = SUITE.with_suffix(".stamp").read_text()
-    cache = SUITE / f"specs-{stamp[:12]}.json"
+def _listed_specs(folder: Path) -> list[ListedSpec]:
+    """Returns all specs of the suite in a folder. A dry run takes seconds, so its list is kept there."""
+    stamp = folder.with_suffix(".stamp").read_text()
+    cache = folder / f"specs-{stamp[:12]}.json"
     if not cache.exists():
-        with tempfile.TemporaryDirectory(dir=SUITE) as work:
+        with tempfile.TemporaryDirectory(dir=folder) as work:
             report = Path(work, "report.json")
-            command = [SUITE / "e2e.test", "--ginkgo.dry-run", f"--ginkgo.json-report={report}"]
+            command = [folder / "e2e.test", "--ginkgo.dry-run", f"--ginkgo.json-report={report}"]
             subprocess.run(command, capture_output=True, check=True)
             (suite,) = json.loads(report.read_bytes())
             names = [
@@ -109,13 +113,14 @@ class _Results:
 def run_specs(options: argparse.Namespace, logs: Path) -> int:
     """Runs the selected specs and prints the report. Returns 0 if each of them has passed or skipped itself."""
     logs.mkdir(exist_ok=True)
-    groups = selection.in_groups(_listed_specs(), options.drivers)
+    suite = _SUITES[options.drivers]
+    groups = selection.in_groups(_listed_specs(suite), options.drivers)
     specs = [spec for group in groups.values() for spec in group]
     selected = [spec for spec in specs if not selection.why_left_out(spec, options.focus, options.skip)]
     results = _Results(logs, specs, resume=options.resume)
     texts = selection.GROUPS[options.drivers].values()
     command = [
-        str(SUITE / "e2e.test"),
+        str(suite / "e2e.test"),
         "--ginkgo.no-color",
         "--ginkgo.silence-skips",
         "--ginkgo.timeout=24h",
