@@ -70,11 +70,14 @@ def is_extended(name: str) -> bool:
 
 
 def huge_page_amounts(amounts: Mapping[str, int]) -> dict[int, int]:
-    """Selects the amounts of resources such as hugepages-2Mi, and returns them by the bytes of one page."""
+    """Selects the amounts of resources such as hugepages-2Mi, and returns them by the bytes of one page.
+
+    An amount of 0 is left out. It fits on every node, so its page size may be one that no kernel has.
+    """
     return {
         as_int(parse_quantity(name.removeprefix("hugepages-"))): amount
         for name, amount in amounts.items()
-        if name.startswith("hugepages-")
+        if amount and name.startswith("hugepages-")
     }
 
 

@@ -48,3 +48,13 @@ def test_the_pod_has_the_pages_of_all_its_containers() -> None:
     pod = pod_with("2Mi", "1Gi")
     assert container_limits(pod, pod.spec.containers[0]).huge_pages == ((2 << 20, 2 << 30),)
     assert dict(limits_of_pod(pod, pids=0).huge_pages) == {2 << 20: 2 << 30, 1 << 30: 2 << 30}
+
+
+@pytest.mark.parametrize("size", ["2Mi", "512"])
+def test_a_limit_of_zero_asks_for_no_huge_pages(size: str) -> None:
+    pod = core.Pod()
+    resources = pod.spec.containers.add(name="main").resources
+    resources.requests[f"hugepages-{size}"].string = "0"
+    resources.limits[f"hugepages-{size}"].string = "0"
+    assert container_limits(pod, pod.spec.containers[0]).huge_pages == ()
+    assert limits_of_pod(pod, pids=0).huge_pages == ()
