@@ -13,6 +13,7 @@ from orchestra.store.objects.bundled import SNAPSHOTS_FOLDER
 from scripts.bundled_definitions import snapshot_files
 from tests.conformance.place import message
 from tests.integration.clusters import cluster_of, until_objects
+from tests.integration.installed_tools import program
 from tests.integration.test_volume_copies import Database, is_of_one_moment
 from tests.waiting import until
 
@@ -178,6 +179,7 @@ async def test_veleros_data_mover_binds_a_volume_of_its_own_to_a_waiting_claim()
 
 @pytest.mark.exhaustive
 def test_the_bundled_definitions_are_those_of_the_pinned_release():
+    program("snapshot-api")
     bundled = {
         path.name: gzip.decompress(path.read_bytes()) if path.suffix == ".gz" else path.read_bytes()
         for path in Path(SNAPSHOTS_FOLDER).iterdir()
