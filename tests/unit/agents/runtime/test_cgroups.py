@@ -11,9 +11,8 @@ from orchestra_agent.runtime.spawner.control_groups.cgroups import (
     clear,
     group_of,
     node_group,
-    shares_of,
-    weight_of,
 )
+from orchestra_agent.runtime.spawner.control_groups.limit_files import shares_of, weight_of
 
 TAG = 0xABC
 NODE = node_group(TAG)

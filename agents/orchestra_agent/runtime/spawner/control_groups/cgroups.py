@@ -15,7 +15,8 @@ of the hierarchy instead, outside the agent's limits.
 
 `cgroupfs` reads and writes the cgroups' files. Its `make` creates a cgroup and any missing parents, and its
 CONTROLLERS are those of v1 in which every container gets a cgroup. `device_rules` restricts a cgroup to a
-list of devices: with a BPF program in v2, and with devices.allow in v1.
+list of devices: with a BPF program in v2, and with devices.allow in v1. `limit_files` and `huge_pages` write
+the limits of CPU, memory and huge pages.
 
 Source: the kernel's Documentation/admin-guide/{cgroup-v1,cgroup-v2}.
 """
@@ -23,11 +24,16 @@ Source: the kernel's Documentation/admin-guide/{cgroup-v1,cgroup-v2}.
 from __future__ import annotations
 
 import contextlib
-import errno
 import os
 from collections.abc import Iterable, Mapping, Sequence
 
-from orchestra_agent.runtime.spawner.control_groups import cgroup_fork, cgroupfs, device_rules, huge_pages
+from orchestra_agent.runtime.spawner.control_groups import (
+    cgroup_fork,
+    cgroupfs,
+    device_rules,
+    huge_pages,
+    limit_files,
+)
 from orchestra_agent.runtime.spawner.control_groups.cgroup_view import Hierarchies
 from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.state import Serializable
@@ -39,21 +45,9 @@ if TYPE_CHECKING:
 
     from orchestra_agent.runtime.spawner.protocol.request_parts import LimitValues
 
-# The period of the CPU quota, and the kernel's smallest quota.
-_PERIOD_US = 100_000
-_QUOTA_US_MIN = 1000
 # The cgroup in the devices controller that containers may share if they are allowed exactly the devices in
 # `device_rules.DEFAULT`. No pod has this name.
 _DEFAULT_DEVICES = "default.rules"
-# The range of cpu.shares.
-_SHARES_MIN = 2
-_SHARES_MAX = 262_144
-# What a new cgroup has in v1 and in v2, and the largest cpu.weight.
-_SHARES_DEFAULT = 1024
-_WEIGHT_DEFAULT = 100
-_WEIGHT_MAX = 10_000
-# How much more memory is freed than a lower limit needs, because the container keeps running meanwhile.
-_RECLAIM_MARGIN_BYTES = 1 << 20
 
 
 def node_group(node_tag: int) -> str:
@@ -64,25 +58,6 @@ def node_group(node_tag: int) -> str:
 def group_of(container: str) -> str:
     """Returns the name of a container's cgroup: `POD/CONTAINER.RUN` for `POD/CONTAINER/RUN`."""
     return ".".join(container.rsplit("/", 1))
-
-
-def shares_of(cpu_millis: int) -> int:
-    """Converts a CPU request to cpu.shares. Source: Kubernetes' MilliCPUToShares."""
-    return min(_SHARES_MAX, max(_SHARES_MIN, cpu_millis * 1024 // 1000))
-
-
-def weight_of(shares: int) -> int:
-    """Converts cpu.shares to cpu.weight (1 to 10,000). Source: Kubernetes' KEP 2254."""
-    return 1 + (shares - _SHARES_MIN) * 9999 // (_SHARES_MAX - _SHARES_MIN)
-
-
-def node_weight_of(shares: int) -> int:
-    """Converts cpu.shares to the cpu.weight of the node's cgroup, so that one core has the default weight.
-
-    That cgroup competes with the machine's services, which have the default weight. By `weight_of`, all pods
-    of a machine with two cores would together get less CPU time than one busy service.
-    """
-    return min(_WEIGHT_MAX, max(1, shares * _WEIGHT_DEFAULT // _SHARES_DEFAULT))
 
 
 class Cgroups(Serializable):
@@ -313,45 +288,13 @@ class Cgroups(Serializable):
         cpu, memory, pids = (self._path(controller, group) for controller in ("cpu", "memory", "pids"))
         # Memory comes first, so that nothing has changed when it is refused.
         if memory and "memory" in limits:
-            self._limit_memory(memory, limits["memory"], group)
+            limit_files.set_memory(memory, self.version, limits["memory"], is_node=not group)
         if cpu and "cpu_request" in limits:
-            shares = shares_of(limits["cpu_request"])
-            if self.version == 2:
-                weight = weight_of(shares) if group else node_weight_of(shares)
-                cgroupfs.write_if_exists(f"{cpu}/cpu.weight", str(weight))
-            else:
-                cgroupfs.write_if_exists(f"{cpu}/cpu.shares", str(shares))
+            limit_files.set_cpu_request(cpu, self.version, limits["cpu_request"], is_node=not group)
         if cpu and "cpu_limit" in limits:
-            quota = limits["cpu_limit"] * _PERIOD_US // 1000
-            quota = max(_QUOTA_US_MIN, quota) if quota else 0
-            if self.version == 2:
-                cgroupfs.write_if_exists(f"{cpu}/cpu.max", f"{quota or 'max'} {_PERIOD_US}")
-            else:
-                cgroupfs.write_if_exists(f"{cpu}/cpu.cfs_quota_us", str(quota or -1))
+            limit_files.set_cpu_limit(cpu, self.version, limits["cpu_limit"])
         if pids and "pids" in limits:
             cgroupfs.write_if_exists(f"{pids}/pids.max", str(limits["pids"] or "max"))
-
-    def _limit_memory(self, path: str, limit: int, group: str) -> None:
-        if self.version == 2:
-            # Only a lowered limit is checked against the usage. A caller that changes only the CPU limit also
-            # passes the current memory limit, and that must not fail.
-            before = cgroupfs.read_number(f"{path}/memory.max")
-            is_lowered = limit and (not before or limit < before)
-            if is_lowered and not _reclaim_down_to(path, limit):
-                # The kernel would accept the limit, and kill processes at once.
-                raise OSError(errno.EBUSY, "more memory is in use")
-            cgroupfs.write_if_exists(f"{path}/memory.max", str(limit or "max"))
-            if group:
-                # A pod must not escape its limit by swapping. The node's cgroup may swap.
-                cgroupfs.write_if_exists(f"{path}/memory.swap.max", "0" if limit else "max")
-            return
-        with_swap = f"{path}/memory.memsw.limit_in_bytes"
-        memory = f"{path}/memory.limit_in_bytes"
-        # The limit of memory plus swap must never be below that of memory, which dictates the order.
-        is_raised = not limit or limit > cgroupfs.read_number(memory)
-        for file in (with_swap, memory) if is_raised else (memory, with_swap):
-            if group or file == memory:
-                cgroupfs.write_if_exists(file, str(limit or -1))
 
     def join_files(self, group: str) -> list[str]:
         """Returns the files through which a process joins the cgroup (see `join`)."""
@@ -462,26 +405,6 @@ class Cgroups(Serializable):
             cgroupfs.remove(f"{node}/{group}" if group else node, seconds)
         self._share_devices.discard(group)
         self.hierarchies.remove(group, seconds)
-
-
-def _reclaim_down_to(path: str, limit: int) -> bool:
-    """Returns whether a cgroup v2 uses at most `limit` bytes, after dropping cached files if that is enough.
-
-    cgroup v1 does this by itself when its limit is lowered. Otherwise a container that has once read a large
-    file could never be given a lower limit.
-    """
-    excess = cgroupfs.read_number(f"{path}/memory.current") - limit
-    if excess <= 0:
-        return True
-    cached = sum(
-        cgroupfs.read_field(f"{path}/memory.stat", name) for name in ("inactive_file", "active_file")
-    )
-    if excess > cached:
-        return False
-    # Linux has this file since 5.19. The write fails if the kernel frees less than it was asked to.
-    with contextlib.suppress(OSError):
-        cgroupfs.write(f"{path}/memory.reclaim", str(excess + _RECLAIM_MARGIN_BYTES))
-    return cgroupfs.read_number(f"{path}/memory.current") <= limit
 
 
 def join(files: Iterable[str], oom_score: int) -> None:
