@@ -84,7 +84,9 @@ def _dra_suite() -> None:
 
     def build() -> None:
         provide("go")
-        say("building the specs of DRA (once; after the conformance suite, it takes about a minute of a core)")
+        say(
+            "building the specs of DRA (once; after the conformance suite, it takes about a minute of a core)"
+        )
         _go(_SUITE, "test", "-c", "-vet=off", "-tags=dra", *_SUITE_FLAGS, "-o", folder / "e2e.test", ".")
 
     make_once(folder.name, _SUITE.iterdir(), build)
@@ -240,7 +242,7 @@ def _ingress_nginx() -> None:
 
 
 def _prometheus(module: Path, *flags: object) -> None:
-    """Builds Prometheus with the discovery of Kubernetes alone. That of the clouds is most of its code."""
+    """Builds Prometheus with service discovery only for Kubernetes. The clouds' SDKs are most of its code."""
     path = "github.com/prometheus/prometheus"
     source = Path(run("go", "list", "-m", "-f", "{{.Dir}}", path, cwd=module).splitlines()[-1])
     with tempfile.TemporaryDirectory(dir=TOOLS) as work:

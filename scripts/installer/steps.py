@@ -1,4 +1,7 @@
-"""What the steps of `./scripts/install` share: running a command, the cache's stamps, and conda-forge."""
+"""Helpers for the steps of `./scripts/install`: running a command, skipping finished work, and conda-forge.
+
+A tool's *stamp* is a file in the cache with a digest of the sources from which the tool was made.
+"""
 
 import asyncio
 import hashlib

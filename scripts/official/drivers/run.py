@@ -28,7 +28,10 @@ _SUITES = {"csi": SUITE, "dra": TOOLS / "dra-suite"}
 def cluster(
     start: Callable[..., AbstractContextManager[Path]], options: argparse.Namespace, work: Path, logs: Path
 ) -> Iterator[Path]:
-    """Runs a cluster with the drivers' images, and yields a kubeconfig. `start` is `cluster.cluster` or its like."""
+    """Runs a cluster with the drivers' images, and yields a kubeconfig. Raises: NotStarted.
+
+    `start` is the function `cluster` of `cluster.py`, or of `virtual_nodes.py` with `--vm`.
+    """
     if problem := images.why_no_driver():
         raise NotStarted(problem)
     try:

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 
 class ListedSpec(NamedTuple):
-    """A spec that the suite has. Its name has single spaces, and contains its labels in square brackets."""
+    """A spec (one test) of the suite. Its name has single spaces, and contains its labels in square brackets."""
 
     name: str
 
