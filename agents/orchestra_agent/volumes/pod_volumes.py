@@ -34,7 +34,7 @@ from orchestra_agent.volumes.failures import VolumeFailure, errors_with_volume_n
 from orchestra_agent.volumes.kubelet_views import kubelet_paths
 from orchestra_agent.volumes.mounts import is_persistent, used_volume_names, volume_root
 from orchestra_agent.volumes.persistent_volumes.pod_claims import VolumeAccess
-from orchestra_agent.volumes.persistent_volumes.pod_storage import PodStorage
+from orchestra_agent.volumes.pod_storage import PodStorage
 from orchestra_agent.volumes.pod_views import views_of
 from orchestra_agent.volumes.sources.atomic_writer import remove_replaced, write_files
 from orchestra_agent.volumes.sources.contents import (

@@ -1,7 +1,7 @@
 """Sets up and releases one pod's persistent volumes: its claims, NFS exports and inline CSI volumes.
 
-`pod_volumes.py` calls it, and repeats each failed step. `pod_claims.py` does the work for the types of volume
-that the agent mounts itself, and the package `csi` for the volumes of CSI drivers.
+`pod_volumes.py` calls it, and repeats each failed step. `persistent_volumes` does the work for the types
+of volume that the agent mounts itself, and the package `csi` for the volumes of CSI drivers.
 """
 
 import asyncio
