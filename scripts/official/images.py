@@ -164,7 +164,8 @@ def _web_servers(maker: Maker) -> None:
 
 
 def _agnhost(maker: Maker) -> None:
-    maker.borrow("curl", "dig", "getent", "nc.openbsd", "ip", "ss")
+    # The specs of block volumes need GNU's dd, for `oflag=nocache`.
+    maker.borrow("curl", "dd", "dig", "getent", "nc.openbsd", "ip", "ss")
     # busybox's shell would prefer its own nc.
     maker.link({"bin/sh": "/usr/local/bin/bash"})
     maker.write({"etc/nsswitch.conf": "hosts: files dns\n"})
