@@ -464,6 +464,12 @@ sections:
     These volumes are folders on a node's disk. A volume of the StorageClass `replicated` also has a *replica*: a
     periodic copy on a second node. Do not edit the annotations, except to remove `orchestra.dev/found`.
   names:
+    orchestra.dev/control-plane-label-added:
+      where: Node
+      by: the leader
+      means: >-
+        Orchestra has given the node the label `node-role.kubernetes.io/control-plane`, and does not add it
+        again after you remove it.
     orchestra.dev/attached-volume:
       where: VolumeAttachment
       by: the leader
