@@ -34,3 +34,10 @@ class QueueMeter:
         queued_at = self._queued_at.pop(key, None)
         if queued_at is not None:
             self.waits.observe(self.now() - queued_at)
+
+    def add_counters(self, other: "QueueMeter") -> None:
+        """Adds the counters of another queue to those of this meter."""
+        self.adds += other.adds
+        self.retries += other.retries
+        self.waits.add(other.waits)
+        self.work.add(other.work)

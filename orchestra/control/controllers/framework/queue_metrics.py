@@ -5,6 +5,7 @@ Each queue is reported in one place: at the API port if Kubernetes runs its cont
 and otherwise at the port of kube-controller-manager (`master/leader/component_metrics`).
 """
 
+from collections import Counter, defaultdict
 from typing import Final
 
 from orchestra.aio.prometheus import Metrics
@@ -25,13 +26,16 @@ _API_SERVER_CONTROLLERS: Final = (
 
 def add_queue_metrics(metrics: Metrics, *, of_api_server: bool) -> None:
     """Adds the queues of kube-apiserver's controllers, or those of all other controllers."""
+    # Several controllers may have one name, as those of Ingresses do. Their queues are reported as one.
+    depths: Counter[str] = Counter()
+    sums: defaultdict[str, QueueMeter] = defaultdict(QueueMeter)
     for queue, name in RUNNING_QUEUES.items():
-        if (name in _API_SERVER_CONTROLLERS) != of_api_server:
-            continue
-        if queue.meter is None:
-            queue.meter = QueueMeter()
-        meter = queue.meter
-        metrics.gauge("workqueue_depth", "Keys that wait for a controller's worker.", len(queue), name=name)
+        if (name in _API_SERVER_CONTROLLERS) == of_api_server:
+            queue.meter = queue.meter or QueueMeter()
+            depths[name] += len(queue)
+            sums[name].add_counters(queue.meter)
+    for name, meter in sums.items():
+        metrics.gauge("workqueue_depth", "Keys that wait for a controller's worker.", depths[name], name=name)
         metrics.counter("workqueue_adds_total", "Keys that were queued.", meter.adds, name=name)
         metrics.counter("workqueue_retries_total", "Keys queued after a failure.", meter.retries, name=name)
         metrics.histogram(

@@ -126,3 +126,19 @@ async def test_each_work_queue_is_measured_and_reported_in_one_place(world: Worl
     assert found.total("workqueue_work_duration_seconds_count", name="replicaset") == adds
     api_queues = scrape(of_api_server=True).values_of("workqueue_depth", "name")
     assert "crd-naming" in api_queues - found.values_of("workqueue_depth", "name")
+
+
+async def test_controllers_with_one_name_share_their_series(world: World) -> None:
+    masters = MasterAddresses(*[lambda: asyncio.sleep(0, [])] * 3)
+    twins = [ComponentEndpointsReconciler(world.group.context, masters) for _ in range(2)]
+    for number, reconciler in enumerate(twins):
+        world.supervisor.start(f"twin-{number}", Controller("twin", reconciler, 1).run)
+    await world.settle()
+    add_queue_metrics(Metrics(), of_api_server=False)
+    for reconciler in twins:
+        reconciler.queue.add(("default", "missing"))
+    metrics = Metrics()
+    add_queue_metrics(metrics, of_api_server=False)
+    found = Scrape(metrics.text())
+    assert found.total("workqueue_depth", name="twin") == 2
+    assert found.total("workqueue_adds_total", name="twin") == 2
