@@ -25,6 +25,7 @@ from orchestra.objects import intstr
 from orchestra.objects.pods.network import long_running_containers
 from orchestra.objects.validation.addresses import FAMILIES, family_of
 from orchestra.objects.workloads.scale_to_zero import WAKES
+from orchestra.objects.components import COMPONENTS_NAMESPACE
 from orchestra.pb import core, discovery
 
 SERVICE_NAME_LABEL = "kubernetes.io/service-name"
@@ -125,7 +126,11 @@ def is_managed(endpoint_slice: discovery.EndpointSlice) -> bool:
 
 def lists_components(endpoint_slice: discovery.EndpointSlice) -> bool:
     """Whether the slice lists masters or nodes in place of the pods of Kubernetes' components."""
-    return endpoint_slice.metadata.labels.get(MANAGED_BY_LABEL) == COMPONENTS_MANAGED_BY
+    metadata = endpoint_slice.metadata
+    return (
+        metadata.namespace == COMPONENTS_NAMESPACE
+        and metadata.labels.get(MANAGED_BY_LABEL) == COMPONENTS_MANAGED_BY
+    )
 
 
 def pod_change_affects_slices(old: core.Pod | None, new: core.Pod | None) -> bool:

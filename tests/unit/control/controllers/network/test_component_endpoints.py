@@ -13,6 +13,7 @@ from orchestra.control.controllers.network.component_endpoints import (
     MasterAddresses,
 )
 from orchestra.control.controllers.network.plans.component_endpoints import Target, build_slices, node_target
+from orchestra.control.controllers.network.plans.endpoint_slices import lists_components
 from orchestra.objects import intstr
 from orchestra.objects.components import DNS, ETCD, KUBE_PROXY, SCHEDULER, Component, component_of
 from orchestra.objects.kinds import ENDPOINTS, NODE, SERVICE
@@ -73,6 +74,13 @@ def test_many_nodes_are_split_by_family_and_size() -> None:
     assert sizes == [("IPv4", 100), ("IPv4", 50), ("IPv6", 1)]
     assert len({each.metadata.name for each in slices}) == 3
     assert all(endpoint.conditions.ready for each in slices for endpoint in each.endpoints)
+
+
+def test_only_slices_in_kube_system_list_components() -> None:
+    (built,) = build_slices(service_for(ETCD), ETCD, [Target("192.0.2.1", is_ready=True)])
+    assert lists_components(built)
+    built.metadata.namespace = "tenant"
+    assert not lists_components(built)
 
 
 async def test_endpoints_follow_masters_and_nodes_and_nothing_is_written_when_idle(world: World) -> None:
