@@ -21,12 +21,15 @@ _VERB_LABELS: Final = {"create": "POST", "update": "PUT", "deletecollection": "D
 _CONNECT_SUBRESOURCES: Final = ("log", "exec", "portforward", "attach", "proxy")
 # The duration of these requests is up to their client.
 _LONG_RUNNING_VERBS: Final = ("WATCH", "CONNECT")
+# As in Kubernetes, refused requests have no durations. Anybody can send them, for every verb and resource,
+# and the histograms of each combination would add 30 series.
+_REFUSED: Final = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
 
 
 class _RequestClass(NamedTuple):
     """What the requests that are counted together have in common."""
 
-    # The verb of authorization, such as `create`. Or `apply`, `connect`, or `other` without a route.
+    # The verb of authorization, such as `create`. Or `apply`, or `other` for a proxy or without a route.
     verb: str
     group: str
     version: str
@@ -89,7 +92,7 @@ class RequestMetrics:
         else:
             key = (
                 verb, target.group, target.version, target.plural, target.subresource,
-                target.name != "", target.namespace != "", "dryRun" in target.query.raw, code,
+                target.name != "", target.namespace != "", "dryRun=All" in target.query.raw, code,
             )  # fmt: skip
         self._durations[key].observe(seconds)
         self._sli_durations[key].observe(seconds - excused_seconds)
@@ -119,7 +122,7 @@ class RequestMetrics:
             counts[values, dry_run, each.code] += sum(histogram.counts)
             if each.is_terminated:
                 terminations[values, each.code] += sum(histogram.counts)
-            if each.verb_label not in _LONG_RUNNING_VERBS:
+            if each.verb_label not in _LONG_RUNNING_VERBS and each.code not in _REFUSED:
                 durations[values, dry_run].add(histogram)
                 sli_durations[values].add(self._sli_durations[key])
         for (values, dry_run, code), count in sorted(counts.items()):

@@ -296,12 +296,13 @@ class RestApi:
         is_gone = (
             hasattr(call, "route") and call.route.is_custom and call.resource.stored not in self._routes.kinds
         )
-        has_route = hasattr(call, "route") and verb in call.route.handlers and not is_gone
+        # A route for ANY_VERB may accept any method and any path, which must not become labels.
+        has_route = hasattr(call, "route") and verb != ANY_VERB and verb in call.route.handlers and not is_gone
         if verb == "patch" and call.request.header("content-type").startswith("application/apply-patch"):
             verb = "apply"
         if target.subresource == "proxy" and not target.group and hasattr(call, "route"):
             # A proxy accepts any method. One name for all of them bounds the number of series.
-            verb = "connect"
+            verb = "other"
             has_route = True
         self._requests.record(verb, target if has_route else None, code, seconds, excused_seconds)
 

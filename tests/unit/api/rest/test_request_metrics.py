@@ -68,3 +68,12 @@ def test_a_refused_eviction_is_no_termination() -> None:
     metrics = Metrics()
     requests.add_to(metrics)
     assert Scrape(metrics.text()).values_of("apiserver_request_terminations_total", "verb") == {"LIST"}
+
+
+def test_a_refused_request_is_counted_but_has_no_histograms() -> None:
+    requests = RequestMetrics()
+    for code in (401, 403):
+        requests.record("list", parse_target("GET", MAPS), code, 0, 0)
+    metrics = Metrics()
+    requests.add_to(metrics)
+    assert Scrape(metrics.text()).names == {"apiserver_request_total"}
