@@ -35,6 +35,9 @@ class Metrics:
     def __init__(self) -> None:
         # The lines of each family: its help, its type, and then its samples.
         self.families: dict[str, list[str]] = {}
+        # Families that replace those of the same name for a scraper that was set up for Kubernetes (see
+        # `api/rest/health.py`). `text` leaves them out.
+        self.for_kubernetes: Metrics | None = None
 
     def gauge(self, name: str, help_: str, value: float, /, **labels: str) -> None:
         """Adds a sample of a gauge. The family's help text is that of its first sample."""

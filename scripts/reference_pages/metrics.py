@@ -49,11 +49,13 @@ _MASTER_TERMS: Final = """\
   `false`.
 - The label `verb` is kube-apiserver's: `GET`, `LIST`, `WATCH`, `POST`, `PUT`, `PATCH`, `APPLY`, `DELETE`, or
   `CONNECT` for logs, exec and proxies. It is `OTHER` for a path that is no resource of this master. `scope`
-  is `resource`, `namespace` or `cluster`.
+  is `resource`, `namespace` or `cluster`. `apiserver_request_total` has
+  [two forms](../how-to/monitoring-charts.md#two-forms-of-the-masters-metrics), and a scraper gets one of them.
+  The form without `scope` has the verbs of authorization, such as `CREATE`.
 - The `apiserver_flowcontrol_*` metrics are those of Kubernetes' API Priority and Fairness.
 - The *metrics of pods* are the `kube_pod_*` metrics. All are omitted while the cluster has too many pods.
 - A scraper that also has kube-state-metrics
-  [gets no `kube_*` metrics](../how-to/monitoring-charts.md#nothing-is-counted-twice).
+  [gets no `kube_*` metrics](../how-to/monitoring-charts.md#two-forms-of-the-masters-metrics).
 - A gauge that is "1 while" something holds is absent at other times, not 0.
 - The label `part` is the name of a background task."""
 _INTRODUCTIONS: Final = {

@@ -21,7 +21,7 @@ from orchestra.base.versions import KUBERNETES_VERSION, REPORTED_VERSION
 from orchestra.pb import meta
 from orchestra.pb.rest_v1_pb2 import ComponentCondition, ComponentStatus
 from orchestra.security.access.calls import CALLER
-from orchestra.security.auth.model import Attributes
+from orchestra.security.auth.model import SERVICE_ACCOUNT_PREFIX, Attributes
 
 # Go's names for the values of `platform.machine()`.
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}
@@ -50,7 +50,7 @@ def add_health(
     for probe in PROBES:
         routes.add_non_resource(f"/{probe}", probes.answer, is_public=True)
         routes.add_non_resource(f"/{probe}/*", probes.answer, is_public=True)
-    routes.add_non_resource("/metrics", partial(_scrape, partial(_without_duplicates, metrics)))
+    routes.add_non_resource("/metrics", partial(_scrape, partial(_metrics_for_caller, metrics)))
     # The results of the probes' individual checks, as Prometheus metrics.
     routes.add_non_resource("/metrics/slis", partial(_scrape, probes.metrics))
     handlers = {"get": statuses.components, "list": statuses.components}
@@ -68,19 +68,35 @@ def add_health(
     )
 
 
-async def _without_duplicates(metrics: Callable[[], Awaitable[Metrics]]) -> Metrics:
-    """Returns the master's metrics, without those that the caller also gets from other targets.
+async def _metrics_for_caller(metrics: Callable[[], Awaitable[Metrics]]) -> Metrics:
+    """Returns the master's metrics in the form that the caller's dashboards expect.
 
-    A Prometheus that was set up for Kubernetes may read `nodes/metrics`. It also scrapes kube-state-metrics,
-    if that is installed, and would count each pod twice. The ServiceAccount of the scrape jobs in the manual
-    does not have that right, and always gets everything.
+    A Prometheus that was set up for Kubernetes may read `nodes/metrics`. The ServiceAccount of the scrape
+    jobs in the manual lacks that right, and gets all metrics in Orchestra's own form.
     """
     collected = await metrics()
-    families = collected.families
-    if "orchestra_kube_state_metrics_found" in families and await CALLER.get().may(_READ_NODE_METRICS):
+    caller = CALLER.get()
+    if await caller.may(_READ_NODE_METRICS):
+        adapt_to_kubernetes(collected, caller.user.name)
+    return collected
+
+
+def adapt_to_kubernetes(metrics: Metrics, user_name: str) -> None:
+    """Gives a scrape kube-apiserver's labels, and removes the metrics that this user also scrapes elsewhere.
+
+    A Prometheus in the cluster is taken to scrape a kube-state-metrics in its own namespace or in
+    kube-system. Other namespaces do not count, so that a tenant cannot hide metrics by creating a Service.
+    """
+    families = metrics.families
+    if metrics.for_kubernetes is not None:
+        families.update(metrics.for_kubernetes.families)
+    if not user_name.startswith(SERVICE_ACCOUNT_PREFIX):
+        return
+    own_namespace = user_name.removeprefix(SERVICE_ACCOUNT_PREFIX).partition(":")[0]
+    found = "\n".join(families.get("orchestra_kube_state_metrics_found", ()))
+    if any(f'namespace="{namespace}"' in found for namespace in (own_namespace, "kube-system")):
         for name in [name for name in families if name.startswith(_ALSO_SERVED_ELSEWHERE)]:
             del families[name]
-    return collected
 
 
 async def _scrape(metrics: Callable[[], Awaitable[Metrics]], call: RestCall) -> HttpResponse:

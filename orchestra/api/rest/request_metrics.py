@@ -3,6 +3,10 @@
 `server.py` records each request that has ended, and calls `add_to` for each scrape. Recording is on the path
 of every request, so it only looks up one key. The labels are derived from that key during the scrape.
 
+`apiserver_request_total` has two forms, of which a scraper gets one (`health.py` chooses). Orchestra's own
+form has the verbs of authorization, such as CREATE, and users' dashboards depend on them. kube-apiserver's
+form has mostly HTTP methods, such as POST.
+
 Source: Kubernetes, staging/src/k8s.io/apiserver/pkg/endpoints/metrics/metrics.go.
 """
 
@@ -110,6 +114,8 @@ class RequestMetrics:
 
     def add_to(self, metrics: Metrics) -> None:
         """Adds the counts and the durations to a scrape."""
+        self._add_counts_by_authorization_verb(metrics)
+        metrics.for_kubernetes = metrics.for_kubernetes or Metrics()
         # Several keys may have the same labels, such as those of `get` and `create` of the subresource exec.
         counts: Counter[tuple[_Labels, str, int]] = Counter()
         terminations: Counter[tuple[_Labels, int]] = Counter()
@@ -126,7 +132,7 @@ class RequestMetrics:
                 durations[values, dry_run].add(histogram)
                 sli_durations[values].add(self._sli_durations[key])
         for (values, dry_run, code), count in sorted(counts.items()):
-            _add_count(metrics, values, dry_run, code, count)
+            _add_count(metrics.for_kubernetes, values, dry_run, code, count)
         for (values, code), count in terminations.items():
             _add_terminations(metrics, values, code, count)
         for (values, dry_run), histogram in durations.items():
@@ -134,11 +140,25 @@ class RequestMetrics:
         for values, histogram in sli_durations.items():
             _add_sli_durations(metrics, values, histogram)
 
+    def _add_counts_by_authorization_verb(self, metrics: Metrics) -> None:
+        counts: Counter[tuple[str, str, str, str, str, int]] = Counter()
+        for key, histogram in self._durations.items():
+            each = _RequestClass(*key)
+            verb = "patch" if each.verb == "apply" else each.verb
+            labels = (verb.upper(), each.group, each.version, each.resource, each.subresource, each.code)
+            counts[labels] += sum(histogram.counts)
+        for (verb, group, version, resource, subresource, code), count in sorted(counts.items()):
+            metrics.counter(
+                "apiserver_request_total", "Requests of the REST API that have ended, by outcome.", count,
+                verb=verb, group=group, version=version, resource=resource, subresource=subresource,
+                code=str(code),
+            )  # fmt: skip
+
 
 def _add_count(metrics: Metrics, values: _Labels, dry_run: str, code: int, count: int) -> None:
     verb, group, version, resource, subresource, scope = values
     metrics.counter(
-        "apiserver_request_total", "Requests of the REST API that have ended, by outcome.", count,
+        "apiserver_request_total", "REST requests that have ended, with kube-apiserver's labels.", count,
         verb=verb, group=group, version=version, resource=resource, subresource=subresource,
         code=str(code), scope=scope, dry_run=dry_run, component="apiserver",
     )  # fmt: skip

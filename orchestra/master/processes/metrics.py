@@ -53,6 +53,9 @@ def merge_metrics(scrapes: Mapping[str, Metrics]) -> Metrics:
                 )
             elif source == process or name not in merged.families:
                 merged.families[name] = lines
+    replacements = {process: each.for_kubernetes for process, each in scrapes.items() if each.for_kubernetes}
+    if replacements:
+        merged.for_kubernetes = merge_metrics(replacements)
     return merged
 
 

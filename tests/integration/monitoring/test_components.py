@@ -78,6 +78,12 @@ class Scraper:
         except aiohttp.ClientConnectionError:
             return 0, ""
 
+    async def post(self, url: str, token: str) -> int:
+        """Returns the status of a POST without a body."""
+        headers = {"Authorization": f"Bearer {token}"}
+        async with self._session.post(url, headers=headers, ssl=False) as response:
+            return response.status
+
     async def scrape(self, target: str, token: str = "") -> Scrape:
         url = f"{'https' if token else 'http'}://{target}/metrics"
         _, text = await until(lambda: self.get(url, token), lambda answer: answer[0] == 200)
@@ -137,10 +143,13 @@ async def test_ports_open_with_their_services_and_close_with_them() -> None:
             assert (await scraper.get(f"https://{targets[component]}/api/v1/pods", token))[0] == 404
 
         # Only a scraper that also gets them from kube-state-metrics loses the states of objects.
-        assert "kube_pod_status_phase" not in (await scraper.scrape(cluster.server, token)).names
-        own_job = await scraper.token("own-job", READ_METRICS)
-        names = (await scraper.scrape(cluster.server, own_job)).names
-        assert {"kube_pod_status_phase", "etcd_server_is_leader"} <= names
+        assert await scraper.post(f"https://{cluster.server}/api/v1/namespaces", token) == 403
+        for_stack = await scraper.scrape(cluster.server, token)
+        assert "kube_pod_status_phase" not in for_stack.names
+        assert for_stack.total("apiserver_request_total", verb="POST", resource="namespaces") == 1
+        for_own_job = await scraper.scrape(cluster.server, await scraper.token("own-job", READ_METRICS))
+        assert {"kube_pod_status_phase", "etcd_server_is_leader"} <= for_own_job.names
+        assert for_own_job.total("apiserver_request_total", verb="CREATE", resource="namespaces") == 1
 
         for component, target in targets.items():
             await client.delete(SERVICE, "kube-system", f"stack-{component.name}")

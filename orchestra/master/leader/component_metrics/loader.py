@@ -79,9 +79,9 @@ class ComponentMetricsLoader:
 
     def _add_metrics(self, metrics: "Metrics") -> None:
         # With this gauge, `api/rest/health.py` leaves out the metrics that a scraper would get twice.
-        if self._state_metrics_services:
-            help_text = "1 while kube-state-metrics has a Service."
-            metrics.gauge("orchestra_kube_state_metrics_found", help_text, 1)
+        for namespace in sorted({namespace for namespace, _ in self._state_metrics_services}):
+            help_text = "1 while kube-state-metrics has a Service in this namespace."
+            metrics.gauge("orchestra_kube_state_metrics_found", help_text, 1, namespace=namespace)
 
     async def _run_ports(self) -> None:
         module = await import_in_thread("orchestra.master.leader.component_metrics.ports")

@@ -2,10 +2,14 @@
 
 import asyncio
 
+import pytest
+
 from orchestra.aio.prometheus import Metrics
+from orchestra.api.rest.health import adapt_to_kubernetes
 from orchestra.api.rest.request_info import parse_target
 from orchestra.api.rest.request_metrics import RequestMetrics
 from orchestra.base.excused_waits import EXCUSED_SECONDS, excused_wait
+from orchestra.master.processes.metrics import merge_metrics
 from tests.scrapes import Scrape
 from tests.unit.api.rest.asking import Rest
 
@@ -77,3 +81,37 @@ def test_a_refused_request_is_counted_but_has_no_histograms() -> None:
     metrics = Metrics()
     requests.add_to(metrics)
     assert Scrape(metrics.text()).names == {"apiserver_request_total"}
+
+
+def test_each_form_counts_a_request_once_with_its_own_verbs() -> None:
+    requests = RequestMetrics()
+    for verb in ("create", "update", "patch", "apply", "deletecollection"):
+        requests.record(verb, parse_target("GET", MAPS), 200, 0, 0)
+    scrapes = {"api-1": Metrics(), "api-2": Metrics(), "store": Metrics()}
+    requests.add_to(scrapes["api-1"])
+    requests.add_to(scrapes["api-2"])
+    merged = merge_metrics(scrapes)
+    own = Scrape(merged.text())
+    adapt_to_kubernetes(merged, "admin")
+    standard = Scrape(merged.text())
+    name = "apiserver_request_total"
+    assert own.values_of(name, "verb") == {"CREATE", "UPDATE", "PATCH", "DELETECOLLECTION"}
+    assert standard.values_of(name, "verb") == {"POST", "PUT", "PATCH", "APPLY", "DELETE"}
+    assert own.total(name) == standard.total(name) == 10
+
+
+@pytest.mark.parametrize(
+    ("user", "namespace", "has_states"),
+    [
+        ("system:serviceaccount:monitoring:prometheus", "monitoring", False),
+        ("system:serviceaccount:monitoring:prometheus", "kube-system", False),
+        ("system:serviceaccount:monitoring:prometheus", "tenant", True),
+        ("admin", "kube-system", True),
+    ],
+)
+def test_which_kube_state_metrics_replaces_the_states(user: str, namespace: str, has_states: bool) -> None:
+    metrics = Metrics()
+    metrics.gauge("kube_pod_info", "A pod.", 1)
+    metrics.gauge("orchestra_kube_state_metrics_found", "Found.", 1, namespace=namespace)
+    adapt_to_kubernetes(metrics, user)
+    assert ("kube_pod_info" in metrics.families) == has_states
