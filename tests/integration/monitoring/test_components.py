@@ -1,13 +1,18 @@
 """A monitoring stack's Services lead to the metrics of the scheduler, controllers, store, rules and DNS."""
 
 import os
+import socket
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
 
 import aiohttp
 import pytest
 
+from orchestra.aio.prometheus import Metrics, serve_metrics
 from orchestra.client import Client
+from orchestra.master.leader.component_metrics.ports import listening_hosts
+from orchestra.master.settings import MasterSettings
 from orchestra.objects import intstr
 from orchestra.objects.components import (
     CONTROLLER_MANAGER,
@@ -154,6 +159,25 @@ async def test_ports_open_with_their_services_and_close_with_them() -> None:
         for component, target in targets.items():
             await client.delete(SERVICE, "kube-system", f"stack-{component.name}")
             await until(lambda target=target: scraper.get(f"http://{target}/"), lambda answer: not answer[0])
+
+
+@pytest.mark.parametrize("wildcard", ["0.0.0.0", "[::]"])
+async def test_etcds_port_has_both_ip_families_like_the_api(wildcard: str, tmp_path: Path) -> None:
+    settings = MasterSettings(
+        name="m1", data_dir=tmp_path, node_eviction_grace_ms=1000, listen=f"{wildcard}:7070"
+    )
+
+    async def read() -> Metrics:
+        return Metrics()
+
+    async with AsyncExitStack() as stack:
+        session = await stack.enter_async_context(aiohttp.ClientSession())
+        port = 0
+        for host in listening_hosts(settings, ETCD):
+            port = await stack.enter_async_context(serve_metrics(f"{host}:{port}", read))
+        for host in ("127.0.0.1", "[::1]") if socket.has_dualstack_ipv6() else ("127.0.0.1",):
+            async with session.get(f"http://{host}:{port}/metrics") as response:
+                assert response.status == 200
 
 
 @pytest.mark.exhaustive

@@ -6,6 +6,7 @@ use TLS, and need the right `get` on the path /metrics. etcd's port is plain HTT
 """
 
 import asyncio
+import socket
 from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import asynccontextmanager
 from functools import partial
@@ -22,7 +23,7 @@ from orchestra.base.errors import ApiError, NotSupported
 from orchestra.control.controllers.framework.queue_metrics import add_queue_metrics
 from orchestra.master.control_plane import ControlPlane
 from orchestra.master.parts import MasterParts
-from orchestra.master.settings import host_of
+from orchestra.master.settings import MasterSettings, host_of, is_wildcard
 from orchestra.objects.components import CONTROLLER_MANAGER, ETCD, SCHEDULER, Component
 from orchestra.security.access.calls import requires_right
 from orchestra.security.access.filters.guard import PortGuard, WebContext
@@ -34,6 +35,14 @@ _HEADERS: Final = (("content-type", "text/plain; version=0.0.4; charset=utf-8"),
 
 # Adds one component's own metrics to a scrape.
 _AddMetrics = Callable[[Metrics], None]
+
+
+def listening_hosts(settings: MasterSettings, component: Component) -> tuple[str, ...]:
+    """Returns the hosts at which a component's server has to listen, to be reachable wherever the API is."""
+    if component is ETCD and is_wildcard(settings.listen):
+        # Unlike the API's server, the plain HTTP server takes a wildcard for only one IP family.
+        return ("0.0.0.0", "[::]") if socket.has_dualstack_ipv6() else ("0.0.0.0",)
+    return host_of(settings.listen), *settings.further_hosts
 
 
 class ComponentPorts:
@@ -63,12 +72,11 @@ class ComponentPorts:
             servers[CONTROLLER_MANAGER] = partial(self._serve_guarded, add_queues)
         if settings.listen.startswith("unix:"):
             return {}
-        hosts = (host_of(settings.listen), *settings.further_hosts)
         return {
             f"{host}:{component.port}": server
             for component, server in servers.items()
             if component in components
-            for host in hosts
+            for host in listening_hosts(settings, component)
         }
 
     @asynccontextmanager
