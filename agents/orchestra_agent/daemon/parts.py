@@ -324,8 +324,9 @@ class AgentParts:
         )
 
     def _yield_host_ports(self, host_ports: Iterable[HostPortKey]) -> None:
-        """Closes the port of the health checks or of the kubelet's API if a pod needs it as a hostPort."""
+        """Closes a port for health checks, metrics or the kubelet's API if a pod needs it as a hostPort."""
         self.network.health_ports.yield_to(host_ports)
+        self.network.component_metrics.yield_to(host_ports)
         if self.kubelet_api.yield_to(host_ports):
             self.reporter.node_changed()
 

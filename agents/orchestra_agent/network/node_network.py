@@ -147,7 +147,7 @@ class NodeNetwork:
             docker_pods=self.pods.docker_pods,
         )
         # Serves the metrics of the Service rules and the DNS server, once a monitoring stack asks for them.
-        self._component_metrics = ComponentMetricsLoader(self.catalog, self._rules, self._servers)
+        self.component_metrics = ComponentMetricsLoader(self.catalog, self._rules, self._servers)
         # Warns when a Service's node port hides a program that listens on the same port of the machine.
         self._shadowed_ports = ShadowedPortReporter(
             self.catalog, lambda: self.pods.layout, listener.record_event
@@ -250,7 +250,7 @@ class NodeNetwork:
         self._servers.start(supervisor, synced)
         supervisor.start("network-fallback", self._fallback.run)
         supervisor.start("network-health", self.health_ports.run)
-        supervisor.start("network-metrics", self._component_metrics.run)
+        supervisor.start("network-metrics", self.component_metrics.run)
         supervisor.start("network-policies", self.policies.run)
         # These tasks are needed only with a pod network.
         tasks: dict[str, Callable[[], Awaitable[None]]] = {
@@ -337,7 +337,7 @@ class NodeNetwork:
         """Brings the node's network in line with the current topology and the node's address."""
         # The health check endpoints listen on the node's address, which may have changed.
         self.health_ports.move(self._address.value)
-        self._component_metrics.move(self._address.value)
+        self.component_metrics.move(self._address.value)
         if not self.is_mode_known:
             return
         async with self._layout_lock:

@@ -156,6 +156,18 @@ async def test_ports_open_with_their_services_and_close_with_them() -> None:
         assert {"kube_pod_status_phase", "etcd_server_is_leader"} <= for_own_job.names
         assert for_own_job.total("apiserver_request_total", verb="CREATE", resource="namespaces") == 1
 
+        # A pod that needs one of the ports has it for as long as the pod exists.
+        ports = [{"containerPort": DNS.port, "hostPort": DNS.port}]
+        spec = {
+            "hostNetwork": True,
+            "terminationGracePeriodSeconds": 0,
+            "containers": [{"name": "c", "command": ["sleep", "600"], "ports": ports}],
+        }
+        await client.create(core.Pod(metadata={"namespace": "default", "name": "own-dns"}, spec=spec))
+        await until(lambda: scraper.get(f"http://{targets[DNS]}/"), lambda answer: not answer[0])
+        await client.delete(POD, "default", "own-dns")
+        await scraper.scrape(targets[DNS])
+
         for component, target in targets.items():
             await client.delete(SERVICE, "kube-system", f"stack-{component.name}")
             await until(lambda target=target: scraper.get(f"http://{target}/"), lambda answer: not answer[0])

@@ -29,14 +29,17 @@ from orchestra_agent.network.services.frontends import NatFrontend, NatTarget, R
 
 
 class ComponentPorts:
-    """Follows the metrics Services in the catalog. `address` returns the node's IP address, or ""."""
+    """Follows the metrics Services in the catalog.
+
+    Given a port, `address` returns the IP address at which to listen, or "" if the port must stay closed.
+    """
 
     def __init__(
         self,
         catalog: ServiceCatalog,
         rules: KernelServices,
         servers: NetworkServers,
-        address: Callable[[], str],
+        address: Callable[[int], str],
     ) -> None:
         self._catalog = catalog
         self._rules = rules
@@ -66,8 +69,11 @@ class ComponentPorts:
         else:
             self._dns_meter = None
         self._servers.observe_dns(None if self._dns_meter is None else self._dns_meter.observe)
-        address = self._address()
-        return {host_port(address, port): server for port, server in servers.items()} if address else {}
+        return {
+            host_port(self._address(port), port): server
+            for port, server in servers.items()
+            if self._address(port)
+        }
 
     def _let_pods_reach_local_master(self) -> None:
         """Lets pods reach the metrics ports of a master that listens on this machine's loopback.
