@@ -92,7 +92,7 @@ async def master_metrics(
 
 
 def _add_controllers(metrics: Metrics, informers: Informers) -> None:
-    """Adds what kube-apiserver reports about the controllers that it runs."""
+    """Adds the work queues of kube-apiserver's controllers, and the availability of APIServices."""
     # Imported here, because only the leader has loaded the controllers.
     from orchestra.control.controllers.framework.queue_metrics import add_queue_metrics
 

@@ -107,7 +107,7 @@ class RequestMetrics:
         return {each.version for each in requests if (each.group, each.resource) == (group, resource)}
 
     def forget(self, group: str, version: str, resource: str) -> None:
-        """Drops the series of a resource that is no longer served."""
+        """Drops the series of a resource that has been removed from the API."""
         for key in [key for key in self._durations if key[1:4] == (group, version, resource)]:
             del self._durations[key]
             del self._sli_durations[key]

@@ -39,7 +39,7 @@ class UdpServer:
         udp: socket.socket,
         replies: ReplyCache,
         respond: Callable[[bytes, str], bytes | asyncio.Task[bytes]],
-        is_observed: Callable[[], bool] = bool,
+        is_observed: Callable[[], bool] = lambda: False,
     ) -> None:
         udp.setblocking(False)
         udp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BUFFER_BYTES)
@@ -53,7 +53,9 @@ class UdpServer:
         receive = self._udp.recvfrom
         send = self._udp.sendto
         # Both the keys (queries) and the values (replies) of `by_query` lack the message id.
-        cached_reply = ({} if self._is_observed() else self._replies.by_query).get
+        # While the queries are observed, the cache is left to `respond`.
+        replies = {} if self._is_observed() else self._replies.by_query
+        cached_reply = replies.get
         now = time.monotonic
         end = now() + _TIME_SLICE_S
         try:

@@ -39,6 +39,7 @@ class ComponentMetricsLoader:
         self._components: dict[str, Component] = {}
         # The keys of the Services of kube-state-metrics.
         self._state_metrics_services: set[Key] = set()
+        # Set permanently by the first metrics Service.
         self._is_used = asyncio.Event()
         # Set when the ports to open may have changed.
         self._changed = asyncio.Event()

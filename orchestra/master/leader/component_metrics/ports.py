@@ -1,8 +1,8 @@
 """A master's metrics ports of kube-scheduler (10259), kube-controller-manager (10257) and etcd (2381).
 
 Each is open only while its metrics Service exists, and only at the addresses of the master's API. The leader
-opens all three, and any other master only etcd's. They require what they require under kubeadm: the first two
-use TLS, and need the right `get` on the path /metrics. etcd's port is plain HTTP, and needs no credentials.
+opens all three, and any other master only etcd's. Access is as under kubeadm: the first two use TLS, and
+need the right `get` on the path /metrics. etcd's port is plain HTTP, and needs no credentials.
 """
 
 import asyncio

@@ -106,6 +106,12 @@ async def test_own_metrics_stand_in(rest, things):
     assert (await rest.ask("GET", "/apis/metrics.k8s.io/v1beta1")).status == 200
 
 
+async def test_a_made_up_method_and_resource_are_no_labels(rest, things):
+    await add(rest)
+    await rest.ask("*", f"{ROOT}/made-up")
+    assert b"made-up" not in (await rest.ask("GET", "/metrics")).body
+
+
 def test_a_caller_is_named_exactly_or_not_at_all():
     user = User("ann", ("a", "b"), "7", (("example.org/pod", "web"),))
     assert identity_headers(user) == [
