@@ -297,7 +297,9 @@ class RestApi:
             hasattr(call, "route") and call.route.is_custom and call.resource.stored not in self._routes.kinds
         )
         # A route for ANY_VERB may accept any method and any path, which must not become labels.
-        has_route = hasattr(call, "route") and verb != ANY_VERB and verb in call.route.handlers and not is_gone
+        has_route = (
+            hasattr(call, "route") and verb != ANY_VERB and verb in call.route.handlers and not is_gone
+        )
         if verb == "patch" and call.request.header("content-type").startswith("application/apply-patch"):
             verb = "apply"
         if target.subresource == "proxy" and not target.group and hasattr(call, "route"):

@@ -21,7 +21,7 @@ from orchestra.objects.pods.network import gives_pods_addresses
 from orchestra.objects.validation.addresses import FAMILIES, family_of, ip_problem
 from orchestra.pb import core, discovery
 
-# The agents of these Orchestra releases do not open the ports. Listing them would raise alerts during an upgrade.
+# Agents of these Orchestra releases do not open the ports. Listing them would raise alerts during an upgrade.
 _OLD_RELEASES: Final = ("0.4.", "0.5.")
 
 

@@ -22,10 +22,10 @@ from orchestra.base.steps import Steps, batches, finish
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished, is_ready
 from orchestra.objects import intstr
+from orchestra.objects.components import COMPONENTS_NAMESPACE
 from orchestra.objects.pods.network import long_running_containers
 from orchestra.objects.validation.addresses import FAMILIES, family_of
 from orchestra.objects.workloads.scale_to_zero import WAKES
-from orchestra.objects.components import COMPONENTS_NAMESPACE
 from orchestra.pb import core, discovery
 
 SERVICE_NAME_LABEL = "kubernetes.io/service-name"
