@@ -20,6 +20,8 @@ from scripts.official import beyond, gateway, images, results, virtual_nodes
 from scripts.official.cluster import NODES, POOL, NotStarted, Terminated, cluster, raise_on_sigterm
 from scripts.official.drivers import run as drivers
 from scripts.official.images import SUITE
+from scripts.official.nfs import driver as nfs_driver
+from scripts.official.nfs import steps as nfs_steps
 from scripts.programs import search_path
 
 _INSIDE = "ORCHESTRA_CONFORMANCE_INSIDE"
@@ -65,6 +67,13 @@ def _options() -> argparse.Namespace:
         text = f"run the specs of {what} in place of the conformance specs"
         parser.add_argument(f"--{name}", dest="drivers", action="store_const", const=name, help=text)
     parser.add_argument(
+        "--nfs",
+        type=Path,
+        metavar="FOLDER",
+        help="check the NFS CSI driver on two virtual machines in place of the suite; "
+        "the folder has the driver's program and manifests",
+    )
+    parser.add_argument(
         "--spec-minutes", type=float, default=15, help="for one spec of --csi or --dra (default: %(default)s)"
     )
     parser.add_argument(
@@ -99,6 +108,12 @@ def _options() -> argparse.Namespace:
     if parser.parse_args().vm:
         parser.set_defaults(procs=4, minutes=120)
     options = parser.parse_args()
+    if options.nfs:
+        if options.drivers or options.gateway or options.network_policies or options.labels != "Conformance":
+            parser.error("--nfs does not go with a choice of specs")
+        if problem := nfs_driver.why_incomplete(options.nfs):
+            parser.error(problem)
+        options.vm = 2
     if options.vm and options.gateway:
         parser.error("--vm does not go with --gateway")
     if options.drivers and (options.gateway or options.network_policies or options.labels != "Conformance"):
@@ -168,6 +183,9 @@ def _cluster_for(options: argparse.Namespace, work: Path, logs: Path) -> Abstrac
     start = partial(virtual_nodes.cluster, options.vm) if options.vm else cluster
     if options.gateway:
         return cluster(work, logs, options.masters, gateway.provide, f"--load-balancer-pool={POOL}")
+    if options.nfs:
+        provide = partial(nfs_driver.provide, options.nfs)
+        return start(work, logs, options.masters, provide, storage=nfs_driver.STORAGE)
     if options.drivers:
         return drivers.cluster(start, options, work, logs)
     if options.labels == beyond.LABELS:
@@ -190,6 +208,8 @@ def _run(options: argparse.Namespace, work: Path, logs: Path) -> int:
             gateway.install_definitions()
         if options.command:
             return subprocess.run(options.command, check=False).returncode
+        if options.nfs:
+            return nfs_steps.check(options.nfs)
         print(f"conformance: the cluster is up, and the suite runs; its output is in {logs}", flush=True)
         places = [logs / f"run-{number}" for number in range(2, options.times + 1)]
         if options.gateway:
