@@ -124,15 +124,16 @@ def outlasts_server(site: Site) -> str:
     site.on(SERVER_NODE, "systemctl stop nfs-server")
     time.sleep(_CACHE_SECONDS)
     run("kubectl", "delete", "pod", "user", "--wait=false")
-    site.on("n2", "systemctl restart orchestra-agent")
     site.start_pod("other", "n2")
     run("kubectl", "get", "--raw=/api/v1/nodes/n2/proxy/stats/summary")
+    expect(site.get("node/n2", ready_since) == before, "n2 has not stayed Ready")
+    # A new agent has to adopt the hanging mounts, and to go on with the unmount.
+    site.on("n2", "systemctl restart orchestra-agent")
     run("kubectl", "delete", "pod", "other")
     expect(site.get("pod/user", ".metadata.deletionTimestamp"), "a pod is gone although its volume hangs")
     site.on(SERVER_NODE, "systemctl start nfs-server")
     site.wait("delete", "pod/user")
     expect(site.on_server("cat users/ada/note") == "kept", "the deleted pod's file has changed")
-    expect(site.get("node/n2", ready_since) == before, "n2 has not stayed Ready")
     return f"n2 ran another pod, a deleted pod waited for the server, and {_expect_writing(site)}"
 
 
