@@ -20,7 +20,7 @@ from orchestra_agent.node.kubelet_root import KubeletRoot
 from orchestra_agent.plugins.contract import CSI_PLUGIN, Plugin, PluginRefused
 from orchestra_agent.pod_model.spec.configs import NotKnownYet
 from orchestra_agent.settings import AgentSettings
-from orchestra_agent.volumes.csi import publishing
+from orchestra_agent.volumes.csi import context, publishing
 from orchestra_agent.volumes.csi.loader import CsiDependencies
 from orchestra_agent.volumes.csi.manager import CsiManager
 from orchestra_agent.volumes.failures import VolumeFailure
@@ -238,3 +238,17 @@ async def test_a_damaged_record_is_set_aside(tmp_path: Path) -> None:
     ):
         await Node(tmp_path, driver).start(tasks)
     assert [path.name for path in tmp_path.glob("csi/*")] == ["volume.damaged"]
+
+
+async def test_a_call_that_hangs_is_reported_before_its_deadline(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(context, "SLOW_SECONDS", 0.01)
+    node.declare()
+    with node.driver.holding("NodePublishVolume"):
+        await node.failure('MountVolume.SetUp for volume "pv" has not finished')
+    await node.mounted()
+    with node.driver.holding("NodeUnpublishVolume"):
+        node.manager.release(_POD)
+        await until(lambda: node.events)
+    assert node.events[0].startswith('FailedUnMount: UnmountVolume.TearDown for volume "pv" has not finished')

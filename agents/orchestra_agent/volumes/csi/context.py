@@ -19,6 +19,9 @@ from orchestra_agent.volumes.failures import VolumeFailure, describe_error
 
 # The first and the longest delay before a failed operation is repeated. The kubelet waits up to two minutes.
 RETRY_MS: Final = (250, 30_000)
+# How long an operation may take before the pod's Events say so. A driver whose storage is down may not answer
+# for minutes.
+SLOW_SECONDS: Final = 15.0
 
 
 class CsiContext:
@@ -88,6 +91,20 @@ def operation(name: str, volume: str) -> Iterator[None]:
     except (VolumeFailure, OSError, ApiError) as error:
         why = str(error) if isinstance(error, ApiError) else describe_error(error)
         raise VolumeFailure(failure_message(name, volume, why)) from error
+
+
+@contextlib.contextmanager
+def reporting_delay(name: str, volume: str, report: Callable[[str], None]) -> Iterator[None]:
+    """Calls `report` with the text of an Event if the `with` block is slow. `name` is as in `operation`."""
+    message = (
+        f'{name} for volume "{volume}" has not finished after {SLOW_SECONDS:g} s: '
+        "check the driver's log, and that its storage answers"
+    )
+    timer = asyncio.get_running_loop().call_later(SLOW_SECONDS, report, message)
+    try:
+        yield
+    finally:
+        timer.cancel()
 
 
 def timed(operation_name: str, volume: NodeVolume) -> contextlib.AbstractContextManager[None]:

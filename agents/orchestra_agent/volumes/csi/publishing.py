@@ -17,7 +17,7 @@ from orchestra.objects.volumes.csi import attachment_name, needs_attachment, why
 from orchestra.pb import core, storage
 from orchestra.pb import csi_v1_pb2 as csi
 from orchestra_agent.volumes.csi import folders, specs
-from orchestra_agent.volumes.csi.context import RETRY_MS, CsiContext, failure_message, operation, timed
+from orchestra_agent.volumes.csi.context import RETRY_MS, CsiContext, failure_message, operation, reporting_delay, timed
 from orchestra_agent.volumes.csi.credentials import DriverTokens, read_secret
 from orchestra_agent.volumes.csi.driver import CALL_SECONDS, Driver, DriverError, node_service, not_registered
 from orchestra_agent.volumes.csi.expansion import VolumeExpander
@@ -89,26 +89,36 @@ class Publisher:
         """Returns when the publication is ready or released."""
         publication = self._publication
         backoff = Backoff(*RETRY_MS)
+        # Whether the pod's status has the error of an attempt, which says more than a delay.
+        has_failed = False
+
+        def report_delay(message: str) -> None:
+            if not has_failed:
+                self._report(pod, message)
+
         while not publication.is_ready and not publication.is_released:
-            async with self._volume.lock:
-                if publication.is_released:
-                    return
-                inputs = self._examine(pod)
-                if isinstance(inputs, _Inputs):
-                    try:
-                        with timed("volume_mount", self._volume):
-                            publication.is_ready = await self._mount(pod, inputs)
-                    except VolumeFailure as error:
-                        self._report(pod, str(error))
-                    if publication.is_ready:
-                        publication.on_change()
-                        self._context.notify()
+            with reporting_delay("MountVolume.SetUp", self._target.name, report_delay):
+                async with self._volume.lock:
+                    if publication.is_released:
                         return
+                    inputs = self._examine(pod)
+                    if isinstance(inputs, _Inputs):
+                        try:
+                            with timed("volume_mount", self._volume):
+                                publication.is_ready = await self._mount(pod, inputs)
+                        except VolumeFailure as error:
+                            has_failed = True
+                            self._report(pod, str(error))
+                        if publication.is_ready:
+                            publication.on_change()
+                            self._context.notify()
+                            return
             is_outdated = partial(self._is_outdated, pod, inputs)
             if isinstance(inputs, _Inputs):
                 await self._context.wait_until(is_outdated, backoff.next_ms() / 1000)
             elif not await self._context.wait_until(is_outdated, inputs.patience_seconds):
                 publication.rejection_reason = inputs.rejection_reason
+                has_failed = False
                 self._report(pod, inputs.message)
                 await self._context.wait_until(is_outdated)
             elif publication.failure:
@@ -323,23 +333,27 @@ class Publisher:
             if self._publication.mount.may_exist:
                 # The driver's pod may be starting, as after a reboot.
                 await self._context.wait_until(lambda: volume.driver in drivers, _DRIVER_PATIENCE_SECONDS)
-            async with volume.lock:
-                driver = drivers.get(volume.driver)
-                try:
-                    await self._unpublish()
-                except (VolumeFailure, OSError) as error:
-                    failure = failure_message(
-                        "UnmountVolume.TearDown", self._target.name, describe_error(error)
-                    )
-                else:
-                    await self._remove_publication()
-                    return
+            with reporting_delay("UnmountVolume.TearDown", self._target.name, self._report_unmount):
+                async with volume.lock:
+                    driver = drivers.get(volume.driver)
+                    try:
+                        await self._unpublish()
+                    except (VolumeFailure, OSError) as error:
+                        failure = failure_message(
+                            "UnmountVolume.TearDown", self._target.name, describe_error(error)
+                        )
+                    else:
+                        await self._remove_publication()
+                        return
             if failure != reported:
                 reported = failure
-                log.warning("cannot unpublish a CSI volume", pod_uid=self._target.pod_uid, why=failure)
-                if self._publication.pod is not None:
-                    self._agent.record(self._publication.pod, "Warning", "FailedUnMount", failure)
+                self._report_unmount(failure)
             await self._context.wait_for_other_driver(volume.driver, driver, backoff.next_ms() / 1000)
+
+    def _report_unmount(self, failure: str) -> None:
+        log.warning("cannot unpublish a CSI volume", pod_uid=self._target.pod_uid, why=failure)
+        if self._publication.pod is not None:
+            self._agent.record(self._publication.pod, "Warning", "FailedUnMount", failure)
 
     async def _unpublish(self) -> None:
         mount = self._publication.mount
