@@ -209,6 +209,9 @@ class CauseChain:
     async def _explain_pod(self, pod: core.Pod, depth: int, others: int = 0) -> None:
         """Adds the steps for a pod. `others` is the number of further pods with the same problem."""
         state, status, _ = health.of_pod(pod, self._now_ns)
+        if pod.metadata.HasField("deletionTimestamp"):
+            # The deletion has ended its containers, so the question is why the pod is still there.
+            state = pb.LEAVING
         step = await self._add_step(pod, depth, state, _pod_text(pod, state, status))
         if state not in (pb.WELL, pb.IDLE):
             await self._explain_pod_causes(pod, step, depth)
@@ -217,6 +220,10 @@ class CauseChain:
 
     async def _explain_pod_causes(self, pod: core.Pod, step: pb.Step, depth: int) -> None:
         events = await self._events(pod)
+        unmount_failures = [each for each in events if each.reason == "FailedUnMount"]
+        if step.state == pb.LEAVING and unmount_failures:
+            step.text += f" It stays until {pod.spec.nodeName} has unmounted its volumes."
+            step.events.extend(unmount_failures[:_EVENTS_MAX])
         if not pod.spec.nodeName:
             await self._explain_unscheduled(pod, step, events)
         # The node may be the cause if the pod is terminating, or if the control plane has set the pod to

@@ -8,7 +8,7 @@ from orchestra.control.insight.why.csi_volumes import attachment_step, change_st
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME_CLAIM, POD, VOLUME_ATTACHMENT
 from orchestra.objects.volumes import csi
 from orchestra.pb import insight_v1_pb2 as pb
-from orchestra.pb import meta, storage
+from orchestra.pb import core, meta, storage
 from tests.unit.control import csi_objects
 from tests.unit.control.csi_objects import DRIVER
 from tests.unit.control.rig import scheduled_world
@@ -125,3 +125,23 @@ async def test_a_pod_waits_for_its_agent_its_driver_and_its_attachment():
         assert "orchestra taint node n1 node.kubernetes.io/out-of-service:NoExecute" in await cause(
             world, POD, "new"
         )
+
+
+async def test_a_deleted_pod_waits_for_its_unmount_although_its_containers_were_killed():
+    def kill(pod):
+        pod.status.phase = "Failed"
+
+    async with scheduled_world() as world:
+        objects = world.objects
+        await world.join("n1")
+        world.dead.add("n1")
+        pod = await objects.create(csi_objects.pod("writer", "n1"))
+        await objects.delete(POD, "default", "writer")
+        await objects.mutate(POD, "default", "writer", kill, subresource="status")
+        assert await cause(world, POD, "writer") == "LEAVING It is being deleted."
+        about = {"kind": "Pod", "namespace": "default", "name": "writer", "uid": pod.metadata.uid}
+        metadata = {"namespace": "default", "name": "writer.1"}
+        await objects.create(
+            core.Event(metadata=metadata, involvedObject=about, type="Warning", reason="FailedUnMount")
+        )
+        assert (await cause(world, POD, "writer")).endswith("It stays until n1 has unmounted its volumes.")
