@@ -17,8 +17,10 @@ from scripts.virtual.image import run
 
 # The registry's folder, which lasts from one run to the next.
 STORAGE = TOOLS / "conformance-registry-nfs"
-MANIFESTS = ("rbac-csi-nfs.yaml", "csi-nfs-driverinfo.yaml", "csi-nfs-controller.yaml", "csi-nfs-node.yaml")
+_MANIFESTS = ("rbac-csi-nfs.yaml", "csi-nfs-driverinfo.yaml", "csi-nfs-controller.yaml", "csi-nfs-node.yaml")
 _PROGRAM = "nfsplugin"
+# The manifests are for csi-provisioner 5. Version 6 always has this feature, and refuses the flag.
+_OBSOLETE_FLAG = "--feature-gates=HonorPVReclaimPolicy=true"
 # The driver runs these programs of Debian. The keys are their paths on a node, and the values those in the image.
 _TOOLS = {"/usr/bin/mount": "bin/mount", "/usr/bin/umount": "bin/umount", "/usr/sbin/mount.nfs": "sbin/mount.nfs"}
 _TOOL_SETTINGS = ("etc/netconfig", "etc/protocols", "etc/services")
@@ -26,7 +28,7 @@ _TOOL_SETTINGS = ("etc/netconfig", "etc/protocols", "etc/services")
 
 def why_incomplete(folder: Path) -> str:
     """Returns what the user must do to supply the driver in a folder, or "" if it is there."""
-    missing = [name for name in (_PROGRAM, *MANIFESTS) if not (folder / name).is_file()]
+    missing = [name for name in (_PROGRAM, *_MANIFESTS) if not (folder / name).is_file()]
     if not missing:
         return ""
     return (
@@ -35,19 +37,23 @@ def why_incomplete(folder: Path) -> str:
     )
 
 
+def manifests(folder: Path) -> str:
+    """Returns the driver's manifests as one stream of YAML documents, without the flag `_OBSOLETE_FLAG`."""
+    lines = "\n---\n".join((folder / name).read_text() for name in _MANIFESTS).splitlines()
+    return "\n".join(line for line in lines if _OBSOLETE_FLAG not in line)
+
+
 def provide(folder: Path, registry: str) -> None:
     """Pushes the suite's images and the driver's to the registry, unless it has them from the same sources."""
     images.provide_to(registry, STORAGE)
-    manifests = [folder / name for name in MANIFESTS]
-    sources = [Path(__file__), SIDECARS.with_suffix(".stamp"), folder / _PROGRAM, *manifests]
+    sources = [Path(__file__), SIDECARS.with_suffix(".stamp"), *(folder / name for name in (_PROGRAM, *_MANIFESTS))]
     digest = hashlib.sha256(b"".join(source.read_bytes() for source in sources)).hexdigest()
     stamp = STORAGE / "nfs-stamp"
     if stamp.exists() and stamp.read_text() == digest:
         return
-    text = "\n".join(manifest.read_text() for manifest in manifests)
     with tempfile.TemporaryDirectory() as work:
         maker = images.Maker(Path(work), registry)
-        for program, tag in sorted(set(re.findall(r"image: \S+/sig-storage/(\S+):(\S+)", text))):
+        for program, tag in sorted(set(re.findall(r"image: \S+/sig-storage/(\S+):(\S+)", manifests(folder)))):
             if program == _PROGRAM:
                 _add_mount_tools(maker)
             maker.copy((folder if program == _PROGRAM else SIDECARS) / program, program)

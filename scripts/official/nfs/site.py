@@ -60,9 +60,13 @@ class Site:
 
     def create(self, manifest: Mapping[str, object]) -> None:
         """Creates an object."""
-        file = self._machines / "manifest.json"
-        file.write_text(json.dumps(manifest))
-        run("kubectl", "create", f"--filename={file}")
+        self.apply(json.dumps(manifest))
+
+    def apply(self, text: str) -> None:
+        """Applies manifests in YAML or JSON."""
+        file = self._machines / "manifests.yaml"
+        file.write_text(text)
+        run("kubectl", "apply", f"--filename={file}")
 
     def start_pod(
         self,

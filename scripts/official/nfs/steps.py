@@ -8,7 +8,7 @@ import re
 import time
 from pathlib import Path
 
-from scripts.official.nfs.driver import MANIFESTS
+from scripts.official.nfs.driver import manifests
 from scripts.official.nfs.site import CLAIM, EXPORT, NODES, SERVER_ADDRESS, SERVER_NODE, Site, until
 from scripts.tour import expect
 from scripts.virtual.__main__ import walk
@@ -33,14 +33,16 @@ def _lines_seen(site: Site, reader: str, writer: str) -> int:
     return len(numbers)
 
 
+def _expect_new_lines(site: Site, reader: str, writer: str) -> str:
+    before = _lines_seen(site, reader, writer)
+    until(f"{writer} has not written", lambda: _lines_seen(site, reader, writer) > before)
+    return f"{reader} reads line {before + 1} of {writer}"
+
+
 def _expect_writing(site: Site) -> str:
     """Waits until each writer reads new lines of the other one."""
-    counts = []
-    for reader, writer in (_WRITERS, reversed(_WRITERS)):
-        before = _lines_seen(site, reader, writer)
-        until(f"{writer} has not written", lambda: _lines_seen(site, reader, writer) > before)  # noqa: B023
-        counts.append(f"{reader} reads over {before} lines of {writer}")
-    return ", ".join(counts)
+    first, second = _WRITERS
+    return f"{_expect_new_lines(site, first, second)}, {_expect_new_lines(site, second, first)}"
 
 
 def _mount_ids(site: Site, node: str) -> list[str]:
@@ -50,7 +52,7 @@ def _mount_ids(site: Site, node: str) -> list[str]:
 def installs(site: Site) -> str:
     """an NFS server, and the driver's own manifests"""
     exports = f"{EXPORT} {SERVER_ADDRESS}/24(rw,no_subtree_check,no_root_squash)"
-    run("kubectl", "apply", *(f"--filename={site.driver / name}" for name in MANIFESTS))
+    site.apply(manifests(site.driver))
     site.on(SERVER_NODE, f"mkdir {EXPORT} && echo '{exports}' >/etc/exports && systemctl start nfs-server")
     for node in NODES:
         site.wait("create", f"csinode/{node}")
@@ -130,6 +132,8 @@ def outlasts_server(site: Site) -> str:
     # A new agent has to adopt the hanging mounts, and to go on with the unmount.
     site.on("n2", "systemctl restart orchestra-agent")
     run("kubectl", "delete", "pod", "other")
+    events = ("events", ".items[*].reason", "--field-selector=involvedObject.name=user")
+    until("no Event explains the deleted pod", lambda: "FailedUnMount" in site.get(*events))
     expect(site.get("pod/user", ".metadata.deletionTimestamp"), "a pod is gone although its volume hangs")
     site.on(SERVER_NODE, "systemctl start nfs-server")
     site.wait("delete", "pod/user")
