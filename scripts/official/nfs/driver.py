@@ -22,7 +22,11 @@ _PROGRAM = "nfsplugin"
 # The manifests are for csi-provisioner 5. Version 6 always has this feature, and refuses the flag.
 _OBSOLETE_FLAG = "--feature-gates=HonorPVReclaimPolicy=true"
 # The driver runs these programs of Debian. The keys are their paths on a node, and the values those in the image.
-_TOOLS = {"/usr/bin/mount": "bin/mount", "/usr/bin/umount": "bin/umount", "/usr/sbin/mount.nfs": "sbin/mount.nfs"}
+_TOOLS = {
+    "/usr/bin/mount": "bin/mount",
+    "/usr/bin/umount": "bin/umount",
+    "/usr/sbin/mount.nfs": "sbin/mount.nfs",
+}
 _TOOL_SETTINGS = ("etc/netconfig", "etc/protocols", "etc/services")
 
 
@@ -46,7 +50,11 @@ def manifests(folder: Path) -> str:
 def provide(folder: Path, registry: str) -> None:
     """Pushes the suite's images and the driver's to the registry, unless it has them from the same sources."""
     images.provide_to(registry, STORAGE)
-    sources = [Path(__file__), SIDECARS.with_suffix(".stamp"), *(folder / name for name in (_PROGRAM, *_MANIFESTS))]
+    sources = [
+        Path(__file__),
+        SIDECARS.with_suffix(".stamp"),
+        *(folder / name for name in (_PROGRAM, *_MANIFESTS)),
+    ]
     digest = hashlib.sha256(b"".join(source.read_bytes() for source in sources)).hexdigest()
     stamp = STORAGE / "nfs-stamp"
     if stamp.exists() and stamp.read_text() == digest:

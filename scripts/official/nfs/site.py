@@ -78,7 +78,11 @@ class Site:
         **spec: object,
     ) -> None:
         """Starts a pod, and waits until it is ready. With `mount`, it has the claim; `spec` has further fields."""
-        container: dict[str, object] = {"name": "main", "image": _IMAGE, "command": ["/bin/sh", "-ec", script]}
+        container: dict[str, object] = {
+            "name": "main",
+            "image": _IMAGE,
+            "command": ["/bin/sh", "-ec", script],
+        }
         if mount is not None:
             container["volumeMounts"] = [{"name": "data", **mount}]
             spec["volumes"] = [{"name": "data", "persistentVolumeClaim": {"claimName": CLAIM}}]

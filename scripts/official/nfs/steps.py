@@ -72,8 +72,17 @@ def shares(site: Site) -> str:
         "accessModes": ["ReadWriteMany"],
         "resources": {"requests": {"storage": "1Gi"}},
     }
-    site.create({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "nfs"}, **storage_class})
-    site.create({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": CLAIM}, "spec": claim})
+    site.create(
+        {
+            "apiVersion": "storage.k8s.io/v1",
+            "kind": "StorageClass",
+            "metadata": {"name": "nfs"},
+            **storage_class,
+        }
+    )
+    site.create(
+        {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": CLAIM}, "spec": claim}
+    )
     for writer, node in zip(_WRITERS, NODES, strict=True):
         site.start_pod(writer, node, _WRITE, mount=_DATA)
         expect(" /data nfs4 " in site.in_pod(writer, "cat /proc/mounts"), f"{writer} has no NFS mount")

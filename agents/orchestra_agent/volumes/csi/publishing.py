@@ -17,7 +17,14 @@ from orchestra.objects.volumes.csi import attachment_name, needs_attachment, why
 from orchestra.pb import core, storage
 from orchestra.pb import csi_v1_pb2 as csi
 from orchestra_agent.volumes.csi import folders, specs
-from orchestra_agent.volumes.csi.context import RETRY_MS, CsiContext, failure_message, operation, reporting_delay, timed
+from orchestra_agent.volumes.csi.context import (
+    RETRY_MS,
+    CsiContext,
+    failure_message,
+    operation,
+    reporting_delay,
+    timed,
+)
 from orchestra_agent.volumes.csi.credentials import DriverTokens, read_secret
 from orchestra_agent.volumes.csi.driver import CALL_SECONDS, Driver, DriverError, node_service, not_registered
 from orchestra_agent.volumes.csi.expansion import VolumeExpander

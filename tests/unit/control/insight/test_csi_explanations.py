@@ -7,8 +7,8 @@ from orchestra.control.insight.why.chain import CauseChain
 from orchestra.control.insight.why.csi_volumes import attachment_step, change_step
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME_CLAIM, POD, VOLUME_ATTACHMENT
 from orchestra.objects.volumes import csi
-from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.pb import core, meta, storage
+from orchestra.pb import insight_v1_pb2 as pb
 from tests.unit.control import csi_objects
 from tests.unit.control.csi_objects import DRIVER
 from tests.unit.control.rig import scheduled_world
