@@ -39,14 +39,9 @@ def left_by(pid: int) -> list[Path]:
     return [*NETNS.glob(f"orch-chaos-{pid}-*"), *Path(os.environ["TMPDIR"]).glob(f"orchestra-chaos-{pid}-*")]
 
 
-@pytest.mark.parametrize(
-    "scenario",
-    [
-        "leader-killed",
-        pytest.param("leader-partitioned", marks=pytest.mark.exhaustive),
-        pytest.param("machine-rebooted", marks=pytest.mark.exhaustive),
-    ],
-)
+# In the default run, integration/test_masters.py kills a leader under load, and test_checks.py tests the checks.
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("scenario", ["leader-killed", "leader-partitioned", "machine-rebooted"])
 def test_everything_that_was_promised_holds(scenario: str) -> None:
     command = [sys.executable, str(ROOT / "scripts/chaos.py"), scenario, "--seconds", "1", "--json"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as chaos:

@@ -395,6 +395,8 @@ async def test_masters_on_an_etcd_cluster(tmp_path: Path) -> None:
         etcd.kill()
 
 
+# In the default run, masters join a single one in access/test_hosts.py and fleet/test_fleet.py.
+@pytest.mark.exhaustive
 async def test_a_lone_master_grows_to_three(tmp_path: Path) -> None:
     async with cluster_of(0, masters=1, data_dir=tmp_path / "alone") as (cluster, client):
         await client.create(service("before"))
