@@ -25,6 +25,7 @@ from orchestra.pb import rbac
 from orchestra.store.mvcc.keyindex import prefix_end
 from tests.integration.access.secure_master import secure_master
 from tests.unit.store import samples
+from tests.variants import exhaustive_except
 from tests.waiting import until
 
 READ = {"get", "list", "watch"}
@@ -137,7 +138,8 @@ async def test_the_table_holds_on_the_api(tmp_path, who):
         assert elsewhere == wanted.get(who, {})
 
 
-@pytest.mark.parametrize("who", TABLE)
+# The test above checks every row with the same authorizer. The default run has one row for each sort of caller here.
+@pytest.mark.parametrize("who", exhaustive_except(["edit", "node", "service account", "nobody"], TABLE))
 async def test_the_table_holds_on_etcds_port(master, who):
     credentials = await caller_of(master, who)
     kv, watch = (

@@ -15,8 +15,12 @@ from tests.integration.clusters import PATIENT_COMMAND, cluster_of
 from tests.integration.fleet.wheels import write_wheel
 from tests.integration.laptops.systems import MACOS, SYSTEMS, WINDOWS, playing
 from tests.integration.test_pod_streams import run_echo
+from tests.variants import exhaustive_except
 
-pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.parametrize("system", SYSTEMS)]
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+on_each_system = pytest.mark.parametrize("system", SYSTEMS)
+# Windows lacks more of Linux than macOS does. fleet/test_disasters.py also logs in, pushes and backs up from macOS.
+on_windows_by_default = pytest.mark.parametrize("system", exhaustive_except([WINDOWS], SYSTEMS))
 
 # Runs command lines, one after the other in one process, and prints the exit code after each.
 LINES = """
@@ -103,6 +107,7 @@ def laptop(tmp_path, system, server):
     return Computer(tmp_path, system, server)
 
 
+@on_each_system
 async def test_every_command_has_its_help_and_what_needs_linux_says_so(laptop, system):
     said = await laptop.python(ALL_HELP)
     name = {MACOS: "macOS", WINDOWS: "Windows"}[system]
@@ -114,6 +119,7 @@ async def test_every_command_has_its_help_and_what_needs_linux_says_so(laptop, s
     assert "\r" not in said
 
 
+@on_each_system
 async def test_objects_are_applied_edited_and_compared(laptop, system):
     laptop.write(
         "role.yaml",
@@ -138,6 +144,7 @@ async def test_objects_are_applied_edited_and_compared(laptop, system):
     assert "needs Linux" in fix
 
 
+@on_windows_by_default
 async def test_a_compose_project_is_planned(laptop, system):
     laptop.write("compose.yaml", "name: shop\r\nservices:\r\n  web: {image: web, restart: always}\r\n")
     planned, listed = await laptop.type("compose up --dry-run", "compose ps")
@@ -145,6 +152,7 @@ async def test_a_compose_project_is_planned(laptop, system):
     assert listed.startswith("NAME")
 
 
+@on_each_system
 async def test_streams_reach_a_pod(laptop, system):
     laptop.write("tree/run", "#!/bin/sh\necho ran\n", 0o755 if system == MACOS else 0o666)
     there = f"/tmp/{laptop.home.name}"
@@ -176,6 +184,7 @@ async def test_streams_reach_a_pod(laptop, system):
     assert (await forward.communicate())[0].endswith(b"<130>\n")
 
 
+@on_windows_by_default
 async def test_credentials_are_made_imported_and_used(laptop, system):
     (context,) = await laptop.type(f"user create {system} --groups system:masters --certificate-dir keys")
     *_, by_token = await laptop.type(
@@ -190,6 +199,7 @@ async def test_credentials_are_made_imported_and_used(laptop, system):
     assert re.search(rf"{system}.*<0>\npod/echo\n<0>\nRunning\n", said, re.DOTALL)
 
 
+@on_each_system
 async def test_a_kubeconfig_is_written_and_its_plugin_reaches_a_master(laptop, system, server):
     (context,) = await laptop.type(f"user create kube-{system}")
     await laptop.type(
@@ -207,6 +217,7 @@ async def test_a_kubeconfig_is_written_and_its_plugin_reaches_a_master(laptop, s
     assert json.loads(said)["status"]["token"] in context
 
 
+@on_windows_by_default
 async def test_images_and_backups_are_made(laptop, system):
     needs = ("there; sys_platform == 'linux'", "absent; sys_platform != 'linux'")
     write_wheel(laptop.home / "wheels", "web", "1", {"web.py": ""}, needs)

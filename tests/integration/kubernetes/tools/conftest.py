@@ -1,8 +1,9 @@
 """The cluster on which the tests of this folder run third-party clients of Kubernetes, unchanged.
 
-A test takes the fixture `cluster`, and runs twice: with one master and with three. Each is a secure cluster
-with one node, as `orchestra up` starts it. The node ignores images, so pods run the machine's own programs
-(see `tests/conformance/place.py`). The files of this folder share both clusters, and each needs these marks:
+A test takes the fixture `cluster`, and runs with three masters, and in an exhaustive variant with one.
+Each is a secure cluster with one node, as `orchestra up` starts it. The node ignores images, so pods run the
+machine's own programs (see `tests/conformance/place.py`). The files of this folder share both clusters, and
+each needs these marks:
 
     pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("tools")]
 
@@ -87,7 +88,11 @@ class ToolCluster:
                     await until(lambda client=client: client.list("namespaces"), retry_on=ApiError)
 
 
-@pytest_asyncio.fixture(scope="session", loop_scope="session", params=[1, 3], ids=["1-master", "3-masters"])
+@pytest_asyncio.fixture(
+    scope="session",
+    loop_scope="session",
+    params=[pytest.param(1, id="1-master", marks=pytest.mark.exhaustive), pytest.param(3, id="3-masters")],
+)
 async def _shared_cluster(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> AsyncIterator[ToolCluster]:
@@ -101,6 +106,6 @@ async def _shared_cluster(
 
 @pytest_asyncio.fixture(loop_scope="session")
 async def cluster(_shared_cluster: ToolCluster) -> ToolCluster:
-    """A cluster of one master, and in the test's second variant one of three. All its masters are running."""
+    """A cluster of three masters, or in the exhaustive variant of one. All its masters are running."""
     await _shared_cluster.restart_killed_masters()
     return _shared_cluster

@@ -27,11 +27,6 @@ ADDED_ANNOTATIONS = (
 )
 
 
-@pytest.mark.parametrize(
-    "_shared_cluster",
-    [pytest.param(1, id="1-master", marks=pytest.mark.exhaustive), pytest.param(3, id="3-masters")],
-    indirect=True,
-)
 async def test_create_plan_update_and_destroy_across_the_loss_of_the_leader(cluster, tmp_path):
     async def tofu(command, *flags):
         return await cluster.run("tofu", command, "-no-color", "-input=false", *flags, cwd=tmp_path)
