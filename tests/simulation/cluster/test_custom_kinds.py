@@ -38,10 +38,14 @@ def test_kinds_come_and_go_during_failovers(seed: int, masters: int) -> None:
     ("bug", "said"),
     [
         ("a definition is no precondition", "without a definition that is in force"),
-        ("a master does not catch up", "a master does not serve it"),
-        ("a definition goes before its objects", "is still there"),
-        ("names are given twice", "established with one kind"),
-        ("an owner of an unknown kind is gone", "while its owner lives"),
+        pytest.param(
+            "a master does not catch up", "a master does not serve it", marks=pytest.mark.exhaustive
+        ),
+        pytest.param("a definition goes before its objects", "is still there", marks=pytest.mark.exhaustive),
+        pytest.param("names are given twice", "established with one kind", marks=pytest.mark.exhaustive),
+        pytest.param(
+            "an owner of an unknown kind is gone", "while its owner lives", marks=pytest.mark.exhaustive
+        ),
     ],
 )
 def test_a_planted_bug_is_found(bug: str, said: str) -> None:

@@ -11,6 +11,7 @@ from tests.simulation.cluster.masters import Master
 from tests.simulation.cluster.scenes import play, wants
 from tests.simulation.cluster.wire import SILENCE_SECONDS
 from tests.simulation.cluster.world import World
+from tests.variants import exhaustive_except
 
 
 def leader(world: World) -> Master:
@@ -55,7 +56,7 @@ async def relayed(world: World, way: str = "both") -> Master:
     return next(master for master in world.masters.nodes.values() if master.name == relay)
 
 
-@pytest.mark.parametrize("way", ["both", "up", "down"])
+@pytest.mark.parametrize("way", exhaustive_except(["up", "down"], ["both", "up", "down"]))
 def test_a_node_without_the_leader_is_relayed_until_it_reaches_it_again(way: str) -> None:
     async def story(world: World) -> None:
         await with_pods(world)
@@ -72,7 +73,10 @@ def test_a_node_without_the_leader_is_relayed_until_it_reaches_it_again(way: str
     play(story, masters=3)
 
 
-@pytest.mark.parametrize("end", ["killed", "stopped", "frozen", "cut from the leader"])
+RELAY_ENDS = ["killed", "stopped", "frozen", "cut from the leader"]
+
+
+@pytest.mark.parametrize("end", exhaustive_except(["killed", "frozen"], RELAY_ENDS))
 def test_the_end_of_a_relay_is_not_the_end_of_its_nodes(end: str) -> None:
     async def story(world: World) -> None:
         await with_pods(world)

@@ -13,6 +13,7 @@ from tests.simulation.cluster.scenes import new_version, play, pods, ready, want
 from tests.simulation.cluster.state import is_ready
 from tests.simulation.cluster.wire import SILENCE_SECONDS
 from tests.simulation.cluster.world import World
+from tests.variants import exhaustive_except
 
 GRACE_SECONDS = ControllerSettings().node_eviction_grace_ms / 1000
 INTERVAL_SECONDS = ControllerSettings().disrupted_eviction_interval_ms / 1000
@@ -123,7 +124,7 @@ def test_a_restarting_agent_keeps_its_pods() -> None:
     play(story)
 
 
-@pytest.mark.parametrize("masters", [1, 3])
+@pytest.mark.parametrize("masters", exhaustive_except([3], [1, 3]))
 def test_a_new_leader_gives_nodes_time_to_connect(masters: int) -> None:
     async def story(world: World) -> None:
         await _ten(world)
@@ -147,7 +148,7 @@ def test_a_new_leader_gives_nodes_time_to_connect(masters: int) -> None:
     play(story, masters=masters)
 
 
-@pytest.mark.parametrize("masters", [1, 3])
+@pytest.mark.parametrize("masters", exhaustive_except([1], [1, 3]))
 def test_a_restart_of_the_master_evicts_no_pod_and_writes_nothing(masters: int) -> None:
     async def story(world: World) -> None:
         await _ten(world)

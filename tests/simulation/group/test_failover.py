@@ -3,10 +3,17 @@
 import pytest
 
 from tests.simulation.group.failover import failovers, flaps
+from tests.variants import exhaustive_except
 
 
 @pytest.mark.parametrize(
-    ("voters", "worlds"), [(3, 2), pytest.param(3, 8, marks=pytest.mark.exhaustive), (5, 2)]
+    ("voters", "worlds"),
+    [
+        (3, 1),
+        pytest.param(3, 8, marks=pytest.mark.exhaustive),
+        (5, 1),
+        pytest.param(5, 2, marks=pytest.mark.exhaustive),
+    ],
 )
 def test_a_dead_leader_is_replaced_at_once(voters: int, worlds: int) -> None:
     took = [seconds for seed in range(1, 1 + worlds) for seconds in failovers(seed, voters=voters)]
@@ -14,5 +21,6 @@ def test_a_dead_leader_is_replaced_at_once(voters: int, worlds: int) -> None:
     assert max(took) < 0.5
 
 
-def test_a_broken_link_deposes_no_leader_that_the_others_hear() -> None:
-    assert {terms for seed in range(1, 5) for terms in flaps(seed)} == {0}
+@pytest.mark.parametrize("seed", exhaustive_except([1, 2], range(1, 5)))
+def test_a_broken_link_deposes_no_leader_that_the_others_hear(seed: int) -> None:
+    assert set(flaps(seed)) == {0}

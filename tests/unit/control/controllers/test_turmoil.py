@@ -13,6 +13,7 @@ from orchestra.objects import intstr
 from orchestra.objects.kinds import DEPLOYMENT, ENDPOINT_SLICE, POD, SERVICE
 from orchestra.pb import apps, core, meta
 from tests.unit.control.controllers.cluster import World, deployment, is_rolled_out
+from tests.variants import exhaustive_except
 
 NAMES = ("a", "b")
 NODES = ("n1", "n2", "n3")
@@ -110,7 +111,7 @@ def assert_as_specified(world: World) -> None:
         assert controller.uid in sets
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", exhaustive_except(range(2), range(6)))
 async def test_random_changes_and_failures(world: World, seed: int) -> None:
     for name in NAMES:
         made = deployment(name, 3)
