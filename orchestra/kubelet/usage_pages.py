@@ -3,7 +3,7 @@
 Orchestra's node agent replaces the kubelet, and reports named integers in a `NodeStats` message. All are
 called "counters", whether they only grow (`cpu_ns`) or are gauges (`rss_bytes`). The message's list
 `counters` has one entry for the node and for each pod, container, interface, block device and volume. An
-entry's `values` maps counter names to integers, and omits those that the agent has not measured.
+entry's `values` maps counter names to integers, and omits the counters that the agent has not measured.
 
 The agent's `server/http/pages.py` calls this module, and so does a master for an older agent. It does no I/O.
 """

@@ -31,7 +31,7 @@ _REFUSED: Final = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
 
 
 class _RequestClass(NamedTuple):
-    """What the requests that are counted together have in common."""
+    """The attributes by which requests are grouped for counting."""
 
     # The verb of authorization, such as `create`. Or `apply`, or `other` for a proxy or without a route.
     verb: str

@@ -283,7 +283,7 @@ class RestApi:
         return None
 
     def _forget_counts(self, kind: Kind) -> None:
-        """Drops the metrics of a custom kind's versions that are no longer served."""
+        """Drops the metrics of a custom kind's versions that the API has stopped serving."""
         for version in self._requests.versions_of(kind.group, kind.plural):
             if self._routes.kinds.find(kind.group, version, kind.plural) is None:
                 self._requests.forget(kind.group, version, kind.plural)

@@ -127,8 +127,8 @@ class Placer:
             node = preemption.node if preemption else None
         cache.previous_nodes.pop(uid, None)
         if node is not None:
-            # `as_placed` drops the node affinity, which no longer matters. A DaemonSet's pods differ only in
-            # that, so they then share one shape object.
+            # `as_placed` drops the node affinity, which a placed pod does not need. A DaemonSet's pods
+            # differ only in that, so they then share one shape object.
             view.place(uid, node, as_placed(shape))
             cache.reserved[uid] = key
         if previous_name not in (None, node):

@@ -62,7 +62,7 @@ class MasterEndpoints:
         return await self._resolve([self._own_address()])
 
     async def all(self) -> list[tuple[str, int]]:
-        """Returns the endpoints of all masters, including those that are not running."""
+        """Returns the endpoints of all masters, whether they are running or not."""
         return await self._resolve({self._own_address(), *self._backend.addresses()})
 
     async def _resolve(self, addresses: Iterable[str]) -> list[tuple[str, int]]:

@@ -1,6 +1,5 @@
 """A monitoring stack's Services lead to the metrics of the scheduler, controllers, store, rules and DNS."""
 
-import os
 import socket
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -27,10 +26,12 @@ from orchestra.objects.components import (
 from orchestra.objects.kinds import ENDPOINTS, POD, SERVICE
 from orchestra.pb import core, rbac
 from tests.integration.clusters import PATIENT, cluster_of
+from tests.needs import needs_root
 from tests.scrapes import Scrape
 from tests.waiting import until
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the nodes' rules and DNS server need root")
+# The nodes' Service rules and DNS server need root.
+pytestmark = needs_root
 
 # Resolves a name twice, and waits until it can connect to each HOST:PORT among its arguments.
 PROBE = """

@@ -49,7 +49,7 @@ class Mounts:
 
     def __init__(self, node: Node) -> None:
         self._node = node
-        # The handles in the agent's records, which are on its disk, and those that are mounted.
+        # The handles in the agent's records, which are on its disk, and the mounted handles.
         self.recorded: set[str] = set()
         self.mounted: set[str] = set()
         # The pods that wait for their volume, each with the function that continues its start.

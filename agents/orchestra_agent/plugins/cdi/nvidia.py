@@ -16,7 +16,7 @@ VISIBLE_DEVICES: Final = "NVIDIA_VISIBLE_DEVICES"
 # The kind of the spec that `nvidia-ctk cdi generate` writes. It names each GPU by its index and its UUID.
 _KIND: Final = "nvidia.com/gpu"
 # The kinds that a container may name itself. NVIDIA's runtime accepts any kind, which lets a pod take the
-# devices of all vendors, and those that a DRA driver has prepared for other pods.
+# devices of all vendors, and the devices that a DRA driver has prepared for other pods.
 _REQUESTABLE_KINDS: Final = (_KIND, "management.nvidia.com/gpu")
 # With the strategy `volume-mounts`, the plugin sets the variable to this folder, and mounts a file in it for
 # each GPU.

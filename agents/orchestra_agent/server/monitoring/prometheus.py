@@ -150,7 +150,7 @@ async def _add_volumes(metrics: Metrics, parts: "MeteredParts") -> None:
                 counts[plugin, "desired_state_of_world"] += 1
                 counts[plugin, "actual_state_of_world"] += 0 if worker.state.stage is Stage.OPENING else 1
     for (plugin, state), count in counts.items():
-        help_ = "Volumes that the node's pods need (desired), and those that are ready (actual)."
+        help_ = "Volumes that the node's pods need (desired), and volumes that are ready (actual)."
         metrics.gauge("volume_manager_total_volumes", help_, count, plugin_name=plugin, state=state)
     measured = await parts.pod_meter.volumes.of_pods(workers, only_claims=True)
     # Several pods may use one claim, which must appear once.

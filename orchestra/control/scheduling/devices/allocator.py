@@ -93,7 +93,7 @@ class _Candidates(NamedTuple):
 
 
 class _ClaimState:
-    """What the search has chosen for one claim so far."""
+    """The search's choices for one claim so far."""
 
     def __init__(self) -> None:
         self.choices: list[Choice] = []

@@ -72,7 +72,7 @@ class DeviceNeeds:
     is_partial: bool = False
     # The work of the attempt, in estimated microseconds.
     units: int = 0
-    # The pod's claims that have an allocation, and those that need one.
+    # The pod's claims that have an allocation, and its claims that need one.
     allocated: list[resource.ResourceClaim] = field(default_factory=list)
     unallocated: list[resource.ResourceClaim] = field(default_factory=list)
     # The allocated claims that keep the pod off a node which it could otherwise consider.

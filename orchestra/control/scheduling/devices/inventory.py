@@ -38,7 +38,7 @@ decode_selector: Final = lru_cache(256)(core.NodeSelector.FromString)
 
 @dataclass(frozen=True, slots=True)
 class Location:
-    """What decides which devices a node can reach. Nodes with equal locations reach the same devices."""
+    """A node's properties that decide which devices it reaches. Equal locations reach the same devices."""
 
     # The node's name, or "" if no device is local to it.
     node: str
@@ -179,7 +179,7 @@ def amount_of(quantity: meta.Quantity) -> int | None:
 
 
 class PoolState:
-    """What follows from the slices of a pool's newest generation."""
+    """The data that is derived from the slices of a pool's newest generation."""
 
     def __init__(self, slices: Iterable[Slice]) -> None:
         slices = sorted(slices, key=lambda each: each.name)

@@ -108,7 +108,7 @@ class PeerLink:
         self.addresses = tuple(addresses)
         # How many messages `send` has rejected.
         self.dropped = 0
-        # The estimated size of the messages that were sent, and of those that the transport has received.
+        # The estimated size of the messages that were sent, and of the ones that the transport has received.
         self.sent_bytes = 0
         self.received_bytes = 0
         # The peer's incarnation at the last connection, or "" if it is unknown.

@@ -136,7 +136,7 @@ class HookSettings(TypedDict):
 
 
 class EditSettings(TypedDict):
-    """What a device plugin or a CDI spec adds to a container: see `containers/edits.py`."""
+    """The additions of a device plugin or a CDI spec to a container: see `containers/edits.py`."""
 
     devices: Sequence[DeviceFile]
     # The targets of the added mounts, which are among the request's `mounts`. Unlike a hostPath below /dev,

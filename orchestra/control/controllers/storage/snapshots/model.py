@@ -41,7 +41,7 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """What the statuses of a VolumeSnapshot and of its content say about the data."""
+    """The state of a snapshot's data, for the statuses of the VolumeSnapshot and of its content."""
 
     is_ready: bool = False
     # When the snapshot was taken, in nanoseconds since the epoch, or 0 until then.

@@ -51,7 +51,7 @@ def claim_for(name: str, wish: Wish):
 
 
 def assignments(wish: Wish, buses: dict[str, int]) -> Iterator[Assignment]:
-    """Yields all ways to satisfy a claim's selectors and constraint, even those that use a device twice."""
+    """Yields all ways to satisfy a claim's selectors and constraint, even ways that use a device twice."""
 
     def ways(request: list[Option]) -> Iterator[tuple[int, frozenset[str]]]:
         for number, each in enumerate(request):
