@@ -65,6 +65,8 @@ enable_unprivileged_icmp = true
 cni = {{bin_dir = "/usr/lib/cni", conf_dir = "{folder}/networks"}}
 registry = {{mirrors = {{"docker.io" = {{endpoint = ["http://{registry}"]}}}}}}
 """
+# An agent in the same network namespace has the usual port, 10250.
+KUBELET_PORT = 10240
 _KUBELET = {
     "apiVersion": "kubelet.config.k8s.io/v1beta1",
     "kind": "KubeletConfiguration",
@@ -79,6 +81,7 @@ _KUBELET = {
     "kubeAPIQPS": 500,
     "kubeAPIBurst": 500,
     "makeIPTablesUtilChains": False,
+    "port": KUBELET_PORT,
     "volumePluginDir": "/var/lib/flex",
 }
 _NETWORK = {

@@ -6,7 +6,7 @@ from orchestra.hosts.local.addresses import free_ports
 from tests.integration.clusters import cluster_of
 from tests.integration.kubernetes.kubectl import Kubectl
 from tests.integration.kubernetes.kubelet import refusals
-from tests.integration.kubernetes.real_kubernetes import real_kubernetes, require_kubernetes
+from tests.integration.kubernetes.real_kubernetes import KUBELET_PORT, real_kubernetes, require_kubernetes
 from tests.needs import needs_root
 
 pytestmark = [pytest.mark.exhaustive, needs_root]
@@ -29,8 +29,8 @@ async def test_both_refuse_the_same_callers(tmp_path):
     # No pod runs, so no registry has to listen.
     async with real_kubernetes(tmp_path / "real", f"127.0.0.1:{free_ports(1)[0]}", settings) as admin:
         callers = await refusals.make_callers(admin, authority.issue)
-        real = await refusals.answers("127.0.0.1:10250", callers)
-        assert 200 not in await refusals.statuses("127.0.0.1:10250", callers["metrics"], evasions)
+        real = await refusals.answers(f"127.0.0.1:{KUBELET_PORT}", callers)
+        assert 200 not in await refusals.statuses(f"127.0.0.1:{KUBELET_PORT}", callers["metrics"], evasions)
     assert refusals.surprises(real) == []
 
     async with cluster_of(1) as (cluster, client):
