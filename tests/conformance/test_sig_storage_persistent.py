@@ -118,7 +118,7 @@ async def test_pods_wait_for_their_turn(place: Place) -> None:
     await place.create(claim(mode="ReadWriteOncePod"), user("first", "exec sleep infinity"))
     node = (await place.until(POD, "first", is_running)).spec.nodeName
     await place.create(user("second", "echo 2"), user("third", "echo 3", nodeName=node))
-    await _waits(place, "second", "ReadWriteOncePod access mode")
+    await _waits(place, "second", "is ReadWriteOncePod")
     await _event(place, "FailedMount", "ReadWriteOncePod access mode")
     name, _ = await _bound(place)
     await place.patch(PV, name, {"metadata": {"annotations": {volumes.HOLD: "a repair"}}})
