@@ -105,3 +105,12 @@ def test_a_master_answers_without_its_control_plane() -> None:
 
 def test_the_rest_api_loads_without_yaml() -> None:
     assert "yaml" not in loaded_by("import orchestra.api.rest.assembly")
+
+
+def test_a_node_with_plain_pods_loads_no_code_for_probes_or_volume_statistics() -> None:
+    loaded = loaded_by(
+        "import orchestra_agent.pods.worker, orchestra_agent.server.monitoring.history_readings"
+    )
+    assert "orchestra_agent.pods.containers.runner" in loaded
+    unused = {"orchestra_agent.pods.probing.handlers", "orchestra_agent.server.monitoring.volume_usage"}
+    assert loaded & unused == set()

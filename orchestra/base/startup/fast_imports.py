@@ -16,7 +16,7 @@ import sys
 from collections.abc import Sequence
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from importlib.util import MAGIC_NUMBER
-from types import CodeType
+from types import CodeType, ModuleType
 
 _PACKAGES = ("orchestra.", "orchestra_agent.")
 # A .pyc file begins with the magic number, flags, and the source's modification time and size.
@@ -49,6 +49,11 @@ class _CachedLoader(SourceFileLoader):
             _imp._fix_co_filename(code, self.path)  # type: ignore[attr-defined]
             return code
         return super().get_code(fullname)
+
+    def exec_module(self, module: ModuleType) -> None:
+        super().exec_module(module)
+        # No program reads a module's docstring. Together they would take 0.25 MB of an agent's memory.
+        module.__doc__ = None
 
 
 def _read(path: str) -> bytes:

@@ -35,7 +35,6 @@ from orchestra_agent.network.services.endpoints import (
     routes_of,
 )
 from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
-from orchestra_agent.network.userspace_proxy.connection import ProxiedConnection
 from orchestra_agent.network.userspace_proxy.datagrams import DatagramPort, FlowTable, Send
 from orchestra_agent.network.userspace_proxy.listeners import NodePortListeners
 from orchestra_agent.network.userspace_proxy.unhealthy import UnhealthyEndpoints
@@ -43,6 +42,7 @@ from orchestra_agent.runtime.listening_sockets import SocketProvider
 
 if TYPE_CHECKING:
     from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
+    from orchestra_agent.network.userspace_proxy.connection import ProxiedConnection
     from orchestra_agent.network.userspace_proxy.sleeping import SleepingPorts
 
 CONNECTIONS_MAX = 4096
@@ -294,6 +294,9 @@ class NodePortProxy:
 
     def _accept(self, place: ProxyPort) -> asyncio.Protocol:
         """Returns the protocol for the client's side of a new TCP connection."""
+        # Imported here, because on most nodes the kernel forwards all connections.
+        from orchestra_agent.network.userspace_proxy.connection import ProxiedConnection
+
         return (
             ProxiedConnection(self, self._balancers[place]).client if place in self._balancers else _Refuser()
         )
@@ -306,14 +309,14 @@ class NodePortProxy:
         """Returns whether a datagram is held until a pod has started. `send` then forwards it."""
         return self.sleeping.hold_datagram(balancer, size, send)
 
-    def admit(self, connection: ProxiedConnection) -> bool:
+    def admit(self, connection: "ProxiedConnection") -> bool:
         """Registers a new connection. Returns False if there are too many, or if the proxy is closed."""
         if self._closed or len(self._connections) >= CONNECTIONS_MAX:
             return False
         self._connections.add(connection)
         return True
 
-    def dismiss(self, connection: ProxiedConnection) -> None:
+    def dismiss(self, connection: "ProxiedConnection") -> None:
         """Unregisters a connection that has ended."""
         self._connections.discard(connection)
 

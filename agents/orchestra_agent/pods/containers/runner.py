@@ -56,8 +56,6 @@ from orchestra_agent.pods.containers.pod_images import PodImages
 from orchestra_agent.pods.containers.resizing import PodResizer
 from orchestra_agent.pods.containers.termination_message import with_termination_message
 from orchestra_agent.pods.context import WorkerContext
-from orchestra_agent.pods.probing.handlers import HandlerRunner
-from orchestra_agent.pods.probing.probes import ProbeCounts, Prober
 from orchestra_agent.pods.sandboxes.network_attachment import NetworkAttachment
 from orchestra_agent.pods.start_errors import explain_start_error
 from orchestra_agent.runtime.contract import ContainerSpec, RuntimeFailure, RuntimeLost
@@ -71,6 +69,8 @@ from orchestra_agent.volumes.tokens.pod_tokens import PodTokens
 if TYPE_CHECKING:
     from orchestra_agent.pods.containers.docker_start import DockerStart
     from orchestra_agent.pods.devices import PodDevices
+    from orchestra_agent.pods.probing.handlers import HandlerRunner
+    from orchestra_agent.pods.probing.probes import ProbeCounts, Prober
 
 log = get_logger("agent.pod")
 
@@ -381,7 +381,10 @@ class ContainerRunner:
         event_class = events.PreStopDone if instruction.is_pre_stop else events.PostStartDone
         await self._send(event_class(instruction.container, instruction.run, error))
 
-    def _handlers(self, container: str, run: int) -> HandlerRunner:
+    def _handlers(self, container: str, run: int) -> "HandlerRunner":
+        # The modules of `pods/probing` are imported only for a container with a probe or a hook.
+        from orchestra_agent.pods.probing.handlers import HandlerRunner
+
         ports = self._network.ports.get(container, ())
         return HandlerRunner(
             self._context.runtime,
@@ -393,6 +396,8 @@ class ContainerRunner:
 
     def start_probes(self, instruction: instructions.StartProbes) -> None:
         """Starts the startup probe of a run or, once that has passed, its other probes."""
+        from orchestra_agent.pods.probing.probes import Prober
+
         prober = self._probers.get(instruction.container)
         if prober is None or prober.run != instruction.run:
             if prober is not None:

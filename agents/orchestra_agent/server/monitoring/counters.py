@@ -29,6 +29,7 @@ from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.runtime.contract import ResourceLimits, ResourceUsage, RuntimeFailure
 from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read, read_number
+from orchestra_agent.server.monitoring.interfaces import NET_DEV_PATH, interface_counters
 from orchestra_agent.server.monitoring.slow_readings import SlowReadings
 from orchestra_agent.server.monitoring.volume_usage import VolumeMeter
 from orchestra_agent.volumes.directory import PodDirectory
@@ -88,14 +89,6 @@ _NODE_FIELDS: Final = {
     "/proc/meminfo": {"MemFree:": ("free_bytes", 1024), "AnonPages:": ("rss_bytes", 1024)},
     "/proc/vmstat": {"pgfault": ("page_faults", 1), "pgmajfault": ("major_page_faults", 1)},
 }
-# Maps keys in `Counters.values` to the positions of their numbers in a line of /proc/net/dev.
-_NET_DEV_COLUMNS: Final = {
-    f"{direction}_{name}": first + number
-    for direction, first in (("rx", 0), ("tx", 8))
-    for number, name in enumerate(("bytes", "packets", "errors", "dropped"))
-}
-# This file shows the interfaces of the network namespace that the reading thread is in.
-NET_DEV_PATH: Final = "/proc/thread-self/net/dev"
 
 
 class CounterReader:
@@ -271,23 +264,6 @@ def _add_limits(counters: Counters, limits: ResourceLimits) -> None:
     values["cpu_period_us"] = _CPU_PERIOD_US
     if limits.cpu_limit:
         values["cpu_quota_us"] = limits.cpu_limit * _CPU_PERIOD_US // 1000
-
-
-def interface_counters(uid: str, text: str) -> Iterator[Counters]:
-    """Parses /proc/net/dev, and yields the counters of each interface except the loopback.
-
-    `uid` is that of the pod, or "" for the node.
-    """
-    # Not splitlines(), which also splits at characters that a pod could put into an interface's name.
-    for line in text.split("\n")[2:]:
-        name, _, numbers = line.strip(" ").rpartition(":")
-        if name not in ("", "lo"):
-            columns = numbers.split()
-            yield Counters(
-                uid=uid,
-                interface=name,
-                values={key: int(columns[at]) for key, at in _NET_DEV_COLUMNS.items()},
-            )
 
 
 def _totals(*usages: ResourceUsage) -> dict[str, int]:

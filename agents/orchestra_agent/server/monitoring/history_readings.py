@@ -16,7 +16,7 @@ from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.runtime.contract import RuntimeFailure
 from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read
-from orchestra_agent.server.monitoring.counters import NET_DEV_PATH, interface_counters
+from orchestra_agent.server.monitoring.interfaces import NET_DEV_PATH, interface_counters
 from orchestra_agent.server.monitoring.rates import UsageSnapshot, rates
 
 # The name prefix of the devices that Orchestra creates for the pod network. They are not counted as the
