@@ -18,7 +18,7 @@ from orchestra import __version__
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.system.portability import is_terminal
-from orchestra.cli.daemons import agent, master_flags
+from orchestra.cli.daemons import agent_flags, master_flags
 from orchestra.cli.daemons.flag_sources import check_values
 from orchestra.cli.install.accounts import Account, invoking_accounts, record_accounts, recorded_accounts
 from orchestra.cli.install.contexts import give_access, remove_access
@@ -68,7 +68,7 @@ def _request(session: Session) -> InstallRequest:
     """Validates the flags of `orchestra install`. Raises: UsageError."""
     options = session.options
     changes = parse_changes(options.set)
-    for role, flags in ((MASTER, master_flags.FLAGS), (AGENT, agent.FLAGS)):
+    for role, flags in ((MASTER, master_flags.FLAGS), (AGENT, agent_flags.FLAGS)):
         check_values(flags, changes[role], f"--set {role}")
         if managed := [flag for flag in MANAGED_FLAGS[role] if flag in changes[role]]:
             raise UsageError(f'--set {role}: `orchestra install` decides "{managed[0]}" itself')

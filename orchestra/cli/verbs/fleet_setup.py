@@ -16,7 +16,8 @@ from pathlib import Path
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.system.portability import is_terminal
-from orchestra.cli.daemons import agent, master_flags
+from orchestra.cli.daemons import master_flags
+from orchestra.cli.daemons.agent_flags import FLAGS as AGENT_FLAGS
 from orchestra.cli.daemons.flag_sources import check_values
 from orchestra.cli.session import Session
 from orchestra.hosts.fleet import removal
@@ -148,7 +149,7 @@ def _check_settings(host: InventoryHost) -> None:
     for role, settings, flags in (
         (MASTER, host.master, master_flags.FLAGS),
         # `agent_flags` is `host.agent` without the node labels that an agent may not set on its own Node.
-        (AGENT, agent_flags(host), agent.FLAGS),
+        (AGENT, agent_flags(host), AGENT_FLAGS),
     ):
         where = f"the {role} of {host.target}"
         check_values(flags, settings, where)

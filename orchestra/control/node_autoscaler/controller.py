@@ -20,7 +20,7 @@ SHAPE_LABEL, so copying them would let any node obtain the restricted labels of 
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -36,6 +36,7 @@ from orchestra.control.controllers.framework.writes import delete_options, unles
 from orchestra.control.node_autoscaler import state
 from orchestra.control.node_autoscaler.model import ScalingInput, ScalingPlan
 from orchestra.control.node_autoscaler.plan import fill_plan
+from orchestra.control.node_autoscaler.provider import Provider
 from orchestra.control.node_autoscaler.shapes import SHAPE_LABEL, NodeShape, shape_name
 from orchestra.control.node_autoscaler.state import (
     DRAINING,
@@ -95,19 +96,6 @@ _SLICE_NS: Final = 2_000_000
 _PAUSE_FACTOR: Final = 10
 # One round records Events with the same reason for at most this many pods.
 _EVENTS_MAX: Final = 100
-
-
-@dataclass(frozen=True, slots=True)
-class Provider:
-    """The administrator's program that adds and removes machines, with its settings."""
-
-    # Runs the program with a request. Returns "" on success, and otherwise a description of the failure.
-    run: Callable[[Mapping[str, object]], Awaitable[str]]
-    shapes: Sequence[NodeShape]
-    # How long a node must be unneeded before it is drained.
-    idle_seconds: float
-    # How long the program may run, an ordered node may take to join, and a drain may last.
-    timeout_seconds: float
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,10 +10,12 @@ import json
 import os
 import signal
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final
 
 from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
+from orchestra.control.node_autoscaler.shapes import NodeShape
 
 # "demand" is the node autoscaler's name in the logs: it adds nodes on demand.
 log = get_logger("demand")
@@ -28,6 +30,19 @@ _GRACE_SECONDS: Final = 2.0
 # server that runs it). The first two cover the master's settings and the token for joining the cluster, which
 # may be secret. The last two belong to systemd's sd_notify protocol, and are meant only for the master.
 _HIDDEN_PREFIXES: Final = ("ORCHESTRA_MASTER_", "ORCHESTRA_JOIN", "NOTIFY_SOCKET", "WATCHDOG_")
+
+
+@dataclass(frozen=True, slots=True)
+class Provider:
+    """The administrator's program that adds and removes machines, with its settings."""
+
+    # Runs the program with a request. Returns "" on success, and otherwise a description of the failure.
+    run: Callable[[Mapping[str, object]], Awaitable[str]]
+    shapes: Sequence[NodeShape]
+    # How long a node must be unneeded before it is drained.
+    idle_seconds: float
+    # How long the program may run, an ordered node may take to join, and a drain may last.
+    timeout_seconds: float
 
 
 async def run_program(command: Sequence[str], request: Mapping[str, object], timeout_seconds: float) -> str:

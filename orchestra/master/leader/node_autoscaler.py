@@ -5,8 +5,8 @@
 
 from functools import partial
 
-from orchestra.control.node_autoscaler.controller import NodeAutoscaler, Provider
-from orchestra.control.node_autoscaler.provider import run_program
+from orchestra.control.node_autoscaler.controller import NodeAutoscaler
+from orchestra.control.node_autoscaler.provider import Provider, run_program
 from orchestra.master.backend import StoreBackend
 from orchestra.master.control_plane import ControlPlane
 from orchestra.master.settings import NodeAutoscalerSettings, host_of

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.errors import UsageError
-from orchestra.cli.daemons import agent, master_flags
+from orchestra.cli.daemons import agent, agent_flags, master_flags
 from orchestra.cli.daemons.flag_sources import FlagSources, check_values
 from orchestra.cli.flags import GLOBAL_FLAGS, parse
 from orchestra.hosts.services.flag_file import parse_entries
@@ -119,7 +119,7 @@ def test_what_is_no_setting_is_refused(line):
 )
 def test_values_are_checked_without_a_file(values, message):
     with pytest.raises(UsageError, match=f"^host pi1: .*{message}"):
-        check_values(agent.FLAGS, values, "host pi1")
+        check_values(agent_flags.FLAGS, values, "host pi1")
 
 
 @pytest.mark.parametrize(("path", "message"), [("missing", "No such file"), (".", "a regular file")])

@@ -6,7 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from orchestra.control.node_autoscaler.controller import NodeAutoscaler, Provider
+from orchestra.control.node_autoscaler.controller import NodeAutoscaler
+from orchestra.control.node_autoscaler.provider import Provider
 from orchestra.control.node_autoscaler.shapes import SHAPE_LABEL, NodeShape
 from orchestra.control.node_autoscaler.state import stage_of
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD_DISRUPTION_BUDGET
