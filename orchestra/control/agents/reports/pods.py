@@ -247,7 +247,11 @@ class PodReportWriter:
         if report.finished:
             self._finished.add(report.uid)
         if report.finished and known is not None and self._may_remove(known, report.uid):
-            if known.metadata.finalizers:
+            # This report may have replaced the queued one with the terminal phase. As with the kubelet, a
+            # watch has to see that phase before the pod disappears.
+            phase = report.status.phase
+            has_new_terminal_phase = phase in ("Succeeded", "Failed") and phase != known.status.phase
+            if known.metadata.finalizers or has_new_terminal_phase:
                 await self._write_status(report)
             await self._remove(report.namespace, report.name, report.uid)
         else:
