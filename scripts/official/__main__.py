@@ -22,7 +22,7 @@ from scripts.official.drivers import run as drivers
 from scripts.official.images import SUITE
 from scripts.official.nfs import driver as nfs_driver
 from scripts.official.nfs import steps as nfs_steps
-from scripts.programs import search_path
+from scripts.programs import ROOT, search_path
 
 _INSIDE = "ORCHESTRA_CONFORMANCE_INSIDE"
 _AUTOSCALING = "Feature:HPA"
@@ -238,7 +238,8 @@ def _run_suite(options: argparse.Namespace, logs: Path) -> int:
     if labels == beyond.LABELS and not options.vm:
         known = beyond.known_results(beyond.MANUAL.read_text(encoding="utf-8"))
         surprises = beyond.surprises(specs, known, is_complete=not (options.focus or options.skip))
-        print("\n".join(surprises) or f"Each failure and skip is listed in docs/{beyond.MANUAL.name}.")
+        manual = beyond.MANUAL.relative_to(ROOT)
+        print("\n".join(surprises) or f"Each failure and skip is listed in {manual}.")
         return int(not specs or bool(surprises))
     return int(not specs or any(spec.failure for spec in specs))
 
