@@ -201,6 +201,7 @@ def main() -> int:
         "kopf": _kopf,
         "ansible": _ansible,
         "grpc-js": partial(_from_npm, "grpc-js", EXTERNAL_TOOLS / "node"),
+        "oidc-provider": partial(_from_npm, "oidc-provider", EXTERNAL_TOOLS / "oidc_provider"),
         "page-tools": partial(_from_npm, "page-tools", PAGE_TOOLS),
         "debian-root": _debian_root,
     }

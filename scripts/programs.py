@@ -91,6 +91,7 @@ GO_PROGRAMS = {
     "go-verifier": (EXTERNAL_TOOLS / "go_verifier", "."),
     "elector": (EXTERNAL_TOOLS / "controllers", "./elector"),
     "greeter": (EXTERNAL_TOOLS / "controllers", "./greeter"),
+    "kubelogin": (EXTERNAL_TOOLS / "kubelogin", "github.com/int128/kubelogin"),
     # Debian's is too old to suggest times of renewal.
     "pebble-2.10": (EXTERNAL_TOOLS / "pebble", "github.com/letsencrypt/pebble/v2/cmd/pebble"),
     # The program of an image of `./scripts/conformance --beyond`.
@@ -124,6 +125,7 @@ NAMES = [
     *GO_PROGRAMS,
     *PINNED,
     "grpc-js",
+    "oidc-provider",
     "page-tools",
     "debian-root",
     "ingress-nginx",

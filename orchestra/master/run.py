@@ -31,6 +31,7 @@ from orchestra.api.grpc.security.administration import AccessService
 from orchestra.api.grpc.security.identity import IdentityService
 from orchestra.api.grpc.security.reviews import ReviewsService
 from orchestra.api.grpc.security.rules import rules_for
+from orchestra.api.grpc.security.sign_in_loader import SignInLoader
 from orchestra.api.grpc.server import ApiServer
 from orchestra.api.requests.tokens import first_token_signer
 from orchestra.base.addresses import host_port
@@ -177,6 +178,11 @@ async def serve(
                 from orchestra.master.virtual_ip import start_virtual_ips
 
                 await start_virtual_ips(parts)
+            if settings.authentication and settings.authentication.path:
+                from orchestra.master.authentication_file import follow_authentication_file
+
+                follow = partial(follow_authentication_file, settings.authentication.path, live)
+                supervisor.start("authentication-config", follow)
             # Once another master is the leader, this task makes `consume` ignore the earlier graceful stop.
             supervisor.start("planned-stop", planned_stop.watch, restart=False)
             # This leaves the task running, but drops it from the supervisor's status when it has finished.
@@ -259,6 +265,10 @@ async def assemble(
         )
         # Provides the client certificate for calls to aggregated API servers.
         server.outbound.front_proxy = gate.keys.front_proxy_client
+        # The OpenID Connect providers follow the settings, and are called with the same HTTPS client.
+        gate.sign_in.transport = server.outbound
+        stack.enter_context(contextlib.closing(gate.sign_in))
+        stack.enter_context(live.subscribe(lambda new: gate.sign_in.configure(new.authentication)))
         services = {**access.DESCRIPTOR.services_by_name, **identity.DESCRIPTOR.services_by_name}
         # Identity issues the certificates of nodes and the tokens of ServiceAccounts. `hub` manages the
         # agents' sessions, and is None unless this master is the leader.
@@ -269,6 +279,7 @@ async def assemble(
         # Reviews is the gRPC form of TokenReview and the access reviews. Access lets administrators manage
         # users, join tokens and the cluster's keys.
         server.add(services["Reviews"], ReviewsService(gate))
+        server.add(services["SignIn"], SignInLoader(gate))
         server.add(
             services["Access"],
             AccessService(

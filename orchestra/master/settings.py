@@ -24,6 +24,7 @@ from orchestra.store.kv.etcd_access import OPEN_ACCESS, EtcdAccess
 if TYPE_CHECKING:
     from orchestra.control.node_autoscaler.shapes import NodeShape
     from orchestra.objects.nodes.maintenance_windows import Window
+    from orchestra.security.access.oidc.settings import AuthenticationSettings
 
 # The interval of progress notifications on an idle watch of the etcd API. It is etcd's default.
 PROGRESS_SECONDS = 600.0
@@ -124,6 +125,8 @@ class MasterSettings:
     virtual_ips: tuple[str, ...] = ()
     # Whether callers on this machine need no credentials if they run as root or as the master's system user.
     trusts_local: bool = True
+    # The OpenID Connect providers of this master's flags or file, or None if it has neither.
+    authentication: "AuthenticationSettings | None" = None
     # The limits on each user's requests to the API.
     caller_limits: CallerLimits = field(default_factory=CallerLimits)
     audit: AuditSettings = field(default_factory=AuditSettings)

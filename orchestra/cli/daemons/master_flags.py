@@ -21,6 +21,7 @@ from orchestra.cli.daemons import (
     backup_flags,
     maintenance_flags,
     network_flags,
+    oidc_flags,
     security_flags,
 )
 from orchestra.cli.daemons.etcd_flags import FLAGS as ETCD_FLAGS
@@ -61,6 +62,7 @@ RELOADABLE = (
     "caller-requests",
     "caller-streams",
     "caller-objects",
+    *oidc_flags.RELOADABLE,
 )
 PROCESSES_MAX = 32
 DEFAULT_LISTEN = "127.0.0.1:7070"
@@ -154,6 +156,7 @@ FLAGS = (
     *maintenance_flags.FLAGS,
     *ETCD_FLAGS,
     *security_flags.FLAGS,
+    *oidc_flags.FLAGS,
     # --node-eviction-grace: how long after losing contact with a node's agent its pods are replaced.
     NODE_EVICTION_GRACE,
     # --node-lease: an agent that cannot reach any master for this long stops its StatefulSet pods. The
@@ -236,6 +239,7 @@ def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
         # With "auto", extra processes start only once the cluster has SPLIT_NODES nodes. 0 means at once.
         split_nodes=SPLIT_NODES if options.processes == "auto" else 0,
         history_seconds=options.history_interval,
+        authentication=oidc_flags.authentication_settings(options),
     )
     if settings.history_seconds and not 1 <= settings.history_seconds <= 300:
         raise UsageError("--history-interval must be 0, or between 1s and 5m")

@@ -85,7 +85,8 @@ def escape(name: str) -> str | None:
     return re.sub(r"__|[-./]", lambda match: _ESCAPES[match[0]], name)
 
 
-def _unescape(name: str) -> str:
+def unescape(name: str) -> str:
+    """Returns the name of the property to which expressions refer by `name`. It reverses `escape`."""
     if "__" not in name:
         return name
     if name[2:-2] in _RESERVED and name.startswith("__") and name.endswith("__"):
@@ -248,7 +249,7 @@ class _ObjectType(SchemaType):
 
     def field(self, name: str) -> CelType | None:
         """The type of a property, by its escaped name in expressions."""
-        key = _unescape(name)
+        key = unescape(name)
         # A keyword such as `namespace` is accepted both unescaped and as `__namespace__`.
         return self.property_type(key) if name in _RESERVED or escape(key) == name else None
 
@@ -302,7 +303,7 @@ class _JsonObject(MapView):
         if type(key) is not str:
             return default
         if "__" in key:
-            key = _unescape(key)
+            key = unescape(key)
         value = self.json.get(key)
         of_type = None if value is None else self._type.property_type(key)
         return default if of_type is None else of_type.read(value)

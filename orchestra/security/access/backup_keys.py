@@ -104,6 +104,7 @@ def restored_keys(store: KvStateMachine, path: Path | None) -> pb.MasterKeys | N
             encrypted=trust.encrypted,
             authorities=keyring.authorities,
             keyring_version=keyring.version,
+            sign_in=trust.sign_in if trust.HasField("sign_in") else None,
         )
     # Only a backup's key file lists the CAs in the keyring. A master keeps that list in its Trust record.
     del keyring.authorities[:]

@@ -14,6 +14,10 @@ from tests.integration.access.secure_master import secure_master
 
 HEALTH = {f"/grpc.health.v1.Health/{method}" for method in ("Check", "List", "Watch")}
 LOGIN = "/etcdserverpb.Auth/Authenticate"
+# The steps of `orchestra login`, which need no credentials. A cluster without a provider does not support them.
+SIGN_IN = {
+    f"/orchestra.access.v1.SignIn/{method}" for method in ("BeginLogin", "FinishLogin", "Refresh", "Logout")
+}
 
 
 async def methods_of(master, credentials, address):
@@ -67,7 +71,11 @@ async def test_only_health_answers_without_credentials(tmp_path, how):
         found = await answers(master, admin, stranger)
     others = {(path, code) for (_, path), code in found.items() if code is not Code.UNAUTHENTICATED}
     # A login without a password fails with etcd's own code.
-    assert others == {*((path, Code.OK) for path in HEALTH), (LOGIN, Code.INVALID_ARGUMENT)}
+    assert others == {
+        *((path, Code.OK) for path in HEALTH),
+        (LOGIN, Code.INVALID_ARGUMENT),
+        *((path, Code.UNIMPLEMENTED) for path in SIGN_IN),
+    }
 
 
 async def test_a_user_without_roles_learns_only_about_itself(master):
@@ -96,7 +104,7 @@ async def test_a_user_without_roles_learns_only_about_itself(master):
     unread = {
         path.rpartition("/")[0]
         for (_, path), code in found.items()
-        if code not in (Code.OK, Code.PERMISSION_DENIED)
+        if code not in (Code.OK, Code.PERMISSION_DENIED) and path not in SIGN_IN
     }
     # These need a request that names something: test_rights.py and test_browser_sessions.py send those.
     assert unread == {
@@ -115,7 +123,7 @@ async def test_a_join_token_only_joins(master):
         for (_, path), code in found.items()
         if code is not Code.PERMISSION_DENIED and ".Objects/" not in path
     }
-    assert passed == {*HEALTH, LOGIN, "/orchestra.identity.v1.Identity/Join"}
+    assert passed == {*HEALTH, *SIGN_IN, LOGIN, "/orchestra.identity.v1.Identity/Join"}
 
 
 async def test_every_port_speaks_tls_1_3_and_only_the_apis_an_older_one(master):

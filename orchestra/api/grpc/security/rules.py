@@ -22,7 +22,13 @@ from orchestra.objects.kinds import (
     VALIDATING_WEBHOOK_CONFIGURATION,
 )
 from orchestra.objects.kinds.registry import Registry
-from orchestra.security.access.calls import AccessRule, any_user, requires_orchestra_right, requires_right
+from orchestra.security.access.calls import (
+    AccessRule,
+    any_user,
+    no_credentials,
+    requires_orchestra_right,
+    requires_right,
+)
 from orchestra.security.auth.model import EVERYTHING, ORCHESTRA_API_GROUP, Attributes
 from orchestra.security.auth.node_authorizer import CONNECT_AGENT, JOIN_AGENT, JOIN_MASTER
 
@@ -186,6 +192,13 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
             ("ReviewToken", "ReviewCertificate"),
             requires_right(Attributes("create", "authentication.k8s.io", "tokenreviews")),
         ),
+    },
+    "access.v1.SignIn": {
+        # The provider decides who is which user, so choosing it is as powerful as creating users.
+        **dict.fromkeys(("Enable", "Disable"), _admin_rule("update", "security")),
+        "Status": requires_orchestra_right("get", "security"),
+        # These are the steps of `orchestra login` and `logout`, whose caller has no credentials yet.
+        **dict.fromkeys(("BeginLogin", "FinishLogin", "Refresh", "Logout"), no_credentials),
     },
     "access.v1.Access": {
         "CreateJoinToken": _admin_rule("create", "jointokens"),

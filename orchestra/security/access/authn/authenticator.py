@@ -30,6 +30,7 @@ from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT
 from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.access.authn.credential_cache import CredentialCache
 from orchestra.security.access.authn.local_callers import LocalCallers
+from orchestra.security.access.authn.sign_in import SignIn
 from orchestra.security.access.authz.authorizer import CachingAuthorizer
 from orchestra.security.access.keyring.master_keys import MasterKeys, authority_id
 from orchestra.security.auth import model, node_authorizer
@@ -68,6 +69,8 @@ class Identity(NamedTuple):
     expires_seconds: int = 0
     # The audiences that were requested and that the token is valid for.
     audiences: tuple[str, ...] = ()
+    # For an ID token of an OpenID Connect provider: the provider's issuer URL.
+    issuer: str = ""
 
 
 class UnknownCredential(Unauthorized):
@@ -88,8 +91,9 @@ class Authenticator:
     to each other before the store can open. If `trusts_local` is false, local callers need credentials too.
     """
 
-    def __init__(self, keys: MasterKeys, *, trusts_local: bool) -> None:
+    def __init__(self, keys: MasterKeys, sign_in: SignIn, *, trusts_local: bool) -> None:
         self._keys = keys
+        self._sign_in = sign_in
         self._verify = lru_cache(_TOKENS_CACHED)(lambda token: verify(token, keys.keyring.token_keys))
         self._local = LocalCallers() if trusts_local else None
         self._attached: tuple[CredentialCache, CachingAuthorizer] | None = None
@@ -125,7 +129,7 @@ class Authenticator:
             if not origin.has_tls and not is_from_this_machine:
                 raise Unauthorized(_NO_TLS)
             if token:
-                return self.identify_token(token)
+                return await self.identify_token(token)
             if certificate and origin.authority:
                 return self.identify_certificate(certificate, origin.authority)
             if not is_from_this_machine or self._local is None:
@@ -151,6 +155,8 @@ class Authenticator:
             return
         when = f"{datetime.fromtimestamp(identity.expires_seconds, UTC):%Y-%m-%d %H:%M:%S} UTC"
         name = identity.user.name
+        if identity.issuer:
+            raise Unauthorized(f'the sign-in token of "{name}" expired at {when}: run `orchestra login`')
         # Only a caller with a join token lacks the group system:authenticated.
         if AUTHENTICATED not in identity.user.groups:
             raise Unauthorized(f"the join token {identity.credential} expired at {when}: {_NEW_TOKEN}")
@@ -162,11 +168,23 @@ class Authenticator:
             f'the credentials of "{name}" expired at {when}: get new ones with `orchestra {command}`'
         )
 
-    def identify_token(self, token: str, audiences: Sequence[str] = ()) -> Identity:
-        """Returns the identity behind a stored token or a ServiceAccount's token. Raises: Unauthorized."""
+    async def identify_token(self, token: str, audiences: Sequence[str] = ()) -> Identity:
+        """Returns the identity behind a stored token, an OpenID Connect token or a ServiceAccount's token.
+
+        Raises: Unauthorized, Unavailable.
+        """
         # A stored token's text includes the ID of its record. For any other token, `token_id` returns "".
         if not (id_ := token_id(token)):
-            return self._identify_service_account(token, audiences)
+            provider = await self._sign_in.provider_of(token)
+            if provider is None:
+                return self._identify_service_account(token, audiences)
+            verified = await provider.verify(token, checks_expiry=False)
+            return Identity(
+                verified.user,
+                expires_seconds=verified.expires_seconds,
+                audiences=_matching_audiences(API_AUDIENCES, audiences),
+                issuer=provider.settings.issuer,
+            )
         credential = self._credential_cache.by_id.get(id_)
         if credential is None or not hmac.compare_digest(credential.token_hash, token_hash(token)):
             raise UnknownCredential(f"the token {id_} is wrong or was revoked: {_HOW_TO_GET_CREDENTIALS}")

@@ -33,6 +33,7 @@ from orchestra.security.access.authn.authenticator import (
 )
 from orchestra.security.access.authn.credential_cache import CredentialCache
 from orchestra.security.access.authn.impersonation import parse_impersonation
+from orchestra.security.access.authn.sign_in import SignIn
 from orchestra.security.access.authz.authorizer import CachingAuthorizer
 from orchestra.security.access.filters.audit import AuditLog, AuditSettings
 from orchestra.security.access.filters.flow_control import FlowControl
@@ -128,7 +129,9 @@ class Gate:
         self.streams: dict[asyncio.Task[Any], OpenStream] = {}
         # Incremented whenever a credential or a right may have been removed.
         self.epoch = 0
-        self._authenticator = Authenticator(keys, trusts_local=trusts_local)
+        # The OpenID Connect providers.
+        self.sign_in = SignIn(keys, on_change=self._invalidate_object_dependents)
+        self._authenticator = Authenticator(keys, self.sign_in, trusts_local=trusts_local)
         # Tests whether a caller is a process on this machine that needs no credentials (see `trusts_local`).
         self.is_local = self._authenticator.is_local
         # Limits how often failed authorizations are audited. A flood would push older records out of the log.
@@ -178,11 +181,7 @@ class Gate:
 
         If `audiences` is empty, the token must be for the cluster's API.
         """
-
-        async def find() -> Identity:
-            return self._authenticator.identify_token(token, audiences)
-
-        identity = await self._find_with_retry(find)
+        identity = await self._find_with_retry(lambda: self._authenticator.identify_token(token, audiences))
         self._authenticator.check_expiry(identity)
         return identity
 
@@ -233,13 +232,16 @@ class Gate:
     async def identify_again(self, before: AuthenticatedCaller, context: Context) -> AuthenticatedCaller:
         """Authenticates the caller of an open stream again. Raises: ApiError.
 
-        A stream continues after a ServiceAccount token expires, but ends when a stored credential expires.
+        A stream continues after a ServiceAccount's or an identity provider's token expires, but ends when a
+        stored credential expires.
         """
         try:
             caller = self.cached_caller(context) or await self.identify(context)
         except RetiredToken:
             # The key that signed this ServiceAccount token was retired by a rotation of the cluster's CA.
             raise Unavailable("the cluster's authority was replaced: call again with the new token") from None
+        if caller.user != before.user and before.identity.issuer:
+            raise Unavailable("the sign-in settings have changed: call again")
         if caller.user != before.user and not caller.user.is_superuser:
             # The stream began while the cluster was "open", which makes callers without credentials
             # superusers. Since then, `orchestra cluster secure` has turned authentication on ("closed" it).

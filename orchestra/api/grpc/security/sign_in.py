@@ -1,0 +1,271 @@
+"""The gRPC service SignIn: the cluster-wide OpenID Connect setting, and a master's part in logging in.
+
+A master is a control plane server. It talks to the provider on behalf of `orchestra login`, so that the
+client secret stays in the cluster. Those methods need no credentials, so they are rate-limited, and they
+serve only the flows of a command line: the code flow with a loopback redirect, and the device flow.
+
+The refresh token that a client gets is the provider's, encrypted with a key of the cluster. So a refresh
+token from elsewhere cannot be redeemed here, and one provider's token is never sent to another.
+
+Few clusters use this service, so `sign_in_loader.py` imports this module at the first call.
+"""
+
+import asyncio
+import base64
+import re
+import time
+from typing import Final
+
+from orchestra.base.errors import BadRequest, NotSupported, PreconditionFailed, Unauthorized, Unavailable
+from orchestra.objects.copying import copy_of
+from orchestra.objects.validation.violations import FieldErrors
+from orchestra.pb import access_v1_pb2 as pb
+from orchestra.pb.trust_v1_pb2 import Keyring, SignInSetting, Trust
+from orchestra.security.access.calls import CALLER_ADDRESS
+from orchestra.security.access.filters.gate import Gate
+from orchestra.security.access.oidc import flows, stored
+from orchestra.security.access.oidc.fetching import ProviderError
+from orchestra.security.access.oidc.provider import Provider
+from orchestra.security.access.oidc.settings import ClaimSource, ProviderSettings
+from orchestra.security.access.oidc.validation import validate_provider
+from orchestra.security.auth.limits import CallerLimits, CallerUsage
+from orchestra.security.auth.model import User
+from orchestra.security.pki.encryption import seal, unseal
+
+_LOOPBACK_REDIRECT: Final = re.compile(r"http://(localhost|127\.0\.0\.1):[0-9]{1,5}")
+# Source: RFC 6749 §3.3.
+_SCOPE: Final = re.compile(r"[!#-\[\]-~]+")
+_REQUESTS_PER_SECOND: Final = 10
+_SETTING_BYTES_MAX: Final = 64 << 10
+_LOGIN_BYTES_MAX: Final = 32 << 10
+# A check of a provider ends before the client's own deadline for the call.
+_CHECK_SECONDS: Final = 6.0
+_KEY_NUMBER_BYTES: Final = 2
+_NO_PROVIDER: Final = (
+    "this cluster has no sign-in: an administrator turns it on with `orchestra sign-in enable`"
+)
+# The flag of `orchestra sign-in enable` for each field of Kubernetes' AuthenticationConfiguration.
+_FLAG_OF_FIELD: Final = {
+    "issuer.url": "--issuer",
+    "issuer.audiences[0]": "--client-id",
+    "issuer.certificateAuthority": "--ca-file",
+    "claimMappings.username": "--username-claim",
+}
+
+
+class SignInService:
+    """Implements the SignIn service. `access_v1.proto` describes its methods."""
+
+    def __init__(self, gate: Gate) -> None:
+        self._gate = gate
+        self._keys = gate.keys
+        # Counts the calls without credentials, for each client host.
+        self._logins = CallerUsage(CallerLimits(requests_per_second=_REQUESTS_PER_SECOND))
+
+    async def Enable(self, request: pb.EnableSignInRequest) -> pb.SignInStatus:
+        cache = self._gate.credential_cache
+        await cache.wait_ready()
+        if request.ByteSize() > _SETTING_BYTES_MAX:
+            raise BadRequest(f"the setting has more than {_SETTING_BYTES_MAX} bytes")
+        setting: SignInSetting = copy_of(request.setting)
+        settings = stored.settings_of(setting, request.client_secret)
+        _validate(settings)
+        if not request.force:
+            await self._try_out(settings)
+
+        def change(trust: Trust, keyring: Keyring) -> None:
+            stored.set_client_secret(setting, request.client_secret, keyring)
+            trust.sign_in.CopyFrom(setting)
+
+        await cache.change_trust(change)
+        return await self.Status(pb.SignInStatusRequest())
+
+    async def _try_out(self, settings: ProviderSettings) -> None:
+        """Raises PreconditionFailed if signing in with these settings cannot work."""
+        provider = await self._gate.sign_in.new_provider(settings)
+        try:
+            checked = await _checked(provider, checks_client=True)
+        finally:
+            provider.close()
+        if checked.problem:
+            raise PreconditionFailed(
+                f"{checked.problem}. Nothing was changed; --force stores the setting anyway"
+            )
+
+    async def Disable(self, request: pb.SignInStatusRequest) -> pb.SignInStatus:
+        cache = self._gate.credential_cache
+        await cache.wait_ready()
+        await cache.change_trust(lambda trust, _: trust.ClearField("sign_in"))
+        return await self.Status(request)
+
+    async def Status(self, request: pb.SignInStatusRequest) -> pb.SignInStatus:
+        await self._gate.credential_cache.catch_up()
+        providers = await self._gate.sign_in.providers()
+        status = pb.SignInStatus(master=self._keys.name, is_stored=self._keys.trust.HasField("sign_in"))
+        if request.checks:
+            # Users sign in only with the first provider. The others need no usable client.
+            checks = (_checked(each, checks_client=each is providers[0]) for each in providers)
+            status.providers.extend(await asyncio.gather(*checks))
+        else:
+            status.providers.extend(_described(each.settings) for each in providers)
+        return status
+
+    async def _login_provider(self, request_bytes: int) -> Provider:
+        """Admits a call without credentials, and returns the provider with which users sign in."""
+        host = CALLER_ADDRESS.get().rpartition(":")[0]
+        self._logins.count_request(User(f"sign-in from {host}"), time.monotonic())
+        if request_bytes > _LOGIN_BYTES_MAX:
+            raise BadRequest(f"the request has more than {_LOGIN_BYTES_MAX} bytes")
+        if not self._gate.sign_in.is_configured:
+            # Another master may have stored the setting a moment ago.
+            await self._gate.catch_up()
+        provider = await self._gate.sign_in.default_provider()
+        if provider is None:
+            raise NotSupported(_NO_PROVIDER)
+        return provider
+
+    async def BeginLogin(self, request: pb.BeginLoginRequest) -> pb.LoginAttempt:
+        provider = await self._login_provider(request.ByteSize())
+        issuer = provider.settings.issuer
+        if not request.redirect_uri:
+            if not (await provider.discovery()).device_authorization_endpoint:
+                raise NotSupported(f"{issuer} does not offer the device flow")
+            device = await flows.start_device(provider)
+            return pb.LoginAttempt(
+                issuer=issuer,
+                url=device.verification_uri,
+                device_code=device.device_code,
+                user_code=device.user_code,
+                expires_in_seconds=device.expires_in_seconds,
+                interval_seconds=device.interval_seconds,
+            )
+        _check_redirect(request.redirect_uri)
+        attempt = flows.new_attempt()
+        return pb.LoginAttempt(
+            issuer=issuer,
+            url=await flows.authorization_url(provider, request.redirect_uri, attempt),
+            redirect_uri=request.redirect_uri,
+            state=attempt.state,
+            nonce=attempt.nonce,
+            code_verifier=attempt.code_verifier,
+        )
+
+    async def FinishLogin(self, request: pb.FinishLoginRequest) -> pb.LoginTokens:
+        provider = await self._login_provider(request.ByteSize())
+        attempt = request.attempt
+        if attempt.issuer != provider.settings.issuer:
+            raise Unauthorized("the cluster's provider has changed")
+        if not attempt.device_code:
+            _check_redirect(attempt.redirect_uri)
+            secrets = flows.Attempt(attempt.state, attempt.nonce, attempt.code_verifier)
+            tokens = await flows.exchange_code(provider, attempt.redirect_uri, request.code, secrets)
+            return self._response(provider, tokens)
+        try:
+            return self._response(provider, await flows.poll_device(provider, attempt.device_code))
+        except flows.GrantRefused as refusal:
+            if refusal.code not in ("authorization_pending", "slow_down"):
+                raise
+            return pb.LoginTokens(slow_down=refusal.code == "slow_down")
+
+    async def Refresh(self, request: pb.RefreshRequest) -> pb.LoginTokens:
+        provider = await self._login_provider(request.ByteSize())
+        refresh_token = await self._decrypt(provider, request.refresh_token)
+        return self._response(provider, await flows.refresh(provider, refresh_token))
+
+    async def Logout(self, request: pb.RefreshRequest) -> pb.LogoutResponse:
+        provider = await self._login_provider(request.ByteSize())
+        refresh_token = await self._decrypt(provider, request.refresh_token)
+        return pb.LogoutResponse(is_revoked=await flows.revoke(provider, refresh_token))
+
+    def _response(self, provider: Provider, tokens: flows.Tokens) -> pb.LoginTokens:
+        response = pb.LoginTokens(
+            id_token=tokens.id_token,
+            expires_in_seconds=tokens.verified.expires_seconds - self._gate.credential_cache.now_seconds(),
+            user=pb.UserInfo(name=tokens.verified.user.name, groups=tokens.verified.user.groups),
+        )
+        keys = self._keys.keyring.secret_keys
+        if tokens.refresh_token and keys:
+            sealed = seal(keys[-1], tokens.refresh_token.encode(), _location(provider))
+            numbered = len(keys).to_bytes(_KEY_NUMBER_BYTES) + sealed
+            response.refresh_token = base64.urlsafe_b64encode(numbered).decode()
+        return response
+
+    async def _decrypt(self, provider: Provider, text: str) -> str:
+        """Returns the provider's refresh token from one that `_response` has made. Raises: ApiError."""
+        await self._keys.wait_ready()
+        try:
+            numbered = base64.urlsafe_b64decode(text)
+            key = self._keys.keyring.secret_keys[int.from_bytes(numbered[:_KEY_NUMBER_BYTES]) - 1]
+            return unseal(key, numbered[_KEY_NUMBER_BYTES:], _location(provider)).decode()
+        except (ValueError, IndexError):
+            raise Unauthorized("the refresh token is not from this cluster's current provider") from None
+
+
+def _location(provider: Provider) -> bytes:
+    """Returns the associated data of a refresh token's encryption."""
+    return f"refresh token {provider.settings.issuer}".encode()
+
+
+def _check_redirect(uri: str) -> None:
+    if not _LOOPBACK_REDIRECT.fullmatch(uri):
+        raise BadRequest("the redirect URI must be http://localhost:PORT or http://127.0.0.1:PORT")
+
+
+def _validate(settings: ProviderSettings) -> None:
+    """Raises BadRequest for an invalid setting."""
+    errors = FieldErrors()
+    validate_provider(errors, "", settings)
+    for scope in settings.scopes:
+        if not _SCOPE.fullmatch(scope):
+            errors.invalid("--scopes", scope, "must be one word; separate scopes with commas")
+    for flag, source in (("--username-prefix", settings.username), ("--groups-prefix", settings.groups)):
+        if (source.prefix or "").startswith("system:"):
+            errors.invalid(flag, source.prefix, 'names that begin with "system:" are reserved')
+    if errors.violations:
+        path, message, _ = errors.violations[0]
+        raise BadRequest(f"{_FLAG_OF_FIELD.get(path, path)}: {message}")
+
+
+def _source_text(source: ClaimSource) -> str:
+    if source.expression:
+        return f"the expression {source.expression}"
+    prefix = f' with the prefix "{source.prefix}"' if source.prefix else ""
+    return f'the claim "{source.claim}"{prefix}' if source.claim else ""
+
+
+def _described(settings: ProviderSettings) -> pb.SignInStatus.Provider:
+    return pb.SignInStatus.Provider(
+        issuer=settings.issuer,
+        client_id=settings.client_id,
+        source=settings.source,
+        has_client_secret=bool(settings.client_secret),
+        username=_source_text(settings.username),
+        groups=_source_text(settings.groups),
+        scopes=settings.scopes,
+    )
+
+
+async def _checked(provider: Provider, *, checks_client: bool) -> pb.SignInStatus.Provider:
+    """Contacts a provider, and describes it with what is wrong."""
+    described = _described(provider.settings)
+    try:
+        async with asyncio.timeout(_CHECK_SECONDS):
+            discovery = await provider.check()
+            described.is_reachable = True
+            described.scopes[:] = flows.scopes_of(provider, discovery)
+            described.has_device_flow = bool(discovery.device_authorization_endpoint)
+            if not provider.has_keys:
+                raise ProviderError(f"{discovery.jwks_uri:.300} has no RSA or elliptic-curve key")
+            # A provider without a token endpoint, such as that of a CI system, only issues tokens.
+            if checks_client and discovery.token_endpoint:
+                await flows.check_client(provider)
+    except TimeoutError:
+        described.problem = f"{provider.settings.issuer} did not answer within {_CHECK_SECONDS:.0f} s"
+    except flows.GrantRefused as refusal:
+        secret = "its secret" if provider.settings.client_secret else "it without a client secret"
+        described.problem = (
+            f"the provider does not know the client, or does not accept {secret}: {refusal.detail}"
+        )
+    except (Unavailable, Unauthorized) as error:
+        described.problem = error.message
+    return described

@@ -1,0 +1,16 @@
+"""OpenID Connect (OIDC): authentication of users by the ID tokens of an identity provider.
+
+A master (a control plane server) gets its providers from its `--oidc-*` flags or its
+`--authentication-config` file, as kube-apiserver does, and from the cluster-wide setting that `orchestra
+sign-in enable` stores. `authn/sign_in.py` holds them, and imports this package only if there is one.
+
+    flows.py           the client side of signing in: authorization code flow, device flow and refresh
+    provider.py        one provider: its discovery document, its cached keys, and the verification of a token
+    configuration.py   reads Kubernetes' AuthenticationConfiguration
+    validation.py      checks the settings, with kube-apiserver's messages
+    claims.py          maps a token's claims to a user
+    signatures.py      parses a token, and checks its signature with the library joserfc
+    fetching.py        bounded HTTPS requests to a provider
+    stored.py          converts the cluster-wide setting, and encrypts its client secret
+    settings.py        the settings of a provider
+"""

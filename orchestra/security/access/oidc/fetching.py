@@ -1,0 +1,134 @@
+"""HTTPS requests to an OpenID Connect provider, with limits on their time and on the size of the response.
+
+`provider.py` and `flows.py` use it. The requests go through the master's client for webhooks, which verifies
+certificates as Go does, so a CA certificate that works for kube-apiserver works here.
+"""
+
+import asyncio
+import json
+from typing import Final
+from urllib.parse import quote, urljoin, urlsplit
+
+from orchestra.base.errors import Unavailable
+from orchestra.store.objects.extension_client import (
+    ExtensionResponse,
+    ExtensionServer,
+    ExtensionTransport,
+    Headers,
+    RemoteError,
+)
+
+Json = dict[str, object]
+
+REQUEST_SECONDS: Final = 10.0
+_RESPONSE_BYTES_MAX: Final = 512 << 10
+_REDIRECTS_MAX: Final = 5
+_REDIRECT_STATUSES: Final = (301, 302, 303, 307, 308)
+# The most requests that one process has open to one provider.
+_CONCURRENT_MAX: Final = 8
+
+
+class ProviderError(Unavailable):
+    """The provider cannot be reached, or its response is unusable."""
+
+
+class Fetcher:
+    """Sends requests to one provider. `certificate_authority` is in PEM, or "" for the system's CAs."""
+
+    def __init__(self, transport: ExtensionTransport, certificate_authority: str) -> None:
+        self._transport = transport
+        self._ca_bundle = certificate_authority.encode()
+        # GETs have their own limit, so that a flood of sign-in attempts cannot delay a fetch of the keys.
+        self._slots = {method: asyncio.Semaphore(_CONCURRENT_MAX) for method in ("GET", "POST")}
+
+    async def send(self, method: str, url: str, headers: Headers, body: bytes = b"") -> ExtensionResponse:
+        """Sends a GET or a POST, and returns the response with any status. Raises: ProviderError."""
+        if not is_https_url(url):
+            raise ProviderError(f"{url!r:.300} is not an https URL")
+        parts = urlsplit(url)
+        server = ExtensionServer(parts.hostname or "", parts.port or 443, ca_bundle=self._ca_bundle)
+        target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
+        try:
+            async with asyncio.timeout(REQUEST_SECONDS), self._slots[method]:
+                return await self._transport.send(
+                    server,
+                    method,
+                    quote(target, safe="/%:@!$&'()*+,;=?"),
+                    headers,
+                    body,
+                    seconds=2 * REQUEST_SECONDS,
+                    limit=_RESPONSE_BYTES_MAX,
+                )
+        except TimeoutError:
+            raise ProviderError(f"{url:.300} did not answer within {REQUEST_SECONDS:.0f} s") from None
+        except RemoteError as error:
+            raise ProviderError(f"{url:.300}: {error}") from None
+
+    async def get(self, url: str, headers: Headers = ()) -> bytes:
+        """Returns the body of a successful GET. Redirects are followed without `headers`.
+
+        Raises: ProviderError.
+        """
+        location = url
+        for _ in range(_REDIRECTS_MAX + 1):
+            response = await self.send("GET", location, (("accept", "application/json, */*"), *headers))
+            if response.status == 200:
+                return response.body
+            redirect = dict(response.headers).get("location", "")
+            if response.status not in _REDIRECT_STATUSES or not redirect:
+                raise ProviderError(f"{location:.300} answered with status {response.status}")
+            try:
+                location = urljoin(location, redirect)
+            except ValueError:
+                raise ProviderError(f"{location:.300} redirects to an invalid URL") from None
+            headers = ()
+        raise ProviderError(f"{url:.300} redirects more than {_REDIRECTS_MAX} times")
+
+    async def get_json(self, url: str) -> Json:
+        """Returns the JSON object at a URL. Raises: ProviderError."""
+        document = json_object(await self.get(url))
+        if document is None:
+            raise ProviderError(f"{url:.300} did not answer with a JSON object")
+        return document
+
+
+def is_https_url(url: str) -> bool:
+    """Whether a URL has the scheme https, a host and a valid port, and only printable ASCII."""
+    try:
+        parts = urlsplit(url)
+        has_address = bool(parts.hostname) and parts.port != 0
+    except ValueError:
+        return False
+    return parts.scheme == "https" and has_address and url.isascii() and url.isprintable()
+
+
+def json_object(data: bytes) -> Json | None:
+    """Parses JSON, and returns None unless it is an object. All numbers become floats, as in Go."""
+    try:
+        document = json.loads(data.decode(), parse_int=float, parse_constant=_refuse_constant)
+    except (ValueError, RecursionError):
+        return None
+    return document if isinstance(document, dict) else None
+
+
+def _refuse_constant(name: str) -> None:
+    raise ValueError(f"{name} is not JSON")
+
+
+def text_in(document: Json, name: str) -> str:
+    """Returns a field of a JSON object, or "" if it is missing or is not a string."""
+    value = document.get(name)
+    return valid_text(value) if isinstance(value, str) else ""
+
+
+def texts_in(document: Json, name: str) -> tuple[str, ...]:
+    """Returns the strings in a field of a JSON object that is a list."""
+    value = document.get(name)
+    if not isinstance(value, list):
+        return ()
+    return tuple(valid_text(each) for each in value if isinstance(each, str))
+
+
+def valid_text(text: str) -> str:
+    """Replaces lone surrogates, which JSON can express and UTF-8 cannot, with U+FFFD as Go does."""
+    return text if text.isascii() else text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
