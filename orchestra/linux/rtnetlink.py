@@ -41,6 +41,7 @@ ALL_CHANGES: Final = LINK_CHANGES | ADDRESS_CHANGES | ROUTE_CHANGES | _NEIGHBOUR
 UNICAST = 1
 LOCAL = 2
 BLACKHOLE = 6
+UNREACHABLE = 7
 # Routing tables (RT_TABLE_*).
 MAIN_TABLE = 254
 LOCAL_TABLE = 255
@@ -149,6 +150,16 @@ class Link(NamedTuple):
     # The free-text description that `ip link` shows.
     alias: str
     is_up: bool = True
+    # The type of a virtual device, such as "veth", "tun" or "wireguard"; "" for hardware.
+    kind: str = ""
+
+
+class AssignedAddress(NamedTuple):
+    """An address of a device."""
+
+    ip: Ip
+    prefix_length: int
+    link: int
 
 
 class Neighbour(NamedTuple):
@@ -194,6 +205,8 @@ class NextHop(NamedTuple):
     link: int
     # Whether the address is reached without a router.
     is_direct: bool
+    # The address of that router, if it has one of the same IP family.
+    router: Ip | None = None
 
 
 def family_of(ip: Ip | IpNetwork) -> int:
@@ -251,6 +264,10 @@ class Rtnetlink(Netlink):
         """Creates a bridge without ports."""
         self._add_link(_link_by_name(name), "bridge", b"")
 
+    def add_wireguard(self, name: str) -> None:
+        """Creates a WireGuard device. The error is EOPNOTSUPP if the kernel has no WireGuard."""
+        self._add_link(_link_by_name(name), "wireguard", b"")
+
     def add_veth(self, ends: tuple[tuple[str, bytes], tuple[str, bytes]], mtu: int, namespace: int) -> None:
         """Creates a veth pair whose second end is in the network namespace with the descriptor `namespace`.
 
@@ -299,13 +316,18 @@ class Rtnetlink(Netlink):
 
     def addresses(self) -> list[Ip]:
         """Returns the addresses of all devices, except those that await duplicate address detection."""
+        return [each.ip for each in self.assigned_addresses()]
+
+    def assigned_addresses(self) -> list[AssignedAddress]:
+        """Returns the same addresses as `addresses`, each with its prefix length and its device."""
         found = []
         for body in self.iter_replies(_GETADDR, bytes(_ADDRESS.size), DUMP):
-            family, _, flags, _ = _ADDRESS.unpack_from(body)
+            family, prefix, flags, link = _ADDRESS.unpack_from(body)
             if family in (socket.AF_INET, socket.AF_INET6) and not flags & _IFA_F_TENTATIVE:
                 attributes = decode_attributes(body, _ADDRESS.size)
                 # On a point-to-point link, IFA_ADDRESS is the peer's address.
-                found.append(ip_address(attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS]))
+                ip = ip_address(attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS])
+                found.append(AssignedAddress(ip, prefix, link))
         return found
 
     def add_address(self, link: int, ip: Ip) -> None:
@@ -369,7 +391,8 @@ class Rtnetlink(Netlink):
             raise
         values = decode_attributes(body, _ROUTE.size)
         *_, route_type, _flags = _ROUTE.unpack_from(body)
-        return NextHop(route_type, _int_attribute(values, _RTA_OIF), _RTA_GATEWAY not in values)
+        router = ip_address(values[_RTA_GATEWAY]) if _RTA_GATEWAY in values else None
+        return NextHop(route_type, _int_attribute(values, _RTA_OIF), router is None, router)
 
     def set_route(self, route: Route) -> None:
         """Adds a route, or replaces the route with the same destination and metric."""
@@ -434,6 +457,7 @@ def _decode_link(body: bytes) -> Link:
         is_ethernet=hardware_type == _ARPHRD_ETHER and not flags & _IFF_NOARP,
         alias=os.fsdecode(values.get(_IFLA_IFALIAS, b"").rstrip(b"\0")),
         is_up=bool(flags & _IFF_UP),
+        kind=decode_attributes(values.get(_IFLA_LINKINFO, b"")).get(_INFO_KIND, b"").rstrip(b"\0").decode(),
     )
 
 

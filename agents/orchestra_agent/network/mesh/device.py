@@ -1,0 +1,109 @@
+"""Creates and configures a WireGuard device: the kernel's where it has one, and otherwise wireguard-go's.
+
+Either kind of device keeps working while the agent restarts, and is removed by deleting its link. All methods
+block, and raise OSError with a message for users.
+"""
+
+import errno
+import socket
+from collections.abc import Mapping, Sequence
+
+from orchestra.base.system.wireguard import find_wireguard_go
+from orchestra.linux.ip import Ip
+from orchestra.linux.rtnetlink import Link, Rtnetlink
+from orchestra.linux.wireguard import Control, DeviceState, WantedPeer, peer_changes
+from orchestra_agent.network import devices
+
+# The value of rp_filter that accepts a packet if any device has a route back to its source.
+_LOOSE_REVERSE_PATH_FILTER = 2
+
+
+class WireGuardDevice:
+    """The device with this name, which listens on the UDP port `port`. Call `ensure` first."""
+
+    def __init__(self, name: str, port: int) -> None:
+        self.name = name
+        self._port = port
+        # Whether the kernel implements the device. It is valid after `ensure`.
+        self.is_in_kernel = False
+
+    def ensure(self, private_key: bytes, addresses: Sequence[Ip], mtu: int) -> Link:
+        """Creates or repairs the device, and returns it. Nothing is written if it is already as desired."""
+        with Rtnetlink() as kernel:
+            link = self._find(kernel) or self._create(kernel)
+            self.is_in_kernel = link.kind == "wireguard"
+            state = self.read()
+            if state.port != self._port:
+                _check_port_is_free(self._port)
+            # Setting a port reopens the socket, and setting a key ends all sessions.
+            new_key = private_key if state.private_key != private_key else b""
+            new_port = self._port if state.port != self._port else 0
+            if new_key or new_port:
+                self._control().change((), new_key, new_port)
+            if not link.is_up or link.mtu != mtu:
+                devices.set_sysctl(f"ipv4/conf/{self.name}/rp_filter", _LOOSE_REVERSE_PATH_FILTER)
+                kernel.set_up(link.ifindex, mtu=mtu)
+            assigned = kernel.addresses()
+            for address in addresses:
+                if address not in assigned:
+                    kernel.add_address(link.ifindex, address)
+            return kernel.link(link.ifindex)
+
+    def read(self) -> DeviceState:
+        """Returns the device's configuration and counters."""
+        return self._control().read()
+
+    def set_peers(self, wanted: Mapping[bytes, WantedPeer], state: DeviceState) -> bool:
+        """Configures exactly these peers, by public key. Returns whether anything had to change.
+
+        `state` is a recent result of `read`.
+        """
+        changes = peer_changes(state.peers, wanted)
+        if changes:
+            self._control().change(changes)
+        return bool(changes)
+
+    def remove(self) -> None:
+        """Deletes the device with its addresses and routes. That also ends wireguard-go."""
+        with Rtnetlink() as kernel:
+            kernel.delete_link(self.name)
+
+    def _find(self, kernel: Rtnetlink) -> Link | None:
+        with devices.ignore_missing_device():
+            return kernel.link(self.name)
+        return None
+
+    def _create(self, kernel: Rtnetlink) -> Link:
+        try:
+            kernel.add_wireguard(self.name)
+        except OSError as error:
+            if error.errno != errno.EOPNOTSUPP:
+                raise
+            program = find_wireguard_go()
+            if not program:
+                raise OSError(
+                    "the kernel has no WireGuard, and wireguard-go is missing: install the package wireguard-go"
+                ) from None
+            from orchestra.linux import wireguard_userspace
+
+            wireguard_userspace.start(program, self.name)
+        return kernel.link(self.name)
+
+    def _control(self) -> Control:
+        # A node loads only the implementation that it uses.
+        if self.is_in_kernel:
+            from orchestra.linux.wireguard_kernel import KernelControl
+
+            return KernelControl(self.name)
+        from orchestra.linux.wireguard_userspace import UserspaceControl
+
+        return UserspaceControl(self.name)
+
+
+def _check_port_is_free(port: int) -> None:
+    """Raises OSError if another program has the port. wireguard-go would not report that while it starts."""
+    with socket.socket(type=socket.SOCK_DGRAM) as probe:
+        try:
+            probe.bind(("", port))
+        except OSError as error:
+            raise OSError(f"WireGuard cannot listen on UDP port {port}: {error.strerror}") from None

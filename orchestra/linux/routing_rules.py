@@ -1,0 +1,108 @@
+"""Reads and changes the rules of policy routing, as `ip rule` does. All functions raise OSError.
+
+The node agent uses such rules to send the packets for other nodes' addresses through WireGuard, except for
+WireGuard's own packets. Only rules with the protocol number ORCHESTRA_PROTOCOL are read or deleted.
+
+Source: ip-rule(8), linux/fib_rules.h. The constants have the kernel's names without their prefix.
+"""
+
+import socket
+import struct
+import sys
+from collections.abc import Collection
+from typing import Final, NamedTuple
+
+from orchestra.linux.netlink import CREATE, DUMP, Netlink, decode_attributes, encode_attribute
+from orchestra.linux.rtnetlink import ORCHESTRA_PROTOCOL
+
+# The bit mask of the multicast groups RTNLGRP_IPV4_RULE and RTNLGRP_IPV6_RULE.
+RULE_CHANGES: Final = 1 << 7 | 1 << 18
+
+_NEWRULE = 32
+_DELRULE = 33
+_GETRULE = 34
+# Attributes.
+_IIFNAME = 3
+_GOTO = 4
+_PRIORITY = 6
+_PROTOCOL = 21
+_IP_PROTO = 22
+_SPORT_RANGE = 23
+_DPORT_RANGE = 24
+# Actions.
+_ACT_TO_TBL = 1
+_ACT_GOTO = 2
+_ACT_NOP = 3
+# struct fib_rule_hdr: family, table and action.
+_HEADER: Final = struct.Struct("=BxxxBxxBxxxx")
+_PORT_RANGE: Final = struct.Struct("=HH")
+
+
+class Rule(NamedTuple):
+    """A routing rule. With neither `table` nor `goto` it does nothing, and serves as the target of a `goto`."""
+
+    # AF_INET or AF_INET6.
+    family: int
+    # Rules are evaluated in the order of this number.
+    priority: int
+    # The routing table in which matching packets are looked up.
+    table: int = 0
+    # The priority of the rule at which the evaluation continues for matching packets.
+    goto: int = 0
+    # The remaining fields select packets. Their defaults match all.
+    ip_protocol: int = 0
+    source_port: int = 0
+    destination_port: int = 0
+    # Whether only the machine's own packets match, and not forwarded ones.
+    is_local_only: bool = False
+
+
+def set_rules(kernel: Netlink, wanted: Collection[Rule]) -> None:
+    """Adds the `wanted` rules that are missing, in their order, and deletes Orchestra's other rules."""
+    present = read_rules(kernel)
+    for rule in wanted:
+        if rule not in present:
+            kernel.request(_NEWRULE, _encode(rule), CREATE)
+    for rule in present.difference(wanted):
+        kernel.request(_DELRULE, _encode(rule))
+
+
+def read_rules(kernel: Netlink) -> set[Rule]:
+    """Returns Orchestra's rules."""
+    rules = set()
+    for body in kernel.request(_GETRULE, bytes(_HEADER.size), DUMP):
+        family, table, _ = _HEADER.unpack_from(body)
+        values = decode_attributes(body, _HEADER.size)
+        if family in (socket.AF_INET, socket.AF_INET6) and _number(values, _PROTOCOL) == ORCHESTRA_PROTOCOL:
+            rule = Rule(
+                family,
+                _number(values, _PRIORITY),
+                table,
+                _number(values, _GOTO),
+                _number(values, _IP_PROTO),
+                source_port=_number(values, _SPORT_RANGE, size=2),
+                destination_port=_number(values, _DPORT_RANGE, size=2),
+                is_local_only=_IIFNAME in values,
+            )
+            rules.add(rule)
+    return rules
+
+
+def _number(values: dict[int, bytes], attribute: int, size: int = 4) -> int:
+    return int.from_bytes(values.get(attribute, b"")[:size], sys.byteorder)
+
+
+def _encode(rule: Rule) -> bytes:
+    action = _ACT_TO_TBL if rule.table else _ACT_GOTO if rule.goto else _ACT_NOP
+    body = _HEADER.pack(rule.family, rule.table, action) + encode_attribute(_PRIORITY, rule.priority)
+    body += encode_attribute(_PROTOCOL, bytes((ORCHESTRA_PROTOCOL,)))
+    if rule.goto:
+        body += encode_attribute(_GOTO, rule.goto)
+    if rule.ip_protocol:
+        body += encode_attribute(_IP_PROTO, bytes((rule.ip_protocol,)))
+    for attribute, port in ((_SPORT_RANGE, rule.source_port), (_DPORT_RANGE, rule.destination_port)):
+        if port:
+            body += encode_attribute(attribute, _PORT_RANGE.pack(port, port))
+    if rule.is_local_only:
+        body += encode_attribute(_IIFNAME, "lo")
+    return body
