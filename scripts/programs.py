@@ -19,6 +19,8 @@ NGINX_HEADERS_MORE = "/usr/lib/nginx/modules/ngx_http_headers_more_filter_module
 DEBIAN = {
     "etcd": {"etcd": "etcd-server", "etcdctl": "etcd-client"},
     "network": {"ip": "iproute2", "nft": "nftables", "iptables": "iptables"},
+    "mesh": {"wireguard-go": "wireguard-go", "wg": "wireguard-tools", "conntrack": "conntrack"},
+    "throughput": {"iperf3": "iperf3"},
     "rootless": {"newuidmap": "uidmap", "slirp4netns": "slirp4netns"},
     "dns": {"dig": "bind9-dnsutils", "dnsperf": "dnsperf", "unbound": "unbound", "musl-gcc": "musl-tools"},
     "edge": {"haproxy": "haproxy", "knotd": "knot"},
@@ -141,7 +143,7 @@ NAMES = [
     "snapshot-api",
     "gateway-suite",
 ]
-_FOR_BENCHMARKS = ("http", "etcd-benchmark", "etcd-3.6", "kube-nodes", "rest-load")
+_FOR_BENCHMARKS = ("http", "throughput", "etcd-benchmark", "etcd-3.6", "kube-nodes", "rest-load")
 _NOT_FOR_TESTS = (
     *_FOR_BENCHMARKS,
     "vm",

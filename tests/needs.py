@@ -33,6 +33,8 @@ def needs(*programs: str) -> pytest.MarkDecorator:
 
 # Only root's agents make a pod network, and tests look at it with the same programs.
 needs_pod_network = needs("ip", "nft") if os.geteuid() == 0 else needs_root
+# For the routers of `scripts/site_network`, and the mesh between its sites.
+needs_sites = needs("ip", "nft", "conntrack", "wireguard-go") if os.geteuid() == 0 else needs_root
 
 
 def require(*programs: str) -> None:

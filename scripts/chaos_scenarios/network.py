@@ -43,22 +43,22 @@ class Network:
     def make(self) -> None:
         """Creates the namespaces and their links. Raises: OSError."""
         centre = f"{self._prefix}-{CENTRE}"
-        _ip([f"netns add {centre}", *(f"netns add {self._prefix}-{name}" for name in self._hosts)])
+        run_ip([f"netns add {centre}", *(f"netns add {self._prefix}-{name}" for name in self._hosts)])
         lines = ["link set lo up", "link add bridge type bridge", "link set bridge up"]
         lines.append(f"address add {_SUBNET}.1/24 dev bridge")
         for name in self._hosts:
             peer = f"{self._prefix}-{name}"
             lines.append(f"link add port-{name} type veth peer name eth0 netns {peer}")
             lines.append(f"link set port-{name} master bridge up")
-        _ip(lines, centre)
+        run_ip(lines, centre)
         for name, address in self._hosts.items():
             within = ["link set lo up", f"address add {address}/24 dev eth0", "link set eth0 up"]
-            _ip(within, f"{self._prefix}-{name}")
+            run_ip(within, f"{self._prefix}-{name}")
 
     def remove(self) -> None:
         """Removes the namespaces and kills the processes in them. Safe to call twice."""
         for name in (*self._hosts, CENTRE):
-            _remove(f"{self._prefix}-{name}")
+            remove_namespace(f"{self._prefix}-{name}")
 
     def processes(self, machine: str) -> list[int]:
         """The processes on a machine."""
@@ -88,19 +88,25 @@ class Network:
 
     def link(self, machine: str, *, up: bool) -> None:
         """Sets the machine's link up or down. While it is down, nothing reaches the machine."""
-        _ip([f"link set port-{machine} {'up' if up else 'down'}"], f"{self._prefix}-{CENTRE}")
+        run_ip([f"link set port-{machine} {'up' if up else 'down'}"], f"{self._prefix}-{CENTRE}")
+
+    def _source_seen_by(self, receiver: str, sender: str) -> str:
+        """Returns the address or subnet from which one machine's packets come when they reach another."""
+        return self._hosts[sender]
 
     def _drop_from(self, name: str, others: set[str]) -> None:
         rules = ["add table inet chaos", "delete table inet chaos"]
         if others:
-            addresses = ", ".join(sorted(self._hosts[each] for each in others))
+            addresses = ", ".join(sorted({self._source_seen_by(name, each) for each in others}))
             rules += [
                 "add table inet chaos",
                 # Before routing, for the packets of pods too.
                 "add chain inet chaos input { type filter hook prerouting priority -300; policy accept; }",
                 f"add rule inet chaos input ip saddr {{ {addresses} }} drop",
             ]
-        _run(["nsenter", f"--net={self.namespace(name)}", "nft", "-f", "-"], "\n".join(rules) + "\n")
+        run_with_input(
+            ["nsenter", f"--net={self.namespace(name)}", "nft", "-f", "-"], "\n".join(rules) + "\n"
+        )
         self._dropped[name] = others
 
 
@@ -112,7 +118,7 @@ def sweep() -> list[str]:
     for name in sorted(os.listdir(_NETNS)):
         found = _NAMES.match(name)
         if found and not _is_chaos_process(int(found[1])):
-            _remove(name)
+            remove_namespace(name)
             left.append(name)
     return left
 
@@ -125,7 +131,8 @@ def _is_chaos_process(pid: int) -> bool:
         return False
 
 
-def _remove(namespace: str) -> None:
+def remove_namespace(namespace: str) -> None:
+    """Kills the processes in a named network namespace, and deletes it if it exists."""
     end = time.monotonic() + _DEATH_SECONDS
     while inside := _pids_in(namespace):
         if time.monotonic() >= end:
@@ -142,12 +149,14 @@ def _pids_in(namespace: str) -> list[int]:
     return [int(word) for word in found.stdout.split() if int(word) != os.getpid()]
 
 
-def _ip(lines: Sequence[str], namespace: str = "") -> None:
+def run_ip(lines: Sequence[str], namespace: str = "") -> None:
+    """Runs commands of `ip` in a named network namespace, or in this one. Raises: OSError."""
     within = ["-netns", namespace] if namespace else []
-    _run(["ip", *within, "-batch", "-"], "\n".join(lines) + "\n")
+    run_with_input(["ip", *within, "-batch", "-"], "\n".join(lines) + "\n")
 
 
-def _run(command: Sequence[str], text: str) -> None:
+def run_with_input(command: Sequence[str], text: str) -> None:
+    """Runs a command with this text as its input. Raises: OSError, with the command's error output."""
     done = subprocess.run(command, input=text, capture_output=True, text=True, check=False)
     if done.returncode:
         raise OSError(f"{' '.join(command)}: {done.stderr.strip()}; its input was:\n{text}")

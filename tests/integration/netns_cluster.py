@@ -66,9 +66,12 @@ def _status_of(url: str) -> str:
 class NetnsCluster:
     """A context manager: its end stops every process and removes the network."""
 
-    def __init__(self, directory: Path, machines: Sequence[str]) -> None:
+    def __init__(self, directory: Path, machines: Sequence[str] | Network) -> None:
+        """machines: the names of machines on one switch, or another network that is not yet made."""
         self.directory = directory
-        self.network = Network(os.getpid(), machines, "orch-net")
+        self.network = (
+            machines if isinstance(machines, Network) else Network(os.getpid(), machines, "orch-net")
+        )
         self._running: dict[str, subprocess.Popen[bytes]] = {}
 
     def __enter__(self) -> "NetnsCluster":
@@ -92,10 +95,14 @@ class NetnsCluster:
             self.within(machine, *words), check=True, stdout=subprocess.PIPE, text=True
         ).stdout
 
-    def start(self, machine: str, *words: str, through: Sequence[str] = ()) -> None:
-        """Starts a master or an agent. through: a command that runs it."""
-        with (self.directory / f"{machine}.log").open("ab") as log:
-            self._running[machine] = subprocess.Popen(
+    def start(self, machine: str, *words: str, through: Sequence[str] = (), name: str = "") -> None:
+        """Starts a master or an agent.
+
+        through: a command that runs it. name: what `stop` and `log_of` call it, by default as its machine.
+        """
+        name = name or machine
+        with (self.directory / f"{name}.log").open("ab") as log:
+            self._running[name] = subprocess.Popen(
                 self.within(machine, *through, sys.executable, "-c", ORCHESTRA, *words),
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.directory,
             )  # fmt: skip
