@@ -88,6 +88,7 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "fleet": ("verbs.fleet", _MANAGE, "Launch a cluster on machines over SSH, and upgrade or extend it"),
     "cluster-info": ("verbs.cluster_info", _MANAGE, "Display the masters' addresses and their state"),
     "member": ("verbs.member", _MANAGE, "List and change the masters of the cluster"),
+    "mesh": ("verbs.mesh", _MANAGE, "Show and change the encrypted network between sites"),
     "snapshot": ("verbs.snapshot", _MANAGE, "Back up the cluster to a file, and restore it"),
     "volume": ("verbs.volume", _MANAGE, "Move, snapshot and restore the data of persistent volume claims"),
     "cordon": ("verbs.cordon", _MANAGE, "Mark a node as unschedulable"),

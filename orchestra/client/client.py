@@ -22,6 +22,7 @@ from orchestra.client.calls.images import ImageCalls
 from orchestra.client.calls.masters import MastersCalls
 from orchestra.client.calls.pods import PodCalls
 from orchestra.client.calls.security import SecurityCalls
+from orchestra.client.calls.sites import SiteCalls
 from orchestra.client.calls.usage import UsageCalls
 from orchestra.client.calls.writes import WriteCalls
 from orchestra.client.connection import RETRY_SECONDS_DEFAULT, Connection
@@ -48,7 +49,9 @@ _PATCH_TYPES = {
 }
 
 
-class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, UsageCalls, WriteCalls):
+class Client(
+    BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, SiteCalls, UsageCalls, WriteCalls
+):
     """A connection to a cluster, given by one or several masters' addresses: `Client("a:7070,b:7070")`.
 
     It switches to another address when a master cannot be reached. Returned objects are not shared, so the

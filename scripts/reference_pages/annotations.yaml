@@ -145,6 +145,30 @@ sections:
       means: >-
         The only IP address at which a Service with `loadBalancerClass: orchestra.dev/host-ports` answers.
       see: how-to/load-balancers.md#publish-ports-on-every-node
+    orchestra.dev/site:
+      where: Node
+      by: the masters, or you
+      means: >-
+        The node's *site*: a group of machines that reach each other without NAT over a private network. The
+        traffic between sites is encrypted. The masters set this label when a node registers, and keep a value
+        that you have set.
+    orchestra.dev/uplink:
+      where: Node
+      by: the masters
+      means: >-
+        The evidence from which the masters have chosen the node's site: its address, its router's MAC address
+        and its public address.
+    orchestra.dev/encryption:
+      where: ServiceCIDR `kubernetes`
+      by: the first master, and `orchestra mesh encrypt`
+      means: >-
+        Which traffic between nodes goes through WireGuard: `off`, `sites` or `all`. Without it, none does.
+    orchestra.dev/mesh-cidr:
+      where: ServiceCIDR `kubernetes`
+      by: the first master with `--mesh-cidr`, the leader, or you
+      means: >-
+        The range of the nodes' addresses in the WireGuard mesh. It can change only while the encryption is
+        `off`.
     orchestra.dev/load-balancer-pool:
       where: ServiceCIDR `kubernetes`
       by: a master with `--load-balancer-pool`, or you

@@ -19,6 +19,7 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from orchestra.aio.batches import LONG_PAUSE_SECONDS, call_in_batches
+from orchestra.aio.rpc.arrival import Arrival
 from orchestra.aio.rpc.contract import EOF, Call, CallError, Context
 from orchestra.aio.rpc.limits import LARGE_CLUSTER_KEEPALIVE, STREAMS_PER_CONNECTION_MAX
 from orchestra.aio.rpc.metadata import RELAY_VIA_FOLLOWER
@@ -146,16 +147,21 @@ class AgentRelay:
         return connection
 
     async def relay_session(
-        self, leader: Leader, requests: AsyncIterator[bytes], context: Context, *, is_held: bool
+        self,
+        leader: Leader,
+        requests: AsyncIterator[bytes],
+        context: Context,
+        arrival: Arrival,
+        *,
+        is_held: bool,
     ) -> None:
         """Relays a session until it ends. Raises: Unavailable, and the leader's errors."""
         connection = self._available_connection() if is_held else _LeaderConnection(self._forwarding)
         connection.sessions += 1
         try:
             # The metadata tells the leader that the session is held.
-            async with connection.forwarding.session(
-                context, metadata=((RELAY_VIA_FOLLOWER, "true"),) if is_held else ()
-            ) as call:
+            held = ((RELAY_VIA_FOLLOWER, "true"),) if is_held else ()
+            async with connection.forwarding.session(context, (*held, *arrival.metadata())) as call:
                 await self._run(_RelayedSession(call, context, leader, is_held), requests)
         finally:
             connection.sessions -= 1

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 from google.protobuf.message import DecodeError, Message
 
 from orchestra.aio.batches import LONG_PAUSE_SECONDS, call_in_batches
+from orchestra.aio.rpc.arrival import arrival_of
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.limits import LARGE_CLUSTER_KEEPALIVE
 from orchestra.aio.rpc.metadata import (
@@ -139,6 +140,7 @@ class AgentsService:
         # The follower that relays this session to this master, or "" if the agent calls directly.
         relayed_by = metadata.get(FORWARDED_BY, "")
         is_held = RELAY_VIA_FOLLOWER in metadata
+        arrival = arrival_of(context, self._name, is_relayed=bool(relayed_by))
         if self._ping_timeout_ms and not relayed_by:
             context.origin().ping_timeout_ms_min = self._ping_timeout_ms
         if is_held:
@@ -148,7 +150,9 @@ class AgentsService:
         elif unreached_leader := await self._leader_to_relay_to(lost_address, context):
             log.info("relaying an agent that does not reach the leader", leader=lost_address)
             with self._watch:
-                await self._session_relay.relay_session(unreached_leader, requests, context, is_held=False)
+                await self._session_relay.relay_session(
+                    unreached_leader, requests, context, arrival, is_held=False
+                )
             return
         leader = self._hub or await self._find_leader(
             context, lost_address="" if is_held else lost_address, is_held=is_held, relayed_by=relayed_by
@@ -160,7 +164,7 @@ class AgentsService:
             # This master leads, and `leader` is its hub.
             with TrackedCall(self._calls):
                 async with aclosing(
-                    leader.Session(_DecodedMessages(requests), context, relayed_by)
+                    leader.Session(_DecodedMessages(requests), context, relayed_by, arrival)
                 ) as messages:
                     async for message in messages:
                         yield message
@@ -174,7 +178,7 @@ class AgentsService:
             raise Unavailable(f'this master does not lead: "{leader.name}" does', retry_after_ms=RETRY_MS)
         else:
             with self._watch:
-                await self._session_relay.relay_session(leader, requests, context, is_held=True)
+                await self._session_relay.relay_session(leader, requests, context, arrival, is_held=True)
 
     async def _leader_to_relay_to(self, lost_address: str, context: Context) -> Leader | None:
         """Returns the leader if the agent asks for a relay to it, and this master can reach it; else None."""

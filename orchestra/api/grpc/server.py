@@ -28,6 +28,7 @@ from orchestra.api.grpc.leader_watch import WaitForLeaderChange
 from orchestra.api.grpc.logs import LogsService
 from orchestra.api.grpc.members import Members
 from orchestra.api.grpc.objects import ObjectsService
+from orchestra.api.grpc.sites import SITES, SitesService
 from orchestra.api.grpc.streams import StreamsService
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.api.requests.insight import INSIGHT, Insight
@@ -142,6 +143,8 @@ class ApiServer:
         )
         self.images = ImagesService(objects, self._agents, self._forwarding)
         add(IMAGES, self.images)
+        self.sites = SitesService(self._agents, self._forwarding)
+        add(SITES, self.sites)
         self.add(
             agent.DESCRIPTOR.services_by_name["Agents"],
             self._agents,

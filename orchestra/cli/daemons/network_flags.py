@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.flags import Flag
-from orchestra.objects.network import ranges
+from orchestra.objects.network import ranges, sites
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
 
 T = TypeVar("T")
@@ -42,6 +42,18 @@ FLAGS = (
         check=lambda words: ranges.parse_pool(",".join(words)),
         type="list",
     ),
+    Flag(
+        "encryption",
+        "Which traffic between the nodes of a new cluster goes through WireGuard: off, sites (the traffic "
+        "between sites; the default) or all. `orchestra mesh encrypt` changes it later.",
+        check=sites.parse_encryption,
+    ),
+    Flag(
+        "mesh-cidr",
+        "The IPv4 range of the nodes' addresses in a new cluster's WireGuard mesh (default: 10.95.0.0/16, or "
+        "another range if that overlaps a node's network).",
+        check=ranges.parse_mesh_cidr,
+    ),
 )
 
 
@@ -59,6 +71,8 @@ def requested_ranges(options: Any) -> ranges.ClusterRanges:
         )
         or "",
         pool,
+        encryption=_parse_flag("--encryption", sites.parse_encryption, options.encryption) or "",
+        mesh=_parse_flag("--mesh-cidr", ranges.parse_mesh_cidr, options.mesh_cidr),
     )
     # The ranges must not overlap, and each IP family of the Services needs a range for pods.
     if why := ranges.range_conflict(requested):
@@ -75,6 +89,8 @@ def master_arguments(options: Any) -> list[str]:
         ranges.comma_separated(requested.services),
         requested.domain,
         requested.pool,
+        requested.encryption,
+        str(requested.mesh or ""),
     )
     return [f"--{flag.name}={value}" for flag, value in zip(FLAGS, values, strict=True) if value]
 

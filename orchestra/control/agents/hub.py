@@ -33,6 +33,7 @@ from functools import partial
 from typing import Final
 
 from orchestra.aio.batches import call_in_batches
+from orchestra.aio.rpc.arrival import Arrival
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.time_slicing import yield_if_due
@@ -57,6 +58,7 @@ from orchestra.control.agents.health.leases import LeaseRenewer
 from orchestra.control.agents.health.master_reachability import MasterReachability
 from orchestra.control.agents.heartbeat_intervals import LARGE_NODES
 from orchestra.control.agents.inbox import Inbox, clamp_wait_seconds
+from orchestra.control.agents.mesh.assigner import SiteAssigner
 from orchestra.control.agents.nodes.pod_cidrs import PodCidrAllocator
 from orchestra.control.agents.nodes.registration import (
     drop_restricted_labels,
@@ -181,6 +183,8 @@ class AgentHub:
         # Sends CSIDrivers and VolumeAttachments, and stores which CSI volumes each node uses.
         self._csi = CsiFeed(objects, informers, self._sessions)
         self._pod_cidrs = PodCidrAllocator(objects, informers)
+        # Gives each node its site, and maintains the members of the mesh between the sites.
+        self.sites = SiteAssigner(objects, informers, self._sessions, self.rounds)
         # Decides after a stream has broken whether the whole node is lost, or only its agent has died.
         self._crash_detector = CrashDetector(liveness, eviction_grace_ms / 1000)
         # Lengthens the leases in a large cluster, whose agents need longer to reach a new leader.
@@ -196,7 +200,7 @@ class AgentHub:
             welcomes=self._welcomes, leases=self._leases, receipts=self._receipts, feed=self._feed,
             drain_notifier=self._drain_notifier, resources=self.resources, routes=self.routes,
             loads=self._loads, image_peers=self.image_peers, service_use=self.service_use, recorder=recorder,
-            nodes=self._nodes, published_ports=published_ports, csi=self._csi,
+            nodes=self._nodes, published_ports=published_ports, csi=self._csi, sites=self.sites,
         )  # fmt: skip
         # Limits the concurrent writes of pod statuses, for all sessions together.
         self._writes = asyncio.Semaphore(WRITES_AT_ONCE)
@@ -212,6 +216,7 @@ class AgentHub:
             self._feed.start()
             self.resources.start()
             self._csi.start()
+            self.sites.start()
             # With `replays=False`, the handler is not called for the Nodes that are already cached.
             self._unsubscribe = self._nodes.subscribe(self._node_changed, replays=False)
 
@@ -232,6 +237,7 @@ class AgentHub:
         self._feed.stop()
         self.resources.stop()
         self._csi.stop()
+        self.sites.stop()
         if self._unsubscribe is not None:
             self._unsubscribe()
         self._drain_notifier.stop()
@@ -298,7 +304,11 @@ class AgentHub:
         await self._crash_detector.attend(request, seconds, self._objects.clock.monotonic_ns)
 
     async def Session(
-        self, requests: AsyncIterator[agent.AgentMessage], context: Context | None, relay: str = ""
+        self,
+        requests: AsyncIterator[agent.AgentMessage],
+        context: Context | None,
+        relay: str = "",
+        arrival: Arrival | None = None,
     ) -> AsyncGenerator[bytes | agent.MasterMessage, None]:
         """Serves one session, and yields the messages for the agent, some of them already encoded.
 
@@ -314,12 +324,14 @@ class AgentHub:
             return
         session, register = opened
         session.relay = relay
+        session.arrival = arrival or Arrival()
+        session.has_certificate = has_certificate
         # `origin()` is the HTTP/2 connection of this call, whose keepalive pings follow the pace. A forwarded
         # session's connection leads to another master instead of the agent, so its pings are left alone.
         session.origin = context.origin() if context is not None and not relay else None
         try:
             async with session:
-                answer = await self._begin(session, register, has_certificate)
+                answer = await self._begin(session, register)
                 # Frees the Register message, which may be large. This generator runs until the session ends.
                 del opened, register
                 if answer.HasField("refused"):
@@ -417,9 +429,7 @@ class AgentHub:
             partial(VolumeReportWriter, objects, self.informers, self._recorder, node, self.restored_ns),
         )
 
-    async def _begin(
-        self, session: AgentSession, register: agent.Register, has_certificate: bool
-    ) -> agent.MasterMessage:
+    async def _begin(self, session: AgentSession, register: agent.Register) -> agent.MasterMessage:
         """Writes the Node, assigns its pod CIDRs and queues the initial snapshot.
 
         Returns the Welcome message, or a refusal if the API rejects the Node.
@@ -427,9 +437,12 @@ class AgentHub:
         node = session.node
         await self._nodes.wait_revision(self._objects.store.revision)
         await yield_if_due()
-        ignored_labels = drop_restricted_labels(register) if has_certificate else {}
-        if not is_node_up_to_date(self._nodes.get("", node), register):
-            refused = await write_node(self._objects, register)
+        ignored_labels = drop_restricted_labels(register) if session.has_certificate else {}
+        write_site = await self.sites.place(session, register)
+        if isinstance(write_site, str):
+            return refused_message(register, write_site)
+        if not is_node_up_to_date(self._nodes.get("", node), register, write_site):
+            refused = await write_node(self._objects, register, write_site)
             if refused:
                 return refused_message(register, refused)
         if ignored_labels:
@@ -504,6 +517,7 @@ class AgentHub:
         session.outbox.close(None)
         self._sessions.remove(session)
         self.image_peers.forget(node)
+        self.sites.session_closed(session)
         self.relays.fail_node(node)
         self.usage_queries.fail_node(node)
         self.service_use.on_report(node, None)  # None means that the node's session has ended.

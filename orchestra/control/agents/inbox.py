@@ -30,6 +30,7 @@ from orchestra.control.agents.feeds.resources import ResourceFeed
 from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.control.agents.health.crash_detection import CrashDetector
 from orchestra.control.agents.health.leases import LeaseRenewer
+from orchestra.control.agents.mesh.assigner import SiteAssigner
 from orchestra.control.agents.reports.events import record_events
 from orchestra.control.agents.reports.image_peers import ImagePeers
 from orchestra.control.agents.session import AgentSession
@@ -90,6 +91,8 @@ class Inbox:
     published_ports: ReportHandler
     # Receives the lists of the CSI volumes that nodes use.
     csi: CsiFeed
+    # Receives the reports on how the nodes' machines are connected.
+    sites: SiteAssigner
     recorder: Recorder
     nodes: Informer[core.Node]
 
@@ -135,6 +138,8 @@ class Inbox:
             self._record_machine_shutdown(node, message.leaving)
         elif kind == "node_report":
             session.queue_node_report(message.node_report)
+            if message.node_report.HasField("uplink"):
+                self.sites.record_report(session, message.node_report.uplink)
             if message.node_report.HasField("images"):
                 self.image_peers.record_report(node, message.node_report.images)
         elif kind == "volume_report":

@@ -14,6 +14,7 @@ import contextlib
 import contextvars
 from collections.abc import Callable
 
+from orchestra.aio.rpc.arrival import Arrival
 from orchestra.aio.rpc.contract import RequestOrigin
 from orchestra.aio.supervisor import Supervisor
 from orchestra.control.agents.delivery.outbox import Outbox
@@ -100,6 +101,14 @@ class AgentSession:
         self.relay = ""
         # The agent's connection to this master. It is None for a relayed session.
         self.origin: RequestOrigin | None = None
+        # The addresses of the agent's connection, also if another master relays it.
+        self.arrival = Arrival()
+        # Whether the agent has authenticated with its node's certificate.
+        self.has_certificate = False
+        # How the node's machine is connected. It is None for an agent that cannot join a mesh.
+        self.uplink: agent.Uplink | None = None
+        # Whether the agent's flag --labels names the node's site.
+        self.has_own_site_label = False
         # Whether the agent has closed the stream cleanly.
         self.is_closed_by_peer = False
         # Whether the same agent process has opened a newer session.

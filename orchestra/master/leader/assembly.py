@@ -9,6 +9,8 @@ This module imports about a quarter of a master's code. It is therefore imported
 the API already answers requests.
 """
 
+from collections.abc import Sequence
+
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import SystemClock
 from orchestra.control.controllers.framework.settings import ControllerSettings
@@ -54,7 +56,9 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
         # This task re-encrypts Secrets with the newest key after a rotation.
         tasks.start("encryption", parts.secrets.keep_encrypted)
 
-    def start_component_metrics(plane: ControlPlane, tasks: Supervisor) -> None:
+    def connect_plane(plane: ControlPlane, tasks: Supervisor) -> None:
+        plane.hub.sites.api_endpoints = _master_endpoints(parts).all
+        plane.hub.sites.peer_addresses = lambda: _peer_addresses(backend)
         loader = ComponentMetricsLoader(parts, plane, lambda: _master_endpoints(parts))
         tasks.start("component-metrics", loader.run)
 
@@ -105,7 +109,7 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
         maintenance=start_maintenance_and_insight,
         # While this master does not lead, it copies the leader's history of resource usage.
         standby=copy_history,
-        on_created=start_component_metrics,
+        on_created=connect_plane,
         # The members of the masters' Raft group, or None on etcd.
         members=backend.members,
         # A master is "cold" until its informers have synced. The election prefers masters that are not.
@@ -124,6 +128,13 @@ def _master_endpoints(parts: MasterParts) -> MasterEndpoints:
         is_advertised=bool(settings.advertise),
         losable_host=host_of(settings.advertise).strip("[]") if settings.follows_address else "",
     )
+
+
+def _peer_addresses(backend: StoreBackend) -> dict[str, Sequence[str]]:
+    """Returns each master's name with its addresses for Raft. Masters on an external etcd have none."""
+    if backend.members is None:
+        return dict.fromkeys(backend.names(), ())
+    return {each.name: each.peer_addresses for each in backend.members.list_members().members}
 
 
 def _controller_settings(settings: MasterSettings) -> ControllerSettings:

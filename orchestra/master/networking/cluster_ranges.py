@@ -12,6 +12,7 @@ Each call of `Reservations.hold` replaces this master's earlier reservations wit
 import asyncio
 import hashlib
 import os
+from dataclasses import replace
 from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING, Final
 
@@ -29,7 +30,8 @@ from orchestra.base.log import get_logger
 from orchestra.base.system.local_sockets import machine_addresses
 from orchestra.master.networking import machine_networks, range_choice
 from orchestra.master.settings import MasterSettings, host_of
-from orchestra.objects.kinds import SERVICE_CIDR
+from orchestra.objects.kinds import NODE, SERVICE_CIDR
+from orchestra.objects.network import sites
 from orchestra.objects.network.ranges import (
     KUBERNETES,
     POOL,
@@ -105,6 +107,12 @@ class MasterNetwork:
         except NotFound:
             service_cidr = await self._create_ranges()
         range_choice.check_flags_match(requested, ranges_of(service_cidr))
+        encryption = ranges_of(service_cidr).encryption or sites.OFF
+        if requested.encryption not in ("", encryption):
+            log.warning(
+                f"--encryption applies only to a new cluster, and this one has {encryption}: "
+                f"change it with `orchestra mesh encrypt {requested.encryption}`"
+            )
         if requested.pool:
             try:
                 service_cidr = await self._objects.mutate(
@@ -166,6 +174,9 @@ class MasterNetwork:
             # `notes` are messages for the log about the choice.
             ranges, notes = range_choice.choose(self._settings.ranges, ip_versions, routes, others)
             self._reservations.hold(self._provisional_name, (*ranges.pods, *ranges.services))
+        # A cluster of release 0.3.0 has Nodes but no stored ranges, and its agents cannot encrypt.
+        is_upgraded = bool((await self._objects.list(NODE, limit=1)).items)
+        ranges = replace(ranges, encryption=ranges.encryption or (sites.OFF if is_upgraded else sites.SITES))
         try:
             service_cidr = await self._objects.create(ranges.service_cidr())
         except AlreadyExists:

@@ -7,6 +7,7 @@ when there are no subnets left for new nodes.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from ipaddress import ip_network
 
 from orchestra.base.errors import OrchestraError
@@ -68,6 +69,8 @@ def choose(
     used = {route.network: _route_text(route) for route in routes}
     used |= dict.fromkeys(reserved, "a range of another cluster on this machine")
     own = (*requested.pods, *requested.services, *pool_networks(requested.pool))
+    if requested.mesh is not None:
+        own += (requested.mesh,)
     used |= dict.fromkeys(own, "another range of this cluster")
     versions = [int(each.version) for each in requested.pods or requested.services] or versions
     notes: list[str] = []
@@ -82,7 +85,8 @@ def choose(
         _first_free_range(_SERVICES, each, used, notes) for each in versions
     )
     limits = () if requested.pods else tuple(_growth_limit(each, [*obstacles, *services]) for each in pods)
-    return ClusterRanges(pods, services, requested.domain or DEFAULT_DOMAIN, requested.pool, limits), notes
+    domain = requested.domain or DEFAULT_DOMAIN
+    return replace(requested, pods=pods, services=services, domain=domain, pod_limits=limits), notes
 
 
 def _growth_limit(block: Network, obstacles: Sequence[Network]) -> Network:
@@ -137,7 +141,8 @@ def _route_text(route: KernelRoute) -> str:
 
 def describe_overlap(ranges: ClusterRanges, routes: Sequence[KernelRoute]) -> str:
     """Returns a message about the first range that overlaps a network of the machine, or "" if none does."""
-    for flag, blocks in ((_PODS, ranges.pods), (_SERVICES, ranges.services)):
+    mesh = () if ranges.mesh is None else (ranges.mesh,)
+    for flag, blocks in ((_PODS, ranges.pods), (_SERVICES, ranges.services), ("--mesh-cidr", mesh)):
         for block in blocks:
             for route in routes:
                 if not route.is_agent_route and block.overlaps(route.network):
@@ -151,6 +156,7 @@ def check_flags_match(requested: ClusterRanges, stored: ClusterRanges) -> None:
         (_PODS, comma_separated(requested.pods), comma_separated(stored.pods)),
         (_SERVICES, comma_separated(requested.services), comma_separated(stored.services)),
         ("--cluster-domain", requested.domain, stored.domain),
+        ("--mesh-cidr", str(requested.mesh or ""), str(stored.mesh or "none")),
     ):
         if wanted and wanted != actual:
             raise OrchestraError(

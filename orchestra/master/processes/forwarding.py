@@ -19,6 +19,7 @@ from typing import Any, Final
 
 from google.protobuf.message import Message
 
+from orchestra.aio.rpc.arrival import ARRIVAL, arrival_of
 from orchestra.aio.rpc.channel import TlsFor, open_channel
 from orchestra.aio.rpc.contract import Call, CallError, Channel, Context, Method, Tls
 from orchestra.aio.rpc.metadata import FORWARDED_BY, impersonation_metadata
@@ -28,6 +29,7 @@ from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.security.access.calls import CALLER
 
 _AGENTS_PATH_PREFIX: Final = f"/{agent.DESCRIPTOR.services_by_name['Agents'].full_name}/"
+_SESSION_PATH: Final = f"{_AGENTS_PATH_PREFIX}Session"
 # Only metadata whose key has this prefix is forwarded.
 _METADATA_PREFIX: Final = "orchestra-"
 _RETRY_MS: Final = 100
@@ -71,6 +73,8 @@ class ControlPlaneForwarder:
         # CALLER is a context variable with the authenticated caller of the current call.
         user = CALLER.get().user
         metadata = [each for each in context.invocation_metadata() if each[0].startswith(_METADATA_PREFIX)]
+        if method.path == _SESSION_PATH and not {ARRIVAL, FORWARDED_BY} & dict(metadata).keys():
+            metadata += arrival_of(context, master="", is_relayed=False).metadata()
         options = {
             "timeout": context.time_remaining(),
             "metadata": (*metadata, *impersonation_metadata(user.name, user.groups)),

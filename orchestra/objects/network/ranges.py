@@ -41,10 +41,16 @@ POOL: Final = "orchestra.dev/load-balancer-pool"
 # The previous values of POOL, kept while Services still have addresses from them. Otherwise such an address
 # would look as if another load balancer controller, such as MetalLB, had assigned it.
 FORMER_POOL: Final = "orchestra.dev/former-load-balancer-pool"
+# Which traffic between nodes is encrypted (see `sites.py`). A cluster from before 0.6.0 lacks it.
+ENCRYPTION: Final = "orchestra.dev/encryption"
+# The range of the mesh addresses. Unless a flag sets it, the masters choose it when they first need a mesh.
+MESH_CIDR: Final = "orchestra.dev/mesh-cidr"
 
 # The shortest and the longest allowed prefix length, by IP version.
 _POD_PREFIXES: Final = {4: (8, 26), 6: (32, 112)}
 _SERVICE_PREFIXES: Final = {4: (8, 29), 6: (32, 125)}
+# A member takes two addresses of the lower half of the range, and there may be 500 members.
+_MESH_PREFIXES: Final = {4: (8, 21)}
 # Leaves room for SERVICE.NAMESPACE.svc in a DNS name.
 _DOMAIN_CHARS_MAX: Final = 120
 # Maps each special-purpose address block to its name in messages.
@@ -76,6 +82,9 @@ class ClusterRanges:
     pool: str = ""
     # Orchestra doubles a range in `pods` when it is full, as long as the result lies within these CIDRs.
     pod_limits: tuple[Network, ...] = ()
+    # "off", "sites" or "all". A stored value of "" means "off".
+    encryption: str = ""
+    mesh: Network | None = None
 
     @property
     def api_address(self) -> Address:
@@ -91,6 +100,10 @@ class ClusterRanges:
             cidr.metadata.annotations[POOL] = self.pool
         if self.pod_limits:
             cidr.metadata.annotations[POD_CIDR_LIMITS] = comma_separated(self.pod_limits)
+        if self.encryption:
+            cidr.metadata.annotations[ENCRYPTION] = self.encryption
+        if self.mesh is not None:
+            cidr.metadata.annotations[MESH_CIDR] = str(self.mesh)
         cidr.spec.cidrs.extend(map(str, self.services))
         return cidr
 
@@ -104,6 +117,8 @@ def ranges_of(default: networking.ServiceCIDR) -> ClusterRanges:
         annotations.get(DOMAIN, ""),
         annotations.get(POOL, ""),
         tuple(map(ip_network, split(annotations.get(POD_CIDR_LIMITS, "")))),
+        annotations.get(ENCRYPTION, ""),
+        ip_network(annotations[MESH_CIDR]) if annotations.get(MESH_CIDR) else None,
     )
 
 
@@ -136,6 +151,13 @@ def parse_pod_cidrs(words: Sequence[str]) -> tuple[Network, ...]:
 def parse_service_cidrs(words: Sequence[str]) -> tuple[Network, ...]:
     """Parses the ranges of one ServiceCIDR: one range, or one of each IP family."""
     return _parse_cidrs(words, _SERVICE_PREFIXES)
+
+
+def parse_mesh_cidr(text: str) -> Network:
+    """Parses the range of the mesh addresses."""
+    if ":" in text:
+        raise ValueError("must be an IPv4 range such as 10.95.0.0/16")
+    return _parse_cidrs([text], _MESH_PREFIXES)[0]
 
 
 def _parse_cidrs(words: Sequence[str], prefixes: dict[int, tuple[int, int]]) -> tuple[Network, ...]:
@@ -218,7 +240,9 @@ def range_conflict(ranges: ClusterRanges) -> str:
     pods = ("pod range", ranges.pods)
     services = ("service range", ranges.services)
     pool = ("load balancer pool", pool_networks(ranges.pool))
-    for (label, blocks), (other, others) in ((services, pods), (pool, pods), (pool, services)):
+    mesh = ("mesh range", [] if ranges.mesh is None else [ranges.mesh])
+    pairs = ((services, pods), (pool, pods), (pool, services), (mesh, pods), (mesh, services), (mesh, pool))
+    for (label, blocks), (other, others) in pairs:
         for block in others:
             if any(block.overlaps(each) for each in blocks):
                 return f"the {label} overlaps the {other} {block}: choose ranges that are apart"

@@ -4,13 +4,21 @@ A site is a group of machines that reach each other without NAT over a private n
 The mesh is the WireGuard network that connects the sites. `mesh_v1.proto` has its messages.
 """
 
-from ipaddress import ip_network
+from functools import cache
+from ipaddress import ip_address, ip_network
 from typing import Final
 
-from orchestra.linux.ip import Ip
+from orchestra.linux.ip import Ip, IpNetwork
 
 # The Node label that names the node's site.
 SITE_LABEL: Final = "orchestra.dev/site"
+# The Node annotation in which the masters record how the node's machine is connected.
+UPLINK_ANNOTATION: Final = "orchestra.dev/uplink"
+# The values of the cluster's setting for encryption: no traffic, the traffic between sites, or all traffic
+# between nodes.
+OFF: Final = "off"
+SITES: Final = "sites"
+ALL: Final = "all"
 # The UDP port of WireGuard on every node. It is not WireGuard's usual port 51820, which users' own VPNs take.
 MESH_PORT: Final = 7072
 # The most machines in a mesh. Each of them has a tunnel to all others.
@@ -25,4 +33,37 @@ _PRIVATE_RANGES: Final = (
 
 def is_private(ip: Ip) -> bool:
     """Returns whether an address belongs to a range that the internet does not route."""
-    return any(ip in ip_network(each) for each in _PRIVATE_RANGES)
+    return any(ip in each for each in _private_networks())
+
+
+@cache
+def _private_networks() -> list[IpNetwork]:
+    return [ip_network(each) for each in _PRIVATE_RANGES]
+
+
+def parse_encryption(text: str) -> str:
+    """Checks a value of the setting for encryption, and returns it. Raises: ValueError."""
+    if text not in (OFF, SITES, ALL):
+        raise ValueError(f"must be {OFF}, {SITES} or {ALL}")
+    return text
+
+
+def parse_endpoint(text: str) -> str:
+    """Returns IP or IP:PORT as IP:PORT, or [IP]:PORT for IPv6, by default with MESH_PORT.
+
+    Raises: ValueError.
+    """
+    host = text
+    port = str(MESH_PORT)
+    if "]:" in text or text.count(":") == 1:
+        host, _, port = text.rpartition(":")
+    ip = ip_address(host.removeprefix("[").removesuffix("]"))
+    if (
+        "%" in host
+        or ip.is_unspecified
+        or ip.is_multicast
+        or not port.isdecimal()
+        or not 0 < int(port) < 65536
+    ):
+        raise ValueError("must be an IP address with an optional port, such as 203.0.113.5:7072")
+    return f"{ip}:{int(port)}" if ip.version == 4 else f"[{ip}]:{int(port)}"

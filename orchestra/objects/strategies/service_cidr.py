@@ -6,7 +6,7 @@ documents each attribute and hook of a strategy.
 
 from collections.abc import Callable
 
-from orchestra.objects.network import ranges
+from orchestra.objects.network import ranges, sites
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import time_from_ns
@@ -31,6 +31,8 @@ DOCS = {
 #   DOMAIN           the cluster's DNS domain
 #   POOL             the address pool for LoadBalancer Services
 #   FORMER_POOL      earlier values of POOL; a controller clears them once no Service has such an address
+#   ENCRYPTION       which traffic between nodes is encrypted
+#   MESH_CIDR        the range of the addresses in the WireGuard mesh between sites
 _ANNOTATIONS: dict[str, Callable[[str], object]] = {
     ranges.POD_CIDRS: lambda text: ranges.parse_pod_cidrs(ranges.split(text)),
     ranges.POD_CIDR_LIMITS: lambda text: (
@@ -39,6 +41,8 @@ _ANNOTATIONS: dict[str, Callable[[str], object]] = {
     ranges.DOMAIN: ranges.parse_domain,
     ranges.POOL: ranges.parse_pool,
     ranges.FORMER_POOL: ranges.parse_pool,
+    ranges.ENCRYPTION: lambda text: sites.parse_encryption(text or sites.OFF),
+    ranges.MESH_CIDR: lambda text: ranges.parse_mesh_cidr(text) if text else None,
 }
 
 
@@ -67,14 +71,17 @@ class ServiceCIDRStrategy(Strategy[networking.ServiceCIDR]):
     def prepare_update(self, new: networking.ServiceCIDR, old: networking.ServiceCIDR, now_ns: int) -> None:
         """Restores omitted annotations of the default ServiceCIDR, and records a replaced pool.
 
-        The pod ranges and the DNS domain keep their old values if the update lacks them. If the update
-        changes POOL, the old value is appended to FORMER_POOL.
+        The pod ranges, the DNS domain and the settings of the mesh keep their old values if the update lacks
+        them. If the update changes POOL, the old value is appended to FORMER_POOL.
         """
         for key in (ranges.POD_CIDRS, ranges.DOMAIN):
             if old.metadata.name == ranges.KUBERNETES and key not in new.metadata.annotations:
                 new.metadata.annotations[key] = old.metadata.annotations.get(key, "")
         before = old.metadata.annotations
         after = new.metadata.annotations
+        for key in (ranges.ENCRYPTION, ranges.MESH_CIDR):
+            if old.metadata.name == ranges.KUBERNETES and key in before and not after.get(key):
+                after[key] = before[key]
         pool = before.get(ranges.POOL, "")
         if old.metadata.name == ranges.KUBERNETES and pool and pool != after.get(ranges.POOL):
             former = ranges.split(before.get(ranges.FORMER_POOL, "")) + ranges.split(pool)
@@ -100,6 +107,11 @@ class ServiceCIDRStrategy(Strategy[networking.ServiceCIDR]):
         before = old.spec.cidrs[:]
         if new.metadata.name != ranges.KUBERNETES and new.spec.cidrs[: len(before)] != before:
             errors.immutable("spec.cidrs", list(new.spec.cidrs))
+        mesh = new.metadata.annotations.get(ranges.MESH_CIDR, "")
+        is_encrypting = old.metadata.annotations.get(ranges.ENCRYPTION, sites.OFF) != sites.OFF
+        if is_encrypting and old.metadata.annotations.get(ranges.MESH_CIDR, mesh) != mesh:
+            why = "cannot change while nodes may use it: run `orchestra mesh encrypt off` first"
+            errors.invalid(f"metadata.annotations[{ranges.MESH_CIDR}]", mesh, why)
 
     def table_row(self, obj: networking.ServiceCIDR, now_ns: int) -> list[str]:
         return [obj.metadata.name, ",".join(obj.spec.cidrs), age(obj.metadata, now_ns)]

@@ -157,6 +157,14 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
             Attributes("list", kind.group, kind.plural) for kind in _EXTENSIONS
         ],
     },
+    # The WireGuard mesh between sites. An invited machine can reach every node and pod.
+    "sites.v1.Sites": {
+        "Status": requires_orchestra_right("get", "mesh"),
+        "SetEncryption": _admin_rule("update", "mesh"),
+        "RotateKeys": _admin_rule("update", "mesh"),
+        "Invite": _admin_rule("create", "meshinvitations", "name"),
+        "RevokeInvitation": _admin_rule("delete", "meshinvitations", "name"),
+    },
     "backups.v1.Backups": {
         "Read": _read_backup_rule,
         # HasVolume asks whether a volume's data is still on its node. PutVolume uploads it from a backup.

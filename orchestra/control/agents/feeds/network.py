@@ -15,9 +15,11 @@ from typing import Final
 from orchestra.base.versions import orchestra_version_of
 from orchestra.control.agents.delivery.rounds import Rounds
 from orchestra.control.agents.delivery.shared_table import ALL_PODS, ALWAYS_NEW
+from orchestra.control.agents.mesh.placement import site_of
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
+from orchestra.objects.network.sites import ALL, SITES
 from orchestra.objects.pods.isolation import IDS_LABEL
 from orchestra.objects.pods.network import (
     NETWORK_LABEL,
@@ -34,6 +36,7 @@ from orchestra.store.informer import Informers, latest
 _CLUSTER: Final = "cluster network"
 # Kubernetes' cluster autoscaler puts this taint on a node that it removes.
 _SCALED_DOWN_TAINT: Final = "ToBeDeletedByClusterAutoscaler"
+_ENCRYPTIONS: Final = {SITES: agent.ClusterNetwork.ENCRYPTION_SITES, ALL: agent.ClusterNetwork.ENCRYPTION_ALL}
 
 
 def _key(node: str) -> Hashable:
@@ -75,6 +78,7 @@ def _network_of(node: core.Node, why_no_cidrs: str = "") -> agent.OrderedObject:
         is_leaving=node.metadata.HasField("deletionTimestamp")
         or any(taint.key == _SCALED_DOWN_TAINT for taint in node.spec.taints),
         has_host_namespace=has_host_namespace(node),
+        site=site_of(node),
     )
     return agent.OrderedObject(node_network=network)
 
@@ -125,6 +129,7 @@ class NetworkFeed:
                 domain=ranges.domain,
                 # The addresses for Services of type LoadBalancer.
                 load_balancer_pool=ranges.pool,
+                encryption=_ENCRYPTIONS.get(ranges.encryption, agent.ClusterNetwork.ENCRYPTION_OFF),
             )
             update = _encode_update(agent.OrderedObject(cluster_network=network))
             # An agent that reconnects is normally sent only the objects whose resourceVersion is newer than

@@ -9,6 +9,7 @@ calls `update_report` for later changes.
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from orchestra.aio.time_slicing import yield_if_due
@@ -58,6 +59,15 @@ REFUSED_RETRY_MS: Final = 1000
 DISPLACED_RETRY_MS: Final = 10_000
 
 
+# Sets a Node's site, and returns whether that has changed the Node. `mesh/assigner.py` provides it.
+WriteSite = Callable[[core.Node], bool]
+
+
+def no_site(node: core.Node) -> bool:
+    """The `WriteSite` of a node that gets no site."""
+    return False
+
+
 def refusal_reason(register: agent.Register, *, is_restricted: bool = False) -> str:
     """Returns the reason to refuse a registration, or "" if it is valid.
 
@@ -103,10 +113,10 @@ async def report_ignored_labels(
         recorder.record(node, "Warning", "LabelsIgnored", message)
 
 
-def node_of(register: agent.Register) -> core.Node:
+def node_of(register: agent.Register, write_site: WriteSite = no_site) -> core.Node:
     """Builds the Node object for an agent that registers for the first time."""
     node = core.Node(metadata=meta.ObjectMeta(name=register.name))
-    update_node(node, register)
+    update_node(node, register, write_site)
     update_node_status(node, register)
     _update_resources_annotation(node, register)
     return node
@@ -147,10 +157,11 @@ def _update_devices(node: core.Node, report: agent.Register | agent.NodeReport) 
     return changed
 
 
-def update_node(node: core.Node, register: agent.Register) -> bool:
+def update_node(node: core.Node, register: agent.Register, write_site: WriteSite = no_site) -> bool:
     """Copies the registration into the Node's metadata, and returns whether anything changed."""
     has_new_labels = _update_labels(node, register)
-    return _update_attach_annotation(node, register) or has_new_labels
+    has_new_site = write_site(node)
+    return _update_attach_annotation(node, register) or has_new_labels or has_new_site
 
 
 def _update_attach_annotation(node: core.Node, register: agent.Register) -> bool:
@@ -321,15 +332,16 @@ def refused_message(
     return agent.MasterMessage(refused=refused)
 
 
-def is_node_up_to_date(node: core.Node | None, register: agent.Register) -> bool:
+def is_node_up_to_date(
+    node: core.Node | None, register: agent.Register, write_site: WriteSite = no_site
+) -> bool:
     """Whether a Node already matches a registration, so that `write_node` would change nothing."""
     if node is None:
         return False
     copy = core.Node()
     copy.CopyFrom(node)
-    return not any(
-        change(copy, register) for change in (update_node, update_node_status, _update_resources_annotation)
-    )
+    changes = (partial(update_node, write_site=write_site), update_node_status, _update_resources_annotation)
+    return not any(change(copy, register) for change in changes)
 
 
 async def _delete_stored_lease(objects: ObjectStore, name: str) -> None:
@@ -341,13 +353,14 @@ async def _delete_stored_lease(objects: ObjectStore, name: str) -> None:
         log.warning("cannot delete the outdated Lease of a node", node=name, why=error)
 
 
-async def write_node(objects: ObjectStore, register: agent.Register) -> str:
+async def write_node(objects: ObjectStore, register: agent.Register, write_site: WriteSite = no_site) -> str:
     """Creates or updates the agent's Node. Returns "", or the reason why the API rejects it.
 
     If an admission webhook or policy denies the creation of the Node, that is returned as the reason. If it
     denies an update, that is only logged. A webhook that fails or times out never causes a rejection.
     """
     name = register.name
+    update_metadata = partial(update_node, write_site=write_site)
 
     async def update(change: Callable[[core.Node, agent.Register], bool], subresource: str = "") -> None:
         try:
@@ -365,14 +378,15 @@ async def write_node(objects: ObjectStore, register: agent.Register) -> str:
         # Admission sees these writes as made by the user system:node:NAME, as it would for a kubelet.
         with writing_as(replace(authors.node_author(name), webhook_budget_seconds=WEBHOOK_BUDGET_SECONDS)):
             try:
-                await update(update_node)
+                await update(update_metadata)
             except NotFound:
                 try:
                     await yield_if_due()
-                    if is_node_up_to_date(await objects.create(node_of(register)), register):
+                    created = await objects.create(node_of(register, write_site))
+                    if is_node_up_to_date(created, register, write_site):
                         return ""
                 except AlreadyExists:
-                    await update(update_node)
+                    await update(update_metadata)
             await update(update_node_status, "status")
             # This comes last, because the status update needs the old annotation to drop outdated resources.
             await update(_update_resources_annotation)

@@ -54,6 +54,11 @@ class UsageQueries:
         # TOTALS is for older agents, as in `ask_sockets`.
         return await self._ask(session, agent.Measure(detail=metrics.TOTALS, routes=query))
 
+    async def ask_mesh(self, session: AgentSession) -> agent.UsageReport | None:
+        """Returns the node's paths through the mesh between sites, or None if the agent answers too late."""
+        # TOTALS is for older agents, as in `ask_sockets`.
+        return await self._ask(session, agent.Measure(detail=metrics.TOTALS, mesh=True))
+
     async def _ask(self, session: AgentSession, measure: agent.Measure) -> agent.UsageReport | None:
         node = session.node
         key = measure.SerializeToString()

@@ -1,0 +1,317 @@
+"""Gives each node its site, and starts the mesh when the cluster needs one.
+
+`AgentHub` calls `SiteAssigner.place` for each registering agent, and writes the result with the Node.
+So a site costs no write of its own, and no agent learns of a node before that node has its site. A session is
+an agent's stream to the leading master.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from orchestra.aio.rpc.arrival import Arrival
+from orchestra.base.errors import NotFound, Unavailable
+from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.agents.delivery.rounds import Rounds
+from orchestra.control.agents.mesh import placement
+from orchestra.control.agents.mesh.placement import Location
+from orchestra.control.agents.nodes.registration import WriteSite, no_site
+from orchestra.control.agents.session import AgentSession
+from orchestra.control.agents.sessions import SessionTable
+from orchestra.objects.kinds import NODE, SERVICE_CIDR
+from orchestra.objects.network import sites
+from orchestra.objects.network.ranges import ENCRYPTION, KUBERNETES
+from orchestra.objects.pods.isolation import RUNTIME_LABEL
+from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.pb import core
+from orchestra.store.informer import Informers, latest
+from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.authors import EXEMPT, writing_as
+
+if TYPE_CHECKING:
+    from orchestra.control.agents.mesh.manager import MeshManager
+
+log = get_logger("agents")
+
+# The store key of the message StoredMesh.
+MESH_KEY: Final = b"/orchestra/mesh"
+# A node's public address is stored at most this often, because it may alternate between two providers.
+PUBLIC_ADDRESS_SECONDS: Final = 60
+# How long the masters' addresses are cached.
+_ENDPOINTS_SECONDS: Final = 1.0
+_TOO_OLD: Final = (
+    "this cluster encrypts the traffic between its nodes, which an agent before version 0.6.0 cannot do: "
+    "upgrade the agent"
+)
+
+
+async def _no_endpoints() -> Sequence[tuple[str, int]]:
+    return ()
+
+
+class SiteAssigner:
+    """The sites of all nodes. Like the hub, it exists for one term of a master's leadership."""
+
+    def __init__(
+        self, objects: ObjectStore, informers: Informers, sessions: SessionTable, rounds: Rounds
+    ) -> None:
+        self.objects = objects
+        self.nodes = informers.of(NODE)
+        self.cidrs = informers.of(SERVICE_CIDR)
+        self.sessions = sessions
+        self.rounds = rounds
+        self.index = placement.SiteIndex()
+        # These return the IP address and API port of each master, and each master's name with its HOST:PORT
+        # addresses for replication. The control plane replaces them.
+        self.api_endpoints: Callable[[], Awaitable[Sequence[tuple[str, int]]]] = _no_endpoints
+        self.peer_addresses: Callable[[], dict[str, Sequence[str]]] = dict
+        # None until the cluster needs a mesh.
+        self.mesh: MeshManager | None = None
+        self._is_loaded = False
+        self._loading = asyncio.Lock()
+        self._is_stopped = False
+        # By node: the monotonic time at which its public address was last replaced.
+        self._public_changed_ns: dict[str, int] = {}
+        # By node: the sessions of the agents that cannot encrypt.
+        self._old_agents: dict[str, AgentSession] = {}
+        # The result of `api_endpoints`, and the event loop time at which it expires.
+        self._endpoints: tuple[Sequence[tuple[str, int]], float] = (), 0.0
+        self._resolving = asyncio.Lock()
+        self._unsubscribe: list[Callable[[], None]] = []
+
+    def start(self) -> None:
+        """Subscribes to the informers."""
+        self._unsubscribe = [
+            self.nodes.subscribe(self._node_changed),
+            self.cidrs.subscribe(lambda old, new: self._changed()),
+        ]
+
+    def stop(self) -> None:
+        """Unsubscribes, and stops maintaining the mesh."""
+        self._is_stopped = True
+        while self._unsubscribe:
+            self._unsubscribe.pop()()
+        if self.mesh is not None:
+            self.mesh.stop()
+
+    @property
+    def encryption(self) -> str:
+        """The cluster's setting: "off", "sites" or "all"."""
+        default = self.cidrs.get("", KUBERNETES)
+        return sites.OFF if default is None else default.metadata.annotations.get(ENCRYPTION, sites.OFF)
+
+    def nodes_need_mesh(self) -> bool:
+        """Whether the setting and the Nodes call for a mesh. An invitation is a further reason for one."""
+        encryption = self.encryption
+        return encryption == sites.ALL or (encryption == sites.SITES and len(self.index.sizes) > 1)
+
+    async def load(self) -> None:
+        """Reads the stored mesh once, so that no snapshot of a new leader lacks it. Raises: ApiError."""
+        if self._is_loaded:
+            return
+        async with self._loading:
+            if not self._is_loaded:
+                stored = await self.objects.guarded_store.get(MESH_KEY)
+                if stored is not None:
+                    await self.started_mesh().adopt(stored)
+                self._is_loaded = True
+                self._changed()
+
+    def started_mesh(self) -> "MeshManager":
+        """Returns the manager of the mesh, which the first call starts. Raises: Unavailable."""
+        if self._is_stopped:
+            raise Unavailable("this master has stopped leading; retry", not_done=True)
+        if self.mesh is None:
+            from orchestra.control.agents.mesh.manager import MeshManager
+
+            self.mesh = MeshManager(self, MESH_KEY)
+        return self.mesh
+
+    def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
+        if old is None or new is None or _site_fields(old) != _site_fields(new):
+            self._reindex(latest(old, new).metadata.name)
+
+    def _reindex(self, name: str) -> None:
+        """Makes the index agree with the cached Node."""
+        node = self.nodes.get("", name)
+        if node is None:
+            self.index.put(name, "", Location())
+            self._public_changed_ns.pop(name, None)
+        else:
+            self.index.put(name, placement.site_of(node), placement.location_of(node))
+        self._changed()
+
+    def _changed(self) -> None:
+        if self._is_loaded and not self._is_stopped and (self.mesh is not None or self.nodes_need_mesh()):
+            self.started_mesh().wake()
+            if self.nodes_need_mesh():
+                # This runs before the next round of updates, so such an agent gets no route to another site.
+                while self._old_agents:
+                    _, session = self._old_agents.popitem()
+                    session.outbox.close(Unavailable(_TOO_OLD))
+
+    async def master_endpoints(self) -> Sequence[tuple[str, int]]:
+        """Returns the IP address and the API port of each master."""
+        async with self._resolving:
+            now = asyncio.get_running_loop().time()
+            if now >= self._endpoints[1]:
+                self._endpoints = await self.api_endpoints(), now + _ENDPOINTS_SECONDS
+            return self._endpoints[0]
+
+    async def masters(self) -> set[str]:
+        """Returns the masters' IP addresses."""
+        return {address for address, _ in await self.master_endpoints()}
+
+    def session_closed(self, session: AgentSession) -> None:
+        """Forgets a session, and releases the site that `place` has reserved if the Node was not written."""
+        if self._old_agents.get(session.node) is session:
+            del self._old_agents[session.node]
+        if not session.synced:
+            self._reindex(session.node)
+
+    async def place(self, session: AgentSession, register: agent.Register) -> WriteSite | str:
+        """Returns a function that writes the site into the agent's Node, or the reason to refuse the agent.
+
+        The site is reserved at once, so that machines of one network that register together get the same one.
+        Raises: ApiError.
+        """
+        await self.load()
+        name = session.node
+        has_uplink = register.HasField("uplink")
+        # A simulated node has no traffic.
+        is_real = register.labels.get(RUNTIME_LABEL, "simulated") != "simulated"
+        is_old = is_real and not has_uplink
+        if is_old:
+            self._old_agents[name] = session
+        if not has_uplink and self.encryption == sites.OFF:
+            return no_site
+        label = register.labels.get(sites.SITE_LABEL, "")
+        location = self._locate(session, register.uplink, await self.masters())
+        node = self.nodes.get("", name)
+        site = label or _site_after(node, location)
+        other_sites = len(self.index.sizes) - (site in self.index.sizes)
+        if self.encryption == sites.ALL or (self.encryption == sites.SITES and other_sites):
+            if is_old:
+                return _TOO_OLD
+            if node is None and len(self.index.machines) >= sites.MESH_MEMBERS_MAX:
+                return (
+                    f'a node at the site "{site}" needs the mesh, which is limited to '
+                    f"{sites.MESH_MEMBERS_MAX} nodes: remove nodes, or use one site for all nodes"
+                )
+        self.index.put(name, site, location)
+        if has_uplink:
+            session.uplink = agent.Uplink()
+            session.uplink.CopyFrom(register.uplink)
+            session.has_own_site_label = bool(label)
+        self._changed()
+        return partial(_write_site, location=location, own_label=label)
+
+    def _locate(self, session: AgentSession, uplink: agent.Uplink, masters: set[str]) -> Location:
+        """Returns the new evidence about a session's node, with the site that the masters choose for it."""
+        name = session.node
+        mesh = self.mesh
+        arrival = session.arrival
+        seen = placement.observe(uplink, arrival, masters, None if mesh is None else mesh.cidr)
+        node = self.nodes.get("", name)
+        before = Location() if node is None else placement.location_of(node)
+        if not before.site and mesh is not None:
+            # An invited machine, or one whose Node was deleted, keeps the site that it has in the mesh.
+            before = mesh.location_of(name)
+        if before.site and not placement.has_moved(before, seen):
+            return self._limit_public_changes(session, before, placement.updated(before, seen))
+        if not arrival.source and not before.site and self.encryption == sites.OFF:
+            # An older master has relayed the session. Its cluster has no NAT, or it would not have worked.
+            seen = seen._replace(masters=placement.PRIVATE_MASTERS)
+        gateway_site = "" if mesh is None else mesh.site_at(arrival.source, other_than=name)
+        return self.choose(name, seen, arrival, gateway_site, before.site)
+
+    def choose(
+        self, name: str, seen: Location, arrival: Arrival, gateway_site: str = "", former_site: str = ""
+    ) -> Location:
+        """Adds the site to the evidence about a machine that is new or has moved."""
+        own_entry = self.index.machines.get(name, ("", Location()))
+        self.index.put(name, "", Location())
+        site = self.index.choose(name, seen, arrival, gateway_site, former_site)
+        self.index.put(name, *own_entry)
+        return seen._replace(site=site)
+
+    def _limit_public_changes(self, session: AgentSession, before: Location, location: Location) -> Location:
+        """Keeps the former public address if it was stored a moment ago, and stores the new one later."""
+        if not before.public or before.public == location.public:
+            return location
+        now_ns = self.objects.clock.monotonic_ns()
+        changed_ns = self._public_changed_ns.get(session.node)
+        if changed_ns is None or now_ns - changed_ns >= PUBLIC_ADDRESS_SECONDS * NS_PER_SECOND:
+            self._public_changed_ns[session.node] = now_ns
+            return location
+        self._update_later(session, PUBLIC_ADDRESS_SECONDS)
+        return location._replace(public=before.public)
+
+    def record_report(self, session: AgentSession, uplink: agent.Uplink) -> None:
+        """Handles the uplink in a NodeReport."""
+        before = session.uplink
+        if before is None or before == uplink:
+            return
+        session.uplink = agent.Uplink()
+        session.uplink.CopyFrom(uplink)
+        if uplink.interface != before.interface and session.arrival.source != session.arrival.destination:
+            # The connection was made from the former address, and says nothing about the new network.
+            is_loopback = session.arrival.source.startswith("127.") or session.arrival.source == "::1"
+            is_in_mesh = self.mesh is not None and self.mesh.site_at(session.arrival.source, other_than="")
+            if not is_loopback and not is_in_mesh:
+                session.arrival = Arrival()
+        self._update_later(session, 0)
+        self._changed()
+
+    def _update_later(self, session: AgentSession, seconds: float) -> None:
+        """Updates the site of a connected node after a delay, in one of the session's tasks."""
+        name = "site-later" if seconds else "site"
+        if any(task.name == name and task.running for task in session.tasks.status()):
+            return
+
+        async def update() -> None:
+            await asyncio.sleep(seconds)
+            written = None
+            # A report may arrive during the write.
+            while session.uplink is not None and session.uplink is not written:
+                written = session.uplink
+                await self._update(session, written)
+
+        session.tasks.start(name, update)
+
+    async def _update(self, session: AgentSession, uplink: agent.Uplink) -> None:
+        await self.nodes.wait_revision(self.objects.store.revision)
+        location = self._locate(session, uplink, await self.masters())
+        node = self.nodes.get("", session.node)
+        if node is None or location == placement.location_of(node):
+            return
+        own_label = placement.site_of(node) if session.has_own_site_label else ""
+        self.index.put(session.node, own_label or _site_after(node, location), location)
+        try:
+            with writing_as(EXEMPT):
+                write = partial(_write_site, location=location, own_label=own_label)
+                await self.objects.mutate(NODE, "", session.node, write)
+        except NotFound:
+            log.debug("a node was deleted before its site was updated", node=session.node)
+
+
+def _site_fields(node: core.Node) -> tuple[str | None, str | None]:
+    return node.metadata.labels.get(sites.SITE_LABEL), node.metadata.annotations.get(sites.UPLINK_ANNOTATION)
+
+
+def _site_after(node: core.Node | None, location: Location) -> str:
+    """Returns the site that a node will have: a user's choice, or else that of the masters."""
+    if node is None:
+        return location.site
+    site = placement.site_of(node)
+    return location.site if site == placement.location_of(node).site else site
+
+
+def _write_site(node: core.Node, location: Location, own_label: str) -> bool:
+    """Writes the site into a Node. `own_label` is the site from the agent's flag --labels, or ""."""
+    has_changed = placement.write_location(node, location)
+    if own_label:
+        node.metadata.labels[sites.SITE_LABEL] = own_label
+    return has_changed
