@@ -116,6 +116,7 @@ class Agent:
                 masters=settings.masters,
                 former=stored.address,
                 idle=none_running,
+                data_dir=settings.data_dir,
             )
             await address.find()
             # The spawner holds the proxy's listening sockets too, so they stay open while the agent restarts.
@@ -281,7 +282,7 @@ class Agent:
             await parts.network.sync()
         parts.store.save_address(parts.address.value)
         # `changes` yields the previous address. `before` equals `now` if the address has only disappeared
-        # from the machine's interfaces, or has reappeared there.
+        # from the machine's interfaces, or has reappeared there, or if only the machine's uplink has changed.
         async for before in parts.address.changes():
             now = parts.context.node.address = parts.address.value
             parts.store.save_address(now)

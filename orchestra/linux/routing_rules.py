@@ -39,7 +39,7 @@ _PORT_RANGE: Final = struct.Struct("=HH")
 
 
 class Rule(NamedTuple):
-    """A routing rule. With neither `table` nor `goto` it does nothing, and serves as the target of a `goto`."""
+    """A routing rule. With neither `table` nor `goto`, it is only the target of a `goto`."""
 
     # AF_INET or AF_INET6.
     family: int

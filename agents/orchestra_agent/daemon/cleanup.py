@@ -43,6 +43,8 @@ def remove_network(data_dir: Path) -> None:
         # The names of the interfaces and nftables tables derive from the "tag", a random number that the
         # agent chose at its first start. It is stored twice among the spawner's files, in case of damage.
         if files.tag.exists() or files.tag_copy.exists():
-            devices.remove(KernelNames(files.node_tag()))
+            names = KernelNames(files.node_tag())
+            devices.remove_mesh(names, with_suffixes=True)
+            devices.remove(names)
     except OSError as error:
         raise OrchestraError(f"the network of {data_dir} cannot be removed: {error}") from None

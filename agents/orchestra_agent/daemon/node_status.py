@@ -10,6 +10,7 @@ The "spawner" is the separate process that starts the node's containers. It keep
 from collections.abc import Callable, Iterable, Mapping
 
 from orchestra.base.clock import Clock
+from orchestra.objects.network.sites import public_host
 from orchestra.objects.pods.isolation import NAMESPACES, USER_NAMESPACES_LABEL
 from orchestra.objects.pods.network import HOST_NAMESPACE, HOST_NETWORK_LABEL, NETWORK_LABEL
 from orchestra.pb import agent_v1_pb2 as wire
@@ -96,6 +97,7 @@ class NodeStatus:
             pods=pods,
             conditions=self._conditions(),
             addresses=self._addresses(),
+            uplink=self._network.mesh.uplink(),
             # The pod CIDRs that a master has assigned to this node before, if any. The node gets them again
             # if its Node object was deleted.
             pod_cidrs=self._network.topology.node(settings.name).pod_cidrs,
@@ -136,6 +138,7 @@ class NodeStatus:
         return wire.NodeReport(
             conditions=self._conditions(),
             addresses=self._addresses(),
+            uplink=self._network.mesh.uplink(),
             images=self._images(self._address.value),
             device_capacity=self._devices.capacity,
             device_allocatable=self._devices.allocatable,
@@ -162,4 +165,8 @@ class NodeStatus:
         return [*self._pressure_conditions(), network, *pod_network_conditions]
 
     def _addresses(self) -> list[core.NodeAddress]:
-        return facts.addresses(self.settings.name, self._address.value)
+        address = self._address
+        external = [public_host(self.settings.public_address)] if self.settings.public_address else []
+        if address.mesh_address:
+            external.append(address.local)
+        return facts.addresses(self.settings.name, address.value, external)

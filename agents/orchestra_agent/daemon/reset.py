@@ -16,7 +16,7 @@ from orchestra.objects.volumes import VOLUMES_FOLDER
 from orchestra_agent.daemon.cleanup import stop_leftovers
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import KernelNames
-from orchestra_agent.node.data_dir import NETWORK_FILE, locked
+from orchestra_agent.node.data_dir import MESH_FOLDER, NETWORK_FILE, locked
 from orchestra_agent.node.kubelet_root import FOLDER_NAME, KubeletRoot
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
 from orchestra_agent.plugins.device_loader import CLAIMS_FILE, DEVICES_FILE
@@ -47,6 +47,8 @@ _FOLDERS: Final = (
     # The node's key and certificates, and a damaged copy of them that was set aside.
     "identity",
     "identity.damaged",
+    # The node's WireGuard keys.
+    MESH_FOLDER,
 )
 _FILES: Final = (
     "spawner.sock",
@@ -109,7 +111,7 @@ async def reset(data_dir: Path, print_line: Callable[[str], None], node_log_dir:
 
     `node_log_dir` is the folder, such as /var/log, in which the agent has kept container logs.
     """
-    if not (data_dir / "spawner.sock").exists() and not (data_dir / "spawner.tag").exists():
+    if not any((data_dir / name).exists() for name in ("spawner.sock", "spawner.tag", MESH_FOLDER)):
         print_line(f"{data_dir}: no agent has used this directory, nothing to do")
         return
     with locked(data_dir):

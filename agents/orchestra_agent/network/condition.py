@@ -49,6 +49,7 @@ def pod_network(
     firewall_problem: str,
     faults: Sequence[PathFault],
     send_only_nodes: Sequence[str],
+    mesh_error: str = "",
 ) -> core.NodeCondition:
     """Returns the condition PodNetwork of a node that has a pod network.
 
@@ -56,7 +57,8 @@ def pod_network(
     packets that the machine's firewall drops. Each is "" if there is no such problem. Each of the `faults`
     names another node and a problem that probes have found on the path to it, such as packet loss.
     `send_only_nodes` are NotReady nodes whose probes arrive here, but which do not answer this node's probes.
-    Unlike `faults`, they do not make the condition False.
+    Unlike `faults`, they do not make the condition False. `mesh_error` is why the node has no WireGuard
+    device although it needs one.
 
     The message must not include the number of nodes, or every Node would need an update whenever one joins.
     """
@@ -65,6 +67,9 @@ def pod_network(
         return core.NodeCondition(type=POD_NETWORK, status="False", reason="RulesFailed", message=message)
     if firewall_problem:
         return core.NodeCondition(type=POD_NETWORK, status="False", reason=FIREWALL, message=firewall_problem)
+    if mesh_error:
+        message = f"traffic that must be encrypted is dropped, because WireGuard does not work: {mesh_error}"
+        return core.NodeCondition(type=POD_NETWORK, status="False", reason="WireGuardFailed", message=message)
     if faults:
         reason, message = describe_faults(faults)
         if routing.error:
@@ -114,11 +119,15 @@ def policies(why_no_network: str, rules_error: str) -> core.NodeCondition:
 
 def _describe_transport(routing: RoutingState) -> tuple[str, str]:
     """Returns the condition's reason, and the words for how packets reach other nodes."""
-    if not routing.uses_tunnel:
-        return "Routes", "plain routes"
-    if routing.uses_direct_routes:
-        return "Mixed", "plain routes and VXLAN"
-    return "VXLAN", "VXLAN"
+    transports = (
+        (routing.uses_direct_routes, "Routes", "plain routes"),
+        (routing.uses_tunnel, "VXLAN", "VXLAN"),
+        (routing.uses_wireguard, "WireGuard", "WireGuard"),
+    )
+    used = [(reason, words) for is_used, reason, words in transports if is_used]
+    if len(used) > 1:
+        return "Mixed", " and ".join(words for _, words in used)
+    return used[0] if used else ("Routes", "plain routes")
 
 
 def _pod_cidrs(layout: NetworkLayout) -> str:

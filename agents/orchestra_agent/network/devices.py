@@ -34,15 +34,18 @@ from orchestra.base.log import get_logger
 from orchestra.linux.rtnetlink import (
     LOCAL,
     LOCAL_TABLE,
+    MAIN_TABLE,
     ORCHESTRA_PROTOCOL,
     Neighbour,
     Route,
     Rtnetlink,
 )
 from orchestra_agent.network.addressing.layout import (
+    BYPASSABLE_TABLE,
     CLOSE_WAIT_SECONDS,
     GATEWAY_DEVICE_PREFIX,
     HOST_NAMESPACE_NUMBER,
+    MESH_ONLY_TABLE,
     POD_INTERFACE,
     KernelNames,
     NetworkLayout,
@@ -52,6 +55,7 @@ from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import iptables, nftables
 from orchestra_agent.network.netfilter.ruleset import table_removal_commands
 from orchestra_agent.runtime.spawner.linux import process_tags
+from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
 
 log = get_logger("agent.network")
 
@@ -247,7 +251,7 @@ def exists(names: KernelNames) -> bool:
 
 @netns.in_pod_network
 def remove(names: KernelNames) -> None:
-    """Removes a node's devices, routes and rules. Forwarding stays on, as other programs may need it."""
+    """Removes a node's pod network. Forwarding stays on, as other programs may need it."""
     if not exists(names):
         return
     with Rtnetlink() as kernel:
@@ -257,7 +261,8 @@ def remove(names: KernelNames) -> None:
                 kernel.delete_link(link.name)
         for route in kernel.routes():
             # ORCHESTRA_PROTOCOL is the routing protocol number on the routes that node agents add.
-            if (route.protocol, route.metric) == (ORCHESTRA_PROTOCOL, names.route_metric):
+            is_own = (route.protocol, route.metric) == (ORCHESTRA_PROTOCOL, names.route_metric)
+            if is_own and route.table == MAIN_TABLE:
                 kernel.delete_route(route)
         if versions := [version for version in (4, 6) if nftables.has_table(version, names.table)]:
             nftables.commit(table_removal_commands(names, versions))
@@ -269,6 +274,44 @@ def remove(names: KernelNames) -> None:
             log.warning("cannot remove the node's rules from iptables", why=error)
         # The gateway device is deleted last, because `exists` treats it as the sign that anything is left.
         kernel.delete_link(names.gateway_device)
+
+
+def remove_mesh(names: KernelNames, *, with_suffixes: bool = False) -> None:
+    """Removes a node's WireGuard device for the mesh, with its routes, routing rules and nftables table.
+
+    `with_suffixes` also removes the devices and tables whose names extend those of the mesh.
+    """
+    # Without root, an agent has no mesh.
+    if not is_host_root():
+        return
+    tables = nftables.inet_tables(names.mesh_table)
+    with Rtnetlink() as kernel:
+        links = [link.name for link in kernel.links() if link.name.startswith(names.mesh_device)]
+        if not with_suffixes:
+            tables = [name for name in tables if name == names.mesh_table]
+            links = [name for name in links if name == names.mesh_device]
+        for name in links:
+            kernel.delete_link(name)
+        if tables or links:
+            remove_mesh_routes(kernel, names)
+    if tables:
+        nftables.commit(f"delete table inet {name}" for name in tables)
+
+
+def remove_mesh_routes(kernel: Rtnetlink, names: KernelNames) -> None:
+    """Removes a node's routes from the mesh's tables, and with the last routes there the routing rules."""
+    from orchestra.linux.routing_rules import set_rules
+
+    others_remain = False
+    for route in kernel.routes():
+        if route.protocol == ORCHESTRA_PROTOCOL and route.table in (MESH_ONLY_TABLE, BYPASSABLE_TABLE):
+            if route.metric in (names.route_metric, names.fallback_metric):
+                kernel.delete_route(route)
+            else:
+                others_remain = True
+    # All agents of a machine share the rules.
+    if not others_remain:
+        set_rules(kernel, ())
 
 
 @netns.in_pod_network
@@ -286,6 +329,7 @@ def remove_abandoned(own_names: KernelNames) -> None:
             continue
         tag = int(text)
         if tag != own_names.tag and not process_tags.spawners(node_tag=tag):
+            remove_mesh(KernelNames(tag), with_suffixes=True)
             remove(KernelNames(tag))
 
 
@@ -306,6 +350,12 @@ def track_half_closed_connections() -> None:
 
 def _read_sysctl(name: str) -> int:
     return int((_SYSCTL_ROOT / name).read_bytes())
+
+
+def ensure_sysctl(name: str, value: int) -> None:
+    """Sets a sysctl unless it has the value already. Some writes cause a netlink notification."""
+    if _read_sysctl(name) != value:
+        set_sysctl(name, value)
 
 
 def set_sysctl(name: str, value: int) -> None:

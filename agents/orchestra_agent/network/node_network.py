@@ -40,6 +40,7 @@ from orchestra_agent.network.fallback.loader import Fallback
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.load_balancer.health_ports import HealthPorts
 from orchestra_agent.network.load_balancer.health_state import ServiceHealth
+from orchestra_agent.network.mesh.loader import MeshLoader
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.netfilter.kernel_services import has_tables
 from orchestra_agent.network.netfilter.shadowed_ports import ShadowedPortReporter
@@ -129,10 +130,20 @@ class NodeNetwork:
             self.pods.enable_host_namespace()
         # Held while the layout changes, and by the background tasks that need it to stay the same.
         self._layout_lock = asyncio.Lock()
+        # The WireGuard network between sites. It needs no pod network, because masters may depend on it.
+        self.mesh = MeshLoader(
+            settings, self._names, self.topology, address, self.firewall.accept, self._on_mesh_change
+        )
         # `PeerRoutes` writes the routes to other nodes. `NodeRoutes` keeps them current and checks the paths.
         peers = PeerRoutes(always_vxlan=self.label == VXLAN)
         self._routes = NodeRoutes(
-            peers, self.topology, self.pods, self._layout_lock, listener.is_connected, self._report_condition
+            peers,
+            self.topology,
+            self.pods,
+            self._layout_lock,
+            listener.is_connected,
+            self._report_condition,
+            self.mesh.encrypted_nodes,
         )
         # The DNS server, and the server that answers ARP and NDP for the addresses of LoadBalancer Services.
         self._servers = NetworkServers(
@@ -187,7 +198,8 @@ class NodeNetwork:
         # `routes.state` is the result of the last update of the routes. `faults` are problems that the probes
         # have found, such as packet loss. `send_only_nodes` are NotReady nodes whose packets arrive here,
         # while this node's probes to them get no reply.
-        if netns.pod_network.is_rootless and not (self._rules.error or routes.faults or routes.state.error):
+        has_problem = self._rules.error or routes.faults or routes.state.error or self.mesh.error
+        if netns.pod_network.is_rootless and not has_problem:
             return condition.rootless_network(layout)
         return condition.pod_network(
             layout,
@@ -196,6 +208,7 @@ class NodeNetwork:
             self.firewall.problem,
             routes.faults,
             routes.send_only_nodes,
+            self.mesh.error,
         )
 
     def policies_condition(self) -> core.NodeCondition:
@@ -229,6 +242,7 @@ class NodeNetwork:
         await self.policies.open(saved_policies, [] if self._why_unsupported else self._inherited_tables())
         # The topology is saved as a `wire.Orders`, the protobuf message in which masters send their updates.
         self.topology.handle(wire.Orders.FromString(saved_topology))
+        await self.mesh.open()
         await self.configure()
 
     def _inherited_tables(self) -> list[str]:
@@ -250,6 +264,7 @@ class NodeNetwork:
         self._servers.start(supervisor, synced)
         supervisor.start("network-fallback", self._fallback.run)
         supervisor.start("network-health", self.health_ports.run)
+        supervisor.start("network-mesh", self.mesh.run)
         supervisor.start("network-metrics", self.component_metrics.run)
         supervisor.start("network-policies", self.policies.run)
         # These tasks are needed only with a pod network.
@@ -289,6 +304,8 @@ class NodeNetwork:
     async def handle(self, updates: wire.Orders) -> bool:
         """Applies a master's updates about CIDRs and other nodes. Returns whether the topology changed."""
         self._has_pending_topology |= self.topology.handle(updates)
+        if updates.synced:
+            self.mesh.forget_invitation()
         if not self._has_pending_topology:
             return False
         self._listener.save_topology(self.topology.dump)
@@ -328,13 +345,15 @@ class NodeNetwork:
             task.cancel()
         await self._rules.set_layout(None)
         await self.policies.use(layout=None)
+        self.mesh.close()
         if remove:
-            await self._remove_from_kernel()
+            await self._remove_from_kernel(with_mesh=True)
 
     # -- the layout --------------------------------------------------------------------------------
 
     async def configure(self) -> None:
         """Brings the node's network in line with the current topology and the node's address."""
+        await self.mesh.configure()
         # The health check endpoints listen on the node's address, which may have changed.
         self.health_ports.move(self._address.value)
         self.component_metrics.move(self._address.value)
@@ -442,7 +461,10 @@ class NodeNetwork:
 
         The announcer answers ARP and NDP for the addresses of LoadBalancer Services.
         """
-        node_addresses = [ip for ip in map(address_of, self.topology.nodes.values()) if ip is not None]
+        # Only these addresses may send VXLAN packets to this node.
+        encrypted = self.mesh.encrypted_nodes()
+        plain_nodes = (node for node in self.topology.nodes.values() if node.name not in encrypted)
+        node_addresses = [ip for ip in map(address_of, plain_nodes) if ip is not None]
         await self._servers.configure(layout, self.topology.cluster)
         await self._rules.set_layout(layout, node_addresses)
         self._rules.set_host_namespaces(self.topology.host_namespaces())
@@ -453,8 +475,10 @@ class NodeNetwork:
             # address of a late response. This raises that time to at least an hour, as kube-proxy does.
             devices.track_half_closed_connections()
 
-    async def _remove_from_kernel(self) -> None:
+    async def _remove_from_kernel(self, *, with_mesh: bool = False) -> None:
         try:
+            if with_mesh:
+                await in_thread(devices.remove_mesh, self._names, with_suffixes=True)
             await in_thread(devices.remove, self._names)
         except OSError as error:
             log.warning("cannot remove the node's network devices and rules", why=error)
@@ -466,6 +490,11 @@ class NodeNetwork:
         return layout is None or not kernel_serves_node_ports(service, self.catalog.slices(key), layout)
 
     # -- the condition -----------------------------------------------------------------------------
+
+    def _on_mesh_change(self) -> None:
+        self._report_condition()
+        # The node's report also has its WireGuard keys.
+        self._listener.conditions_changed()
 
     def _report_condition(self) -> None:
         """Reports the condition PodNetwork if it has changed, with an Event when a fault begins or ends."""

@@ -1,6 +1,7 @@
 """Finds the node's IP address (its InternalIP), and follows changes of the machine's addresses and routes.
 
 Unless the user sets an address, it is the source address of the route to the masters (control plane servers).
+If another site of the cluster uses the same private range, it is instead the node's address in the mesh.
 The node agent (Orchestra's kubelet) creates one `NodeAddress`, and uses it for networking and for the Node's
 status.
 
@@ -12,12 +13,17 @@ import contextlib
 import errno
 import ipaddress
 import socket
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
+from pathlib import Path
 from typing import Final
 
 from orchestra.base.log import get_logger
 from orchestra.linux import netlink
 from orchestra.linux.rtnetlink import ADDRESS_CHANGES, ROUTE_CHANGES, is_about_virtual_ip
+from orchestra.objects.network.sites import MESH_PORT
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra_agent.node.data_dir import MESH_ADDRESS_FILE, MESH_FOLDER
+from orchestra_agent.node.uplink import describe as describe_uplink
 
 log = get_logger("agent.address")
 
@@ -54,10 +60,11 @@ def source_address(masters: Sequence[str]) -> str:
     for master in masters:
         if master.startswith("unix:"):
             return LOOPBACK
-        host, _, port = master.rpartition(":")
+        host = master.rpartition(":")[0]
         with contextlib.suppress(OSError, ValueError):
+            # The route to this port is never the mesh, whose source is not the machine's own address.
             for family, kind, protocol, _, address in socket.getaddrinfo(
-                host.strip("[]"), int(port), type=socket.SOCK_DGRAM
+                host.strip("[]"), MESH_PORT, type=socket.SOCK_DGRAM
             ):
                 found = _source(family, kind, protocol, address)
                 if found:
@@ -78,10 +85,9 @@ def _source(family: int, kind: int, protocol: int, address: tuple[object, ...]) 
     return ""
 
 
-@contextlib.asynccontextmanager
-async def _address_changes() -> AsyncIterator[asyncio.Event]:
-    """Yields an event that is set whenever an address or a route of the machine changes."""
-    changed = asyncio.Event()
+@contextlib.contextmanager
+def _address_changes(changed: asyncio.Event) -> Iterator[None]:
+    """Sets the event whenever an address or a route of the machine changes, during a `with` block."""
 
     def notified(message: bytes) -> None:
         # A master on this machine may hold a virtual IP, at which clients reach the API. It renews that
@@ -96,7 +102,7 @@ async def _address_changes() -> AsyncIterator[asyncio.Event]:
             )
         except OSError as error:
             log.warning("the kernel does not notify of address changes: polling", why=error, poll_s=_POLL_S)
-        yield changed
+        yield
 
 
 class NodeAddress:
@@ -105,27 +111,65 @@ class NodeAddress:
     `configured` is the address that the user has set; "" to use the source address towards the masters.
     `former` is the node's address before the agent restarted. `idle` means that no container from before that
     restart is still running. If an idle node finds no address at startup, it falls back to 127.0.0.1 after
-    20 s, so that its pods can run.
+    20 s, so that its pods can run. `data_dir` is the agent's data directory, in which the use of a mesh
+    address is saved.
     """
 
     def __init__(
-        self, configured: str, masters: Sequence[str], former: str = "", *, idle: bool = True
+        self,
+        configured: str,
+        masters: Sequence[str],
+        former: str = "",
+        *,
+        idle: bool = True,
+        data_dir: Path | None = None,
     ) -> None:
+        self._mesh_file = data_dir / MESH_FOLDER / MESH_ADDRESS_FILE if data_dir is not None else None
+        # The node's address in the mesh if that is its InternalIP, and otherwise "".
+        self.mesh_address = ""
+        if self._mesh_file is not None:
+            # A missing or damaged file means no mesh address, until the mesh says otherwise.
+            with contextlib.suppress(OSError, ValueError):
+                self.mesh_address = str(ipaddress.ip_address(self._mesh_file.read_text()))
         self._configured = configured
         self._masters = masters
         # Whether the fallback to 127.0.0.1 is still allowed. This becomes false once an address is found.
         self._may_use_loopback = idle and not configured
         # Whether the node has fallen back to 127.0.0.1, and has found no other address since.
         self._on_loopback = False
-        # The node's current address.
-        self.value = configured or former or LOOPBACK
+        # The machine's own address, and the network that it belongs to.
+        self.local = configured or ("" if self.mesh_address else former) or LOOPBACK
+        self.uplink = wire.Uplink()
+        # The node's current address: `mesh_address`, or else `local`.
+        self.value = self.mesh_address or self.local
+        # Set when the address has to be determined again.
+        self._changed = asyncio.Event()
         # Set while `value` is assigned to this machine.
         self.assigned = asyncio.Event()
 
+    @property
+    def is_on_loopback(self) -> bool:
+        """Whether the machine's own address is a loopback address."""
+        return self.local.startswith("127.") or self.local == "::1"
+
+    async def use_mesh_address(self, address: str) -> None:
+        """Makes a mesh address the node's address, or with "" its own again. Raises: OSError.
+
+        The change takes effect through `changes`.
+        """
+        if address != self.mesh_address and self._mesh_file is not None:
+            if address:
+                await asyncio.to_thread(self._mesh_file.write_text, address)
+            else:
+                await asyncio.to_thread(self._mesh_file.unlink, missing_ok=True)
+        self.mesh_address = address
+        if self.value != (address or self.local) or (address and not self.assigned.is_set()):
+            self._changed.set()
+
     async def find(self) -> None:
         """Determines the address when the agent starts."""
-        self._set_address(await self._detect())
-        if not self.assigned.is_set():
+        await self._set_address(await self._detect())
+        if not self.assigned.is_set() and not self.mesh_address:
             # Orchestra can run pods without network namespaces. Such a pod's containerPorts are on this
             # address, so its start is delayed until `assigned` is set.
             log.warning(
@@ -140,27 +184,43 @@ class NodeAddress:
         found = await asyncio.to_thread(source_address, self._masters)
         if found:
             return found
-        # No route to a master, or no DNS: keep the previous address if the machine still has it. But `value`
+        # No route to a master, or no DNS: keep the previous address if the machine still has it. But `local`
         # also starts as 127.0.0.1 if no address is known, which must not count as a previous address.
-        is_placeholder = self.value == LOOPBACK and not self._on_loopback
-        return self.value if not is_placeholder and is_assigned(self.value) else ""
+        is_placeholder = self.local == LOOPBACK and not self._on_loopback
+        return self.local if not is_placeholder and is_assigned(self.local) else ""
 
-    def _set_address(self, found: str) -> None:
-        if not found:
-            # Keep `value`: if the machine gets that address back, sockets that are bound to it work again.
+    async def _set_address(self, found: str) -> None:
+        # If none is found, `local` stays: if the machine gets it back, sockets that are bound to it work
+        # again.
+        if found:
+            await self._update_uplink(found)
+            self._may_use_loopback = False
+            if found != LOOPBACK:
+                self._on_loopback = False
+            self.local = found
+        self.value = self.mesh_address or self.local
+        is_usable = is_assigned(self.mesh_address) if self.mesh_address else bool(found)
+        if is_usable:
+            self.assigned.set()
+        else:
             self.assigned.clear()
-            return
-        self._may_use_loopback = False
-        if found != LOOPBACK:
-            self._on_loopback = False
-        self.value = found
-        self.assigned.set()
+
+    async def _update_uplink(self, local: str) -> None:
+        is_new = local != self.local or not self.uplink.interface
+        uplink = await asyncio.to_thread(describe_uplink, local, resolve=is_new)
+        # The kernel forgets the MAC address of a router that is idle or restarting.
+        if not uplink.router_mac and uplink.interface == self.uplink.interface:
+            uplink.router_mac = self.uplink.router_mac
+        self.uplink = uplink
 
     async def changes(self) -> AsyncIterator[str]:
-        """Runs forever, and yields the previous address after each change of `value` or `assigned`."""
-        async with _address_changes() as changed:
+        """Runs forever, and yields the previous address after each change of the public attributes."""
+        changed = self._changed
+        with _address_changes(changed):
             while True:
                 before = self.value
+                local_before = self.local
+                uplink_before = self.uplink
                 was_assigned = self.assigned.is_set()
                 use_loopback = self._may_use_loopback and not was_assigned
                 try:
@@ -172,14 +232,17 @@ class NodeAddress:
                 await asyncio.sleep(_BATCH_WAIT_S)
                 changed.clear()
                 found = await self._detect() or (LOOPBACK if self._on_loopback else "")
-                if was_assigned and found not in ("", before) and before != LOOPBACK and is_assigned(before):
+                still_works = was_assigned and local_before != LOOPBACK and is_assigned(local_before)
+                if still_works and found not in ("", local_before):
                     await asyncio.sleep(_SETTLE_S)
                     if await self._detect() != found:
                         changed.set()
                         continue
-                self._set_address(found)
+                await self._set_address(found)
                 if (self.value, self.assigned.is_set()) != (before, was_assigned):
                     log.info(
                         "the node's address has changed", address=self.value, assigned=self.assigned.is_set()
                     )
+                    yield before
+                elif self.uplink != uplink_before:
                     yield before

@@ -6,7 +6,7 @@ agent (Orchestra's kubelet) reports them. An `isolation` parameter is the contai
 """
 
 import os
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 import orchestra
@@ -138,10 +138,11 @@ def isolation_condition(isolation: str, now_ns: int) -> core.NodeCondition:
     )
 
 
-def addresses(name: str, address: str) -> list[core.NodeAddress]:
+def addresses(name: str, address: str, external: Iterable[str] = ()) -> list[core.NodeAddress]:
     """Returns the Node's status.addresses."""
     return [
         core.NodeAddress(type="InternalIP", address=address),
+        *(core.NodeAddress(type="ExternalIP", address=each) for each in dict.fromkeys(external)),
         core.NodeAddress(type="Hostname", address=name),
     ]
 

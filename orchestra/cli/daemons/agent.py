@@ -27,6 +27,7 @@ from orchestra.cli.daemons.agent_flags import (
     parse_quantities,
     valid_name,
     valid_port,
+    valid_public_address,
 )
 from orchestra.cli.daemons.flag_sources import FlagSources
 from orchestra.cli.daemons.reloading import DaemonConfiguration
@@ -153,6 +154,7 @@ def settings_of(options: Any, given_flags: set[str]) -> "AgentSettings":
         masters=parse_addresses(_masters(options, given_flags, join)),
         data_dir=_data_dir(options),
         address=options.address,
+        public_address=valid_public_address(options.public_address),
         local_master=options.local_master,
         capacity=parse_quantities("--capacity", options.capacity),
         reserved=parse_quantities("--reserved", options.reserved),

@@ -25,6 +25,17 @@ def valid_name(name: str) -> str:
     return name
 
 
+def valid_public_address(value: str) -> str:
+    from orchestra.objects.network.sites import public_host
+
+    try:
+        if value:
+            public_host(value)
+    except ValueError:
+        raise UsageError(f'--public-address must be IP or IP:PORT, not "{value}"') from None
+    return value
+
+
 def parse_addresses(values: Sequence[str]) -> tuple[str, ...]:
     from orchestra.aio.rpc.channel import check_address
 
@@ -163,6 +174,12 @@ FLAGS = (
         "data directory /var/lib/orchestra-agent, else kubelet).",
     ),
     Flag("address", "The node's address (default: the local address of its connection to the master)."),
+    Flag(
+        "public-address",
+        "The IP address at which other sites reach this machine through NAT, as for a cloud VM. It becomes "
+        "the node's ExternalIP. Give IP:PORT if another UDP port is forwarded to WireGuard's port 7072.",
+        check=valid_public_address,
+    ),
     Flag(
         "capacity",
         "The node's capacity, also of extended resources (cpu=4,memory=8Gi,pods=110,example.com/dongle=2; "

@@ -5,7 +5,7 @@ into Orchestra's own node condition PodNetwork. The diagnostic command `orchestr
 with `faults_in`, so changing a value of `PathFaultType` breaks mixed-version clusters.
 
 Packets between pods on different nodes travel either directly, with the pods' IP addresses in their headers,
-or inside a VXLAN tunnel.
+or inside a VXLAN or WireGuard tunnel.
 """
 
 import re
@@ -32,6 +32,7 @@ class PathFaultType(Enum):
         "the network to {nodes} drops packets with pods' addresses, and those of the tunnel on UDP port 4789"
     )
     TunnelBlocked = "the network to {nodes} drops the packets of the tunnel on UDP port 4789"
+    NoEncryptedPath = "this node has no path to {nodes} through WireGuard, which needs UDP port 7072"
     # Every network has to carry packets of 576 bytes with IPv4, and of 1280 bytes with IPv6.
     LargePacketsLost = "the network to {nodes} drops packets of a size that every network has to carry"
     PacketLoss = "the network to {nodes} loses about {percent} % of the probes"

@@ -26,6 +26,7 @@ from orchestra.objects.network.proxy_source import proxy_address
 GATEWAY_DEVICE_PREFIX = "orchg"
 POD_DEVICE_PREFIX = "orchp"
 TUNNEL_DEVICE_PREFIX = "orchv"
+MESH_DEVICE_PREFIX = "orchw"
 # The name of a pod's end of its veth pair.
 POD_INTERFACE: Final = "eth0"
 # The pod number that stands for the host namespace, in which a node of a local cluster may run its
@@ -38,6 +39,9 @@ DNS_PORT: Final = 53
 # with Docker options reach the node's DNS server there.
 DOCKER_DNS: Final = IPv4Address("127.0.0.11")
 VXLAN_PORT: Final = 4789
+# The numbers of the mesh's two routing tables. `mesh/routes.py` explains them.
+MESH_ONLY_TABLE: Final = 207
+BYPASSABLE_TABLE: Final = 208
 # How long the kernel tracks a TCP connection that only one peer has closed. This is kube-proxy's default.
 CLOSE_WAIT_SECONDS: Final = 3600
 # The maximum number of pod addresses on one node, however large its pod CIDR is. That many fit in a /22.
@@ -77,6 +81,16 @@ class KernelNames:
         return TUNNEL_DEVICE_PREFIX + self._id
 
     @property
+    def mesh_device(self) -> str:
+        """The name of the node's WireGuard device for the mesh between sites."""
+        return MESH_DEVICE_PREFIX + self._id
+
+    @property
+    def mesh_table(self) -> str:
+        """The name of the nftables table that guards the mesh."""
+        return f"orchestra-mesh-{self._id}"
+
+    @property
     def pod_device_prefix(self) -> str:
         """The prefix of the names of the host ends of the veth pairs of this node's pods."""
         return POD_DEVICE_PREFIX + self._id
@@ -93,6 +107,11 @@ class KernelNames:
     def route_metric(self) -> int:
         """The metric of the node's routes, which distinguishes them from those of other nodes' agents."""
         return 2048 + int(self._id, 16)
+
+    @property
+    def fallback_metric(self) -> int:
+        """The metric of the node's routes that apply only if no node has another route to the destination."""
+        return self.route_metric + (1 << 29)
 
 
 @dataclass(frozen=True)

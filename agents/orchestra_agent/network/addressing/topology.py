@@ -7,7 +7,9 @@ the whole topology or, if it is marked `resumed`, only the changes since the las
 all batches to `Topology.handle`. This module does no I/O.
 """
 
+from collections.abc import Collection
 from ipaddress import ip_address, ip_network
+from itertools import islice
 
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.network.addressing.layout import (
@@ -30,6 +32,8 @@ class Topology:
         # The nodes that are Ready, and so are expected to answer when this node tests whether it can reach
         # them. The protocol calls that `is_awake`. `dump` omits this set, which would soon be out of date.
         self.ready_nodes: set[str] = set()
+        # The encoded list of the mesh's members (a `mesh_v1.Mesh`); empty if the cluster has no mesh.
+        self.mesh = b""
         # The updates of a snapshot that is not complete yet; None outside of a snapshot.
         self._snapshot: list[wire.Order] | None = None
 
@@ -39,13 +43,14 @@ class Topology:
 
     def handle(self, batch: wire.Orders) -> bool:
         """Applies the updates that are about the network. Returns whether routes may have to change."""
-        kinds = ("cluster_network", "node_network")
+        kinds = ("cluster_network", "node_network", "mesh")
         # The updates are copied, because a reference to a part of a message keeps all of it in memory.
         updates = [
             wire.Order.FromString(update.SerializeToString())
             for update in batch.orders
             if update.object.WhichOneof("object") in kinds
         ]
+        omits_mesh = False
         if self._snapshot is not None:
             self._snapshot += updates
             if not batch.synced:
@@ -54,11 +59,17 @@ class Topology:
             self._snapshot = None
             # A snapshot of the whole topology replaces all nodes. They are kept if it has no network updates
             # at all, as when the master runs version 0.3.0.
+            omits_mesh = bool(updates) and not any(update.object.HasField("mesh") for update in updates)
             if updates and not batch.resumed:
                 self.nodes.clear()
                 self.ready_nodes.clear()
         has_changed = False
         for update in updates:
+            if update.object.HasField("mesh"):
+                mesh = b"" if update.removed else update.object.mesh
+                has_changed |= mesh != self.mesh
+                self.mesh = mesh
+                continue
             if update.object.HasField("cluster_network"):
                 has_changed |= not batch.resumed or self.cluster != update.object.cluster_network
                 self.cluster = update.object.cluster_network
@@ -76,12 +87,33 @@ class Topology:
                 self.nodes.pop(node.name, None)
             else:
                 self.nodes[node.name] = node
+        # The node may reach the masters only through the mesh. So a snapshot that omits the mesh ends it only
+        # if the nodes in that snapshot need none.
+        if omits_mesh and not any(self.encrypted_nodes(name) for name in islice(self.nodes, 1)):
+            has_changed |= bool(self.mesh)
+            self.mesh = b""
         return has_changed
+
+    def encrypted_nodes(self, name: str, on_mesh_address: Collection[str] = ()) -> set[str]:
+        """Returns the other nodes with which the node `name` may exchange packets only through WireGuard.
+
+        `on_mesh_address` are the nodes whose InternalIP is their mesh address, which only the mesh leads to.
+        """
+        encryption = self.cluster.encryption
+        if encryption == wire.ClusterNetwork.ENCRYPTION_ALL or name in on_mesh_address:
+            return self.nodes.keys() - {name}
+        encrypted = set(on_mesh_address)
+        if encryption == wire.ClusterNetwork.ENCRYPTION_SITES and name in self.nodes:
+            site = self.nodes[name].site
+            encrypted.update(node.name for node in self.nodes.values() if node.site != site)
+        return encrypted
 
     def dump(self) -> bytes:
         """Encodes the topology as an Orders message, from which `handle` restores it after a restart."""
         batch = wire.Orders()
         batch.orders.add().object.cluster_network.CopyFrom(self.cluster)
+        if self.mesh:
+            batch.orders.add().object.mesh = self.mesh
         for name in sorted(self.nodes):
             batch.orders.add().object.node_network.CopyFrom(self.nodes[name])
         return batch.SerializeToString(deterministic=True)

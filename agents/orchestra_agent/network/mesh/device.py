@@ -82,7 +82,7 @@ class WireGuardDevice:
             program = find_wireguard_go()
             if not program:
                 raise OSError(
-                    "the kernel has no WireGuard, and wireguard-go is missing: install the package wireguard-go"
+                    "the kernel has no WireGuard: install wireguard-go, or run `orchestra fleet up`"
                 ) from None
             from orchestra.linux import wireguard_userspace
 

@@ -19,6 +19,7 @@ from orchestra_agent.network.mesh import files
 
 log = get_logger("agent.mesh")
 
+ROTATION_SECONDS: Final = 30 * 24 * 3600
 _FILE: Final = "keys.json"
 _GENERATE_TIMEOUT_SECONDS: Final = 120.0
 
@@ -73,6 +74,17 @@ def load_or_create(data_dir: Path) -> NodeKeys:
         log.warning("the file with the node's WireGuard keys is damaged: generating new keys", why=error)
     current, following = generate(2)
     return save(data_dir, NodeKeys(current, following, int(time.time())))
+
+
+def is_rotation_due(keys: NodeKeys, generation: int, now: float, reaches_all: bool) -> bool:
+    """Returns whether to rotate at the wall time `now`. `generation` is the masters' `Mesh.key_generation`.
+
+    `reaches_all` means that the node has a path to every other member. A member that misses two rotations
+    knows neither of the node's keys. So a routine rotation waits for absent members, for one more period.
+    """
+    # After the clock has been corrected, `since` may be in the future.
+    age = abs(now - keys.since)
+    return generation != keys.generation or age > (ROTATION_SECONDS if reaches_all else 2 * ROTATION_SECONDS)
 
 
 def rotate(data_dir: Path, keys: NodeKeys, generation: int) -> NodeKeys:

@@ -19,7 +19,7 @@ import re
 import socket
 import struct
 import subprocess
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from ipaddress import IPv4Address
 from itertools import takewhile
@@ -51,16 +51,25 @@ _IPT_GET_ENTRIES: Final = struct.Struct("32sI0Q")
 _VERDICT_OFFSET: Final = {4: 144, 6: 200}
 
 
-def accept_pod_traffic(layout: NetworkLayout, ports: Collection[int] | None = None) -> list[str]:
+def accept_pod_traffic(
+    layout: NetworkLayout,
+    ports: Collection[int] | None = None,
+    further_matches: Mapping[str, Sequence[str]] | None = None,
+) -> list[str]:
     """Adds the rules that are missing. Returns the paths of the iptables programs that had to make a change.
 
-    `ports` has the same meaning as for `accept_commands`.
+    `ports` and `further_matches` have the same meaning as for `accept_commands`.
     """
     changed = []
     for family in layout.families:
         for program in _programs(family.version):
             commands = partial(
-                accept_commands, layout.names, family, ports=ports, loopback_nodes=layout.loopback_nodes
+                accept_commands,
+                layout.names,
+                family,
+                ports=ports,
+                loopback_nodes=layout.loopback_nodes,
+                further_matches=further_matches,
             )
             if _apply(program, commands):
                 changed.append(program)
@@ -80,12 +89,14 @@ def accept_commands(
     listing: Sequence[str],
     ports: Collection[int] | None = None,
     loopback_nodes: IpNetwork | None = None,
+    further_matches: Mapping[str, Sequence[str]] | None = None,
 ) -> list[str]:
     """Returns the iptables-restore commands that let pods' packets through the filter table.
 
     `listing` is the lines of `iptables -S`. `ports` are the TCP ports on which the node serves Ingresses and
     Gateways. They are opened to all clients. With None, the ports that are open now stay open.
     `loopback_nodes` has the nodes' addresses if they share this machine, as with `orchestra up`.
+    `further_matches` describes other packets to accept, such as WireGuard's, by built-in chain.
     """
     commands = []
     for hook in _HOOKS:
@@ -104,8 +115,9 @@ def accept_commands(
         wanted = _matches_to_accept(hook, family)
         if hook == "INPUT" and loopback_nodes is not None and family.version == 4:
             wanted.append(f"-s {_host_namespaces(family)} -d {loopback_nodes}")
+        wanted += (further_matches or {}).get(hook, ())
         existing = _rules_of(own_chain, listing)
-        open_ports = [int(port) for rule in existing for port in re.findall(r"--dport (\d+)", rule)]
+        open_ports = [int(port) for rule in existing for port in re.findall(r"tcp --dport (\d+)", rule)]
         wanted_ports = open_ports if ports is None or hook != "INPUT" else sorted(ports)
         wanted += [f"-p tcp -m tcp --dport {port}" for port in wanted_ports]
         # Versions of iptables print the same rule differently. So only the number of rules, the pods' address

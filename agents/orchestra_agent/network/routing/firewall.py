@@ -62,6 +62,8 @@ class FirewallMonitor:
         # The ports from the latest call of `open_ports`. Before the first call it is None, and `check` leaves
         # the agent's existing rules for ports in iptables, so that a restart does not close those ports.
         self._ports: frozenset[int] | None = None
+        # The matches from the calls of `accept`, by their owner and then by built-in chain.
+        self._matches: dict[str, dict[str, list[str]]] = {}
         self._check_needed = asyncio.Event()
         self._check_needed.set()
         pods.rules.on_foreign_change = self._check_needed.set
@@ -72,6 +74,15 @@ class FirewallMonitor:
             self._ports = ports
             self._check_needed.set()
 
+    def accept(self, owner: str, matches: dict[str, list[str]]) -> None:
+        """Makes iptables accept further packets, in place of those from the owner's previous call.
+
+        `matches` has the conditions of rules, such as "-p udp -m udp --dport 53", by built-in chain.
+        """
+        if matches != self._matches.get(owner, {}):
+            self._matches[owner] = matches
+            self._check_needed.set()
+
     async def check(self, layout: NetworkLayout) -> str:
         """Adds the accept rules to iptables. Returns a message about packets that are still dropped, or "".
 
@@ -79,9 +90,15 @@ class FirewallMonitor:
         """
         if not await asyncio.to_thread(_has_foreign_rules, layout):
             return ""
+        matches: dict[str, list[str]] = {}
+        for _, of_owner in sorted(self._matches.items()):
+            for chain, conditions in of_owner.items():
+                matches.setdefault(chain, []).extend(conditions)
         try:
             # `in_thread` is like `asyncio.to_thread`, but a cancelled caller waits for the thread.
-            programs_with_new_rules = await in_thread(iptables.accept_pod_traffic, layout, self._ports)
+            programs_with_new_rules = await in_thread(
+                iptables.accept_pod_traffic, layout, self._ports, matches
+            )
             for program in programs_with_new_rules:
                 log.info(
                     "the firewall drops by default: added rules that accept pods' packets", program=program

@@ -54,7 +54,8 @@ class NodeRoutes:
     control plane has sent them. `pods` manages the network devices of this node's pods, and `pods.rules` the
     nftables rules that implement Services. `layout_lock` is held while the layout changes. `is_connected`
     returns whether the agent is connected to the control plane, so that the topology is current. `on_change`
-    is called when `state`, `faults` or `send_only_nodes` may have changed.
+    is called when `state`, `faults` or `send_only_nodes` may have changed. `encrypted_nodes` returns the
+    names of the nodes that may be reached only through WireGuard.
     """
 
     def __init__(
@@ -65,7 +66,9 @@ class NodeRoutes:
         layout_lock: asyncio.Lock,
         is_connected: Callable[[], bool],
         on_change: Callable[[], None],
+        encrypted_nodes: Callable[[], set[str]],
     ) -> None:
+        self._encrypted_nodes = encrypted_nodes
         self._peers = peers
         self._topology = topology
         self._pods = pods
@@ -125,7 +128,7 @@ class NodeRoutes:
             pod_numbers = self._pods.linked_pod_numbers(layout)
             try:
                 self.state, device_names = await in_thread(
-                    self._sync_kernel, layout, nodes, pod_numbers, overrides
+                    self._sync_kernel, layout, nodes, pod_numbers, overrides, self._encrypted_nodes()
                 )
             except OSError as error:
                 # For example, a device was deleted during the sync.
@@ -156,6 +159,7 @@ class NodeRoutes:
         nodes: list[wire.NodeNetwork],
         pod_numbers: list[int],
         overrides: RouteOverrides | None,
+        encrypted: set[str],
     ) -> tuple[RoutingState, set[str]]:
         """Does the blocking part of `sync`. Returns the new state, and the names of all devices."""
         names = layout.names
@@ -163,7 +167,7 @@ class NodeRoutes:
             # `snapshot.links` has the network devices after the repair, by name.
             snapshot = device_repair.repair(kernel, layout, pod_numbers)
             state = self._peers.sync(
-                kernel, snapshot, layout, nodes, overrides, serves_host=self._serves_host
+                kernel, snapshot, layout, nodes, overrides, serves_host=self._serves_host, encrypted=encrypted
             )
         # slirp4netns drops tunnelled packets whose checksums were left to the network card.
         has_rootless_peer = any(node.is_rootless for node in nodes)

@@ -1,8 +1,9 @@
 """Writes the routes from this node to the pods of other nodes, and maintains the VXLAN tunnel device.
 
 A node on the same Ethernet link is reached by a direct route, as with flannel's host-gw. Any other node is
-reached through the tunnel. The subpackage `routing.paths` sends test packets ("probes") to other nodes. If
-they do not get through, it asks for the tunnel or a lower MTU (`RouteOverride`). `node_routes.py` calls
+reached through the tunnel. A node to which traffic must be encrypted is instead reached through the mesh's
+WireGuard device, or not at all. The subpackage `routing.paths` sends test packets ("probes") to other nodes.
+If they do not get through, it asks for the tunnel or a lower MTU (`RouteOverride`). `node_routes.py` calls
 `PeerRoutes.sync` after each relevant change.
 
 A node's gateway address is its own address in its pod CIDR, and its gateway device is the network device that
@@ -15,7 +16,7 @@ family's `node_cidr` is this node's pod CIDR, and its `cluster_cidr` is that of 
 `wire.NodeNetwork` is the control plane's protobuf message with one node's address and pod CIDRs.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import field
 from functools import lru_cache
 from ipaddress import ip_network
@@ -26,6 +27,7 @@ from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.linux.rtnetlink import (
     BLACKHOLE,
     LOCAL,
+    MAIN_TABLE,
     ORCHESTRA_PROTOCOL,
     Link,
     Neighbour,
@@ -78,6 +80,8 @@ class PeerPath(NamedTuple):
     can_route_directly: bool
     # The MTU of the tunnel device if the route uses it, and otherwise of the device that leads to `address`.
     mtu: int
+    # Whether the path leads through the WireGuard device, and must never use a direct route or VXLAN.
+    is_encrypted: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +92,8 @@ class RoutingState:
     uses_direct_routes: bool = False
     # Whether any node is reached through the tunnel.
     uses_tunnel: bool = False
+    # Whether any node is reached through WireGuard.
+    uses_wireguard: bool = False
     # The sorted names of the nodes to whose pods there is no route.
     unroutable_nodes: tuple[str, ...] = ()
     # The MTU that new pods get. It is small enough for the routes to all other nodes.
@@ -128,6 +134,7 @@ class PeerRoutes:
         overrides: RouteOverrides | None = None,
         *,
         serves_host: bool,
+        encrypted: Collection[str] = (),
     ) -> RoutingState:
         """Sets the routes and the tunnel for these nodes, and returns how each node is reached.
 
@@ -135,11 +142,12 @@ class PeerRoutes:
         the node agent. The call blocks. Raises: OSError.
 
         `serves_host` means that this node's nftables rules serve cluster IPs for the machine's programs that
-        run outside of pods. If several nodes share a machine, it is true for one of them.
+        run outside of pods. If several nodes share a machine, it is true for one of them. `encrypted` has the
+        names of the nodes to which traffic must be encrypted.
         """
         links = {link.ifindex: link for link in snapshot.links.values()}
         metric = layout.names.route_metric
-        paths, unroutable, has_local_peer = self._look_up_peers(kernel, layout, links, nodes)
+        paths, unroutable, has_local_peer = self._look_up_peers(kernel, layout, links, nodes, encrypted)
         if overrides is None:
             overrides = _overrides_in_kernel(snapshot, layout, paths)
         gateway_link = kernel.link(layout.names.gateway_device).ifindex
@@ -148,11 +156,20 @@ class PeerRoutes:
         # The usable MTU of each path that gets a route.
         path_mtus = []
         uses_direct_routes = has_local_peer
+        # The MTU of the WireGuard device, once for each route through it.
+        encrypted_mtus = []
         for path, link in paths:
             if link is None:
                 continue
             override = overrides.get(path.pod_cidr, RouteOverride())
-            if path.can_route_directly and not override.use_tunnel:
+            if path.is_encrypted:
+                # The machine's own packets get the gateway address as their source, as with VXLAN.
+                source = next(
+                    each.gateway for each in layout.families if each.version == path.pod_cidr.version
+                )
+                wanted.add(Route(path.pod_cidr, link.ifindex, source=source, metric=metric, mtu=override.mtu))
+                encrypted_mtus.append(link.mtu)
+            elif path.can_route_directly and not override.use_tunnel:
                 wanted.add(Route(path.pod_cidr, link.ifindex, path.address, metric=metric, mtu=override.mtu))
                 path_mtus.append(link.mtu)
                 uses_direct_routes = True
@@ -181,8 +198,9 @@ class PeerRoutes:
         return RoutingState(
             uses_direct_routes=uses_direct_routes,
             uses_tunnel=bool(tunnelled),
+            uses_wireguard=bool(encrypted_mtus),
             unroutable_nodes=tuple(sorted(set(unroutable))),
-            mtu=max(min([tunnel_mtu, *lowered_mtus]), mtu_min),
+            mtu=max(min([tunnel_mtu, *encrypted_mtus, *lowered_mtus]), mtu_min),
             error=tunnel_error,
             paths=paths_by_cidr,
             overrides=overrides,
@@ -194,7 +212,11 @@ class PeerRoutes:
         layout: NetworkLayout,
         links: Mapping[int, Link],
         nodes: Iterable[wire.NodeNetwork],
+        encrypted: Collection[str],
     ) -> _PeerLookup:
+        mesh_link = next((each for each in links.values() if each.name == layout.names.mesh_device), None)
+        if mesh_link is not None and not mesh_link.is_up:
+            mesh_link = None
         paths = []
         unroutable = []
         has_local_peer = False
@@ -205,6 +227,15 @@ class PeerRoutes:
                 continue
             if address is None:
                 unroutable.append(node.name)
+                continue
+            if node.name in encrypted:
+                # Without the device, the blackhole route of the cluster's CIDR drops the packets.
+                if mesh_link is None:
+                    unroutable.append(node.name)
+                mtu = mesh_link.mtu if mesh_link is not None else _IPV6_MTU_MIN
+                for pod_cidr in pod_cidrs:
+                    path = PeerPath(node.name, address, pod_cidrs[0], pod_cidr, False, mtu, is_encrypted=True)
+                    paths.append((path, mesh_link))
                 continue
             # The lookup is that of `ip route get`. LOCAL means that the address belongs to this machine.
             hop = kernel.next_hop(address)
@@ -392,7 +423,8 @@ def _replace_routes(
         # In IPv6, the kernel lists a blackhole route with the loopback device.
         route._replace(link=0) if route.kind == BLACKHOLE else route
         for route in present
-        if route.protocol == ORCHESTRA_PROTOCOL and (route.metric == metric or route.link == gateway_link)
+        if (route.protocol, route.table) == (ORCHESTRA_PROTOCOL, MAIN_TABLE)
+        and (route.metric == metric or route.link == gateway_link)
     }
     for route in wanted - own_routes:
         kernel.set_route(route)

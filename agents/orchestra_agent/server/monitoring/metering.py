@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
     from orchestra_agent.masters.identity.node_identity import NodeIdentity
     from orchestra_agent.network.ingress.loader import IngressLoader
+    from orchestra_agent.network.node_network import NodeNetwork
     from orchestra_agent.pods.context import WorkerContext
     from orchestra_agent.pods.managers.evictions import EvictionManager
     from orchestra_agent.pods.registry import PodRegistry
@@ -54,6 +55,7 @@ class MeteredParts(Protocol):
     evictions: "EvictionManager"
     identity: "NodeIdentity"
     ingress: "IngressLoader"
+    network: "NodeNetwork"
     pod_meter: "PodMeter"
     registry: "PodRegistry"
 
@@ -149,6 +151,8 @@ class PodMeter:
                 report.sockets.extend(await sockets_of(parts.registry, request.sockets_of))
             elif request.volumes:
                 report.volumes.extend(await self.volumes.usage_of(request.volumes))
+            elif request.mesh:
+                report.mesh = parts.network.mesh.state()
             elif request.HasField("routes"):
                 monitor = parts.ingress.monitor
                 report.routes.CopyFrom(monitor.report(request.routes) if monitor else wire.RouteReport())

@@ -27,7 +27,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from orchestra.base.records import dataclass
-from orchestra.linux.ip import IpNetwork
+from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.objects.pods.path_faults import PathFault
 from orchestra_agent.network.routing.paths.health import PathHealth, PathSample
 from orchestra_agent.network.routing.paths.prober import PathProber, SentProbe
@@ -39,6 +39,8 @@ _TICK_SECONDS: Final = 1.0
 _PATHS_PER_TICK = 4
 _NEW_PATHS_PER_TICK = 20
 _CONCURRENT_DIAGNOSES_MAX: Final = 8
+# An encrypted path may use a metered connection, so only one in this many of its routine probes is full-size.
+_FULL_SIZE_EVERY: Final = 30
 # `probe_now` probes at most this many paths, and further calls are then ignored for this time.
 _URGENT_PATHS_MAX = 64
 _URGENT_PAUSE_SECONDS = 2.0
@@ -71,6 +73,8 @@ class _PathState:
     # does not set this to False, but the diagnosis that follows can.
     is_replying: bool | None = None
     has_ever_replied: bool = False
+    # How many times the path has had its turn for routine probes.
+    routine_probes: int = 0
     # Whether routine probes are AGENT_PING instead of KERNEL_PING. Both are ICMP echo requests. Only the
     # other node's kernel answers a KERNEL_PING. An AGENT_PING also gets a reply from that node's agent, so it
     # works even if the kernel is set to ignore pings.
@@ -81,6 +85,11 @@ class _PathState:
     was_ready: bool = False
     # Until this time, the other node counts as one that sends packets but receives none; 0 if it does not.
     send_only_until: float = 0.0
+
+
+def _identity(path: PeerPath) -> tuple[str, Ip, bool]:
+    """Returns the properties after whose change the earlier results of a path do not apply."""
+    return path.node, path.address, path.is_encrypted
 
 
 class PathChecks:
@@ -122,7 +131,7 @@ class PathChecks:
         self._states = {}
         for cidr, path in paths.items():
             state = before.get(cidr)
-            if state is None or (state.path.node, state.path.address) != (path.node, path.address):
+            if state is None or _identity(state.path) != _identity(path):
                 state = _PathState(path)
                 # The random delay keeps the nodes of a large cluster from all probing a new node at once.
                 self._first_probe_at[cidr] = now + self._rng.uniform(0, len(paths) / _NEW_PATHS_PER_TICK)
@@ -214,6 +223,10 @@ class PathChecks:
         """
         path = state.path
         kind = ProbeKind.AGENT_PING if state.needs_agent_ping else ProbeKind.KERNEL_PING
+        state.routine_probes += 1
+        if path.is_encrypted and state.routine_probes % _FULL_SIZE_EVERY != 1:
+            small = self.prober.send(path, kind)
+            return small, small
         mtu = self._current_mtu(path)
         regular = self.prober.send(path, kind, mtu)
         full_size = self.prober.send(path, kind, path.mtu) if mtu < path.mtu else regular
@@ -317,7 +330,7 @@ class PathChecks:
         if sample.loses_large_packets:
             has_no_usable_mtu = await self._lower_mtu(state)
         if state.health is None:
-            state.health = PathHealth(path.node)
+            state.health = PathHealth(path.node, is_encrypted=path.is_encrypted)
         health = state.health
         before = (health.fault, state.send_only_until)
         now = asyncio.get_running_loop().time()

@@ -68,7 +68,8 @@ class PathSample:
 class PathHealth:
     """The recent samples of the path to the node named `peer`, and the fault that they show."""
 
-    def __init__(self, peer: str) -> None:
+    def __init__(self, peer: str, *, is_encrypted: bool = False) -> None:
+        self._is_encrypted = is_encrypted
         self._peer = peer
         self.fault: PathFault | None = None
         # How many of the latest samples in a row were silent.
@@ -111,7 +112,9 @@ class PathHealth:
         self._is_one_way |= sample.is_one_way
         if self.silent_samples < _SILENT_SAMPLES_FOR_FAULT:
             return
-        if sample.node_address_replies >= _PACKETS_MIN:
+        if self._is_encrypted:
+            self.fault = PathFault(PathFaultType.NoEncryptedPath, self._peer)
+        elif sample.node_address_replies >= _PACKETS_MIN:
             # The other node is up, but its pod CIDR is unreachable. If the tunnel is the only way there, the
             # tunnel is blocked. Otherwise, the network is assumed to drop packets with pod IP addresses.
             kind = PathFaultType.PodAddressesDropped if can_route_directly else PathFaultType.TunnelBlocked

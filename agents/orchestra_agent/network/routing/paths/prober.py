@@ -107,6 +107,9 @@ class PathProber:
         path = self._paths.get(sender)
         if path is None or self.transport is None:
             return
+        # A node that has not learned yet that the path is encrypted must not get a reply through VXLAN.
+        if path.is_encrypted and probe.kind is not ProbeKind.AGENT_PING:
+            return
         self._probes_received[path.node] += 1
         if probe.kind is ProbeKind.USE_TUNNEL:
             self._on_tunnel_request(path)
@@ -144,19 +147,25 @@ class PathProber:
         self.forget(probes)
 
     async def quick_check(self, paths: Sequence[PeerPath]) -> list[bool]:
-        """Returns for each path whether it replies within a quarter of a second."""
+        """Returns for each path whether it replies within a quarter of a second.
+
+        An encrypted path may cross the internet, and so has about a second.
+        """
+        is_far = any(path.is_encrypted for path in paths)
         rounds = []
         for _ in range(_REPEATS):
             rounds.append([self.send(path, ProbeKind.AGENT_PING) for path in paths])
             await asyncio.sleep(_QUICK_ROUND_SECONDS)
-        await self._wait_for_replies([sent for each in rounds for sent in each], _QUICK_TIMEOUT_SECONDS)
+        timeout_seconds = _REPLY_TIMEOUT_SECONDS if is_far else _QUICK_TIMEOUT_SECONDS
+        await self._wait_for_replies([sent for each in rounds for sent in each], timeout_seconds)
         return [any(sent.is_answered for sent in of_path) for of_path in zip(*rounds, strict=True)]
 
     async def sample(self, path: PeerPath, mtu: int) -> PathSample:
         """Probes a path for about two seconds.
 
         Each round sends a small AGENT_PING. Every second round sends more: if a small one has been answered,
-        an AGENT_PING of `mtu` bytes, and otherwise a TUNNEL_PING and a NODE_ADDRESS_PING.
+        an AGENT_PING of `mtu` bytes, and otherwise a TUNNEL_PING and a NODE_ADDRESS_PING. An encrypted path
+        gets neither of these two, because they would travel in plaintext.
         """
         received_before = self._probes_received[path.node]
         routed: list[SentProbe] = []
@@ -170,7 +179,7 @@ class PathProber:
                 continue
             if any(each.is_answered for each in routed):
                 large.append(self.send(path, ProbeKind.AGENT_PING, mtu))
-            else:
+            elif not path.is_encrypted:
                 through_tunnel.append(self.send(path, ProbeKind.TUNNEL_PING))
                 to_node_address.append(self.send(path, ProbeKind.NODE_ADDRESS_PING))
         await self._wait_for_replies([*routed, *large, *through_tunnel, *to_node_address])

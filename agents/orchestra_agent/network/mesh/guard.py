@@ -1,0 +1,105 @@
+"""Generates the nftables table that keeps traffic which is meant to be encrypted off all other devices.
+
+The routes already send such packets into WireGuard. The table also drops them if another program has removed
+a route or a routing rule, and it drops plaintext packets that claim to come from an encrypted peer. This
+module does no I/O. `node_mesh.py` commits the commands.
+"""
+
+from collections.abc import Iterable
+from ipaddress import collapse_addresses, ip_network
+from typing import Final
+
+from orchestra.linux.ip import IpNetwork
+from orchestra.objects.network.sites import MESH_PORT
+from orchestra_agent.network.addressing.layout import POD_DEVICE_PREFIX, KernelNames
+from orchestra_agent.network.mesh.members import MeshPlan
+from orchestra_agent.network.mesh.routes import SSH_PORT
+
+# The UDP port on which agents exchange probes, inside the tunnel.
+PROBE_PORT: Final = 7073
+# A chain that has rules whenever the table is intact.
+CHAIN: Final = "leaving"
+
+
+def guard_commands(names: KernelNames, plan: MeshPlan) -> list[str]:
+    """Returns the nft commands that replace the table."""
+    device = f'"{names.mesh_device}"'
+    machines = map(ip_network, plan.private_addresses | plan.public_addresses | plan.same_site_addresses)
+    tcp_ports = ", ".join(map(str, dict.fromkeys((SSH_PORT, *plan.control_ports))))
+    table = f"""table inet {names.mesh_table} {{
+    # The addresses that exist only behind the tunnel.
+    {_sets("encrypted", (plan.cidr, *plan.encrypted_cidrs))}
+    # The own addresses of the machines to which traffic is encrypted.
+    {_sets("machines", machines)}
+    # The addresses that only the tunnel and this machine may reach.
+    {_sets("closed", (plan.cidr, *plan.closed_cidrs))}
+    # This chain runs before connection tracking.
+    chain arriving {{
+        type filter hook prerouting priority -300;
+        iifname {device} goto from_mesh
+        iifname "lo" return
+        iifname "{POD_DEVICE_PREFIX}*" return
+        ip saddr @encrypted4 drop
+        ip6 saddr @encrypted6 drop
+        ip daddr @closed4 drop
+        ip6 daddr @closed6 drop
+    }}
+    # A relay passes packets on unchanged, and may get them in the middle of a connection.
+    chain from_mesh {{
+        fib daddr oifname {device} notrack
+    }}
+    chain forwarded {{
+        type filter hook forward priority 0;
+        # Other nodes must not use this one as a router into its LAN or to the internet.
+        iifname {device} oifname != "orch*" ct state new ct status & dnat == 0 drop
+        # Only agents exchange probes.
+        ip daddr {plan.cidr} udp dport {PROBE_PORT} drop
+    }}
+    chain {CHAIN} {{
+        type filter hook postrouting priority 0;
+        oifname {device} return
+        oifname "lo" return
+        oifname "{POD_DEVICE_PREFIX}*" return
+        ip daddr @encrypted4 drop
+        ip6 daddr @encrypted6 drop
+        ip daddr @machines4 goto to_machine
+        ip6 daddr @machines6 goto to_machine
+    }}
+    # These are the exemptions of routes.py, and neighbour discovery.
+    chain to_machine {{
+        udp sport {MESH_PORT} return
+        tcp dport {{ {tcp_ports} }} return
+        tcp sport {{ {tcp_ports} }} return
+        icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }} return
+        drop
+    }}
+    }}"""
+    # Deleting a table that does not exist is an error, so it is added first.
+    return [f"add table inet {names.mesh_table}", f"delete table inet {names.mesh_table}", table]
+
+
+def firewall_matches(names: KernelNames) -> dict[str, list[str]]:
+    """Returns the packets that an iptables firewall has to accept for the mesh, by its built-in chain."""
+    device = names.mesh_device
+    wireguard = f"-p udp -m udp --dport {MESH_PORT}"
+    return {
+        "INPUT": [wireguard, f"-i {device} -p udp -m udp --dport {PROBE_PORT}"],
+        # Relayed packets, and those from pods to other machines' addresses and back.
+        "FORWARD": [f"-o {device}"],
+        "OUTPUT": [f"-p udp -m udp --sport {MESH_PORT}", f"-o {device}"],
+    }
+
+
+def _sets(name: str, networks: Iterable[IpNetwork]) -> str:
+    """Declares the sets NAME4 and NAME6."""
+    listed = list(networks)
+    # nft rejects intervals that overlap.
+    by_version = {
+        4: list(map(str, collapse_addresses(each for each in listed if each.version == 4))),
+        6: list(map(str, collapse_addresses(each for each in listed if each.version == 6))),
+    }
+    declarations = []
+    for version, elements in by_version.items():
+        content = f"elements = {{ {', '.join(elements)} }};" if elements else ""
+        declarations.append(f"set {name}{version} {{ type ipv{version}_addr; flags interval; {content} }}")
+    return "\n".join(declarations)

@@ -1,0 +1,330 @@
+"""Keeps this node's WireGuard device, routes and keys in their desired state, and exchanges the probes.
+
+`loader.py` creates a `NodeMesh` once the cluster has a mesh. The decisions are made elsewhere: `members.py`
+derives the plan, `paths.py` chooses the paths, and `keys.py` says when to rotate. Everything is left in the
+kernel when the agent exits, so pods stay connected while it restarts.
+"""
+
+import asyncio
+import contextlib
+import random
+import time
+from collections.abc import Callable
+from ipaddress import IPv4Address, ip_interface
+from typing import Final
+
+from orchestra.aio.waiting import in_thread
+from orchestra.base.log import get_logger
+from orchestra.linux import netlink, rtnetlink
+from orchestra.linux.routing_rules import RULE_CHANGES
+from orchestra.linux.rtnetlink import Rtnetlink
+from orchestra.linux.wireguard import OVERHEAD_BYTES, peer_changes
+from orchestra.objects.network.sites import MESH_PORT
+from orchestra.pb import mesh_v1_pb2 as pb
+from orchestra_agent.network import devices
+from orchestra_agent.network.addressing.layout import KernelNames
+from orchestra_agent.network.addressing.topology import Topology
+from orchestra_agent.network.mesh import guard, keys, routes
+from orchestra_agent.network.mesh.device import WireGuardDevice
+from orchestra_agent.network.mesh.members import MeshPlan, nodes_on_mesh_address, plan_mesh
+from orchestra_agent.network.mesh.paths import PathFinder
+from orchestra_agent.network.mesh.probe_socket import ProbeSocket
+from orchestra_agent.network.netfilter import nftables
+from orchestra_agent.node.address import NodeAddress, is_assigned
+from orchestra_agent.settings import AgentSettings
+
+log = get_logger("agent.mesh")
+
+# A setup that has failed is repeated after this time.
+_RETRY_SECONDS: Final = 5.0
+# The least time between two repairs. It batches the kernel's notifications, which each new pod causes too.
+_REPAIR_PAUSE_SECONDS: Final = 1.0
+# A rotation waits until the masters have had the node's next key for this long, so that all nodes have it.
+_KEY_PROPAGATION_SECONDS: Final = 5.0
+# The announcement of a rotation gets no reply, so it is sent this many times, with this pause after each.
+_ANNOUNCEMENTS: Final = 3
+_ANNOUNCEMENT_PAUSE_SECONDS: Final = 0.02
+# Packets on the internet have at most this size, whatever the MTU of the machine's own network is.
+_ETHERNET_MTU: Final = 1500
+# The kernel turns IPv6 off on a device whose MTU is smaller than this.
+_IPV6_MTU_MIN: Final = 1280
+
+
+class NodeMesh:
+    """The mesh on one node. Call `configure` after each change, and `run` in the background.
+
+    `on_change` is called when `error` or `public_keys` has changed.
+    """
+
+    def __init__(
+        self,
+        settings: AgentSettings,
+        names: KernelNames,
+        topology: Topology,
+        address: NodeAddress,
+        on_change: Callable[[], None],
+    ) -> None:
+        self._settings = settings
+        self._names = names
+        self._topology = topology
+        self._address = address
+        self._on_change = on_change
+        self._device = WireGuardDevice(names.mesh_device, MESH_PORT)
+        # The masters' latest message.
+        self._mesh = pb.Mesh()
+        # None until they have been loaded.
+        self._keys: keys.NodeKeys | None = None
+        # Since when the masters' message has these keys, by the event loop's clock; None if it has others.
+        self._keys_published_at: float | None = None
+        # None while this node is not a member.
+        self._finder: PathFinder | None = None
+        # The socket, with the ifindex and the address to which it is bound. None without a working device.
+        self._socket: ProbeSocket | None = None
+        self._socket_binding = (0, IPv4Address(0))
+        # The commands that have created the present nftables table.
+        self._guard_commands: list[str] = []
+        # Why the node has no working WireGuard device; "" if it has one, or is not a member.
+        self.error = ""
+        # Held while anything in the kernel is changed.
+        self._lock = asyncio.Lock()
+        self._step_needed = asyncio.Event()
+        self._repair_needed = asyncio.Event()
+
+    @property
+    def public_keys(self) -> bytes:
+        """The value for `Uplink.mesh_keys`."""
+        return self._keys.public.SerializeToString() if self._keys is not None else b""
+
+    @property
+    def nodes_on_mesh_address(self) -> set[str]:
+        """The names of the nodes whose InternalIP is their mesh address."""
+        return nodes_on_mesh_address(self._mesh)
+
+    def state(self) -> bytes:
+        """Returns the encoded `NodeState`, or b"" if this node is not a member."""
+        from orchestra_agent.network.mesh.path_report import describe_paths
+
+        if self._finder is None:
+            return b""
+        state = pb.NodeState(error=self.error, key_since=self._keys.since if self._keys else 0)
+        if not self.error:
+            state.implementation = (
+                pb.NodeState.IMPLEMENTATION_KERNEL
+                if self._device.is_in_kernel
+                else pb.NodeState.IMPLEMENTATION_USERSPACE
+            )
+        state.paths.extend(describe_paths(self._finder, bool(self._settings.public_address)))
+        if self.error:
+            for path in state.paths:
+                path.problem = f"{self._settings.name} has no WireGuard device: {self.error}"
+        return state.SerializeToString()
+
+    async def configure(self, mesh: pb.Mesh) -> None:
+        """Applies the masters' message, the topology and the machine's address. An empty message ends it.
+
+        A failure is stored in `error`, and `run` retries.
+        """
+        async with self._lock:
+            self._mesh = mesh
+            await self._sync()
+        self._step_needed.set()
+
+    async def run(self) -> None:
+        """Probes, follows the results, and repairs what other programs change, until it is cancelled."""
+        groups = rtnetlink.LINK_CHANGES | rtnetlink.ADDRESS_CHANGES | rtnetlink.ROUTE_CHANGES | RULE_CHANGES
+        with netlink.notifications(netlink.ROUTE, groups, self._on_notification):
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._repair())
+                await self._follow_paths()
+
+    def close(self) -> None:
+        """Closes the probe socket. The device keeps working."""
+        if self._socket is not None:
+            self._socket.close()
+            self._socket = None
+
+    # -- the device, the routes and the nftables table ---------------------------------------------
+
+    def _on_notification(self, message: bytes) -> None:
+        if not rtnetlink.is_about_virtual_ip(message):
+            self._repair_needed.set()
+
+    async def _repair(self) -> None:
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(_RETRY_SECONDS if self.error else None):
+                    await self._repair_needed.wait()
+            self._repair_needed.clear()
+            async with self._lock:
+                await self._sync()
+            self._step_needed.set()
+            await asyncio.sleep(_REPAIR_PAUSE_SECONDS)
+
+    async def _sync(self) -> None:
+        """Brings everything to the desired state. The caller holds `_lock`."""
+        before = (self.error, self.public_keys)
+        try:
+            interface = ip_interface(self._address.uplink.interface or self._address.local)
+            plan = plan_mesh(self._mesh, self._settings.name, self._topology, interface)
+            if plan is None:
+                await self._leave()
+            else:
+                await self._set_up(plan)
+            self.error = ""
+        except (OSError, ValueError) as error:
+            self.error = str(error)
+            self.close()
+        if self.error and self.error != before[0]:
+            log.warning("cannot set up WireGuard: traffic that needs encryption is dropped", why=self.error)
+            self._repair_needed.set()
+        if (self.error, self.public_keys) != before:
+            self._on_change()
+
+    async def _leave(self) -> None:
+        if self._finder is not None or self._address.mesh_address:
+            self.close()
+            await self._address.use_mesh_address("")
+            await in_thread(devices.remove_mesh, self._names)
+            self._finder = None
+            self._guard_commands = []
+
+    async def _set_up(self, plan: MeshPlan) -> None:
+        now = asyncio.get_running_loop().time()
+        if self._finder is None:
+            self._finder = PathFinder(plan, now, random.Random())
+        elif plan != self._finder.plan:
+            if plan.local_address != self._finder.plan.local_address:
+                self._finder.probe_all(now)
+            self._finder.set_plan(plan, now)
+        finder = self._finder
+        link = 0
+        try:
+            if self._keys is None:
+                self._keys = await in_thread(keys.load_or_create, self._settings.data_dir)
+            link = await in_thread(self._ensure_device, plan, self._keys.current.private)
+        finally:
+            # Without a device, the routes and the table drop the packets that would need it.
+            await in_thread(self._write_routes, plan, link)
+        if self._socket is None or self._socket_binding != (link, plan.probe_address):
+            self.close()
+            self._socket = ProbeSocket(self._device.name, plan.probe_address, self._on_probe)
+            self._socket_binding = (link, plan.probe_address)
+            finder.adopt(await in_thread(self._device.read))
+        await self._apply_paths(finder)
+        await self._address.use_mesh_address(str(plan.address) if plan.uses_mesh_address else "")
+
+    def _ensure_device(self, plan: MeshPlan, private_key: bytes) -> int:
+        """Creates or repairs the device, and returns its ifindex. Blocks. Raises: OSError."""
+        with Rtnetlink() as kernel:
+            assigned = kernel.assigned_addresses()
+            uplinks = [kernel.link(each.link).mtu for each in assigned if each.ip == plan.local_address]
+            for each in assigned:
+                if each.ip not in plan.cidr or each.ip in (plan.address, plan.probe_address):
+                    continue
+                name = kernel.link(each.link).name
+                if name != self._device.name:
+                    raise OSError(f"the mesh's range {plan.cidr} overlaps the address {each.ip} of {name}")
+                # The node has been given another mesh address.
+                kernel.delete_link(name)
+                break
+        mtu = max(min([_ETHERNET_MTU, *uplinks]) - OVERHEAD_BYTES, _IPV6_MTU_MIN)
+        # Masquerading uses the device's first address, which must not be the probe address.
+        link = self._device.ensure(private_key, (plan.address, plan.probe_address), mtu)
+        # A relay forwards packets even while it has no pod network, and sends them out of the same device.
+        devices.ensure_sysctl(f"ipv4/conf/{link.name}/forwarding", 1)
+        devices.ensure_sysctl(f"ipv4/conf/{link.name}/send_redirects", 0)
+        return link.ifindex
+
+    def _write_routes(self, plan: MeshPlan, link: int) -> None:
+        """Writes the nftables table and the routes. Blocks. Raises: OSError."""
+        if not is_assigned(str(plan.local_address)):
+            # A route cannot have a source address that the machine lacks.
+            plan = plan._replace(local_address=plan.address)
+        routes.sync_routes(self._names, plan, link)
+        commands = guard.guard_commands(self._names, plan)
+        if commands != self._guard_commands or not self._has_guard():
+            nftables.commit(commands)
+            self._guard_commands = commands
+
+    def _has_guard(self) -> bool:
+        return nftables.has_rules(0, self._names.mesh_table, guard.CHAIN)
+
+    # -- paths and keys ----------------------------------------------------------------------------
+
+    def _on_probe(self, sender: IPv4Address, probe: pb.Probe) -> None:
+        if self._finder is None or self._socket is None:
+            return
+        reply, has_changed = self._finder.on_probe(sender, probe, asyncio.get_running_loop().time())
+        if reply is not None:
+            self._socket.send(sender, reply)
+        if has_changed:
+            self._step_needed.set()
+
+    async def _follow_paths(self) -> None:
+        loop = asyncio.get_running_loop()
+        while True:
+            self._step_needed.clear()
+            async with self._lock:
+                try:
+                    await self._step()
+                except OSError as error:
+                    # For example, wireguard-go has died.
+                    log.info("cannot update the WireGuard device", why=error)
+                    self.close()
+                    self._repair_needed.set()
+            while not self._step_needed.is_set():
+                finder = self._finder if self._socket is not None else None
+                due_at = finder.next_step_at(loop.time()) if finder is not None else None
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout_at(due_at):
+                        await self._step_needed.wait()
+                # A reply has usually postponed the repetition of its probe meanwhile.
+                if finder is None or finder.is_step_due(loop.time()):
+                    break
+
+    async def _step(self) -> None:
+        finder = self._finder
+        if finder is None or self._socket is None:
+            return
+        await self._rotate_if_due(finder, self._socket)
+        await self._apply_paths(finder)
+        # Sending comes last, so that the time of the other work does not count as latency.
+        for receiver, probe in finder.due_probes(asyncio.get_running_loop().time()):
+            self._socket.send(receiver, probe)
+
+    async def _apply_paths(self, finder: PathFinder) -> None:
+        state, has_guard = await in_thread(lambda: (self._device.read(), self._has_guard()))
+        wanted = finder.wanted_peers(state, asyncio.get_running_loop().time())
+        if peer_changes(state.peers, wanted):
+            await in_thread(self._device.set_peers, wanted, state)
+        if not has_guard:
+            self._repair_needed.set()
+
+    async def _rotate_if_due(self, finder: PathFinder, probes: ProbeSocket) -> None:
+        assert self._keys is not None, "there is no socket without keys"
+        now = asyncio.get_running_loop().time()
+        data_dir = self._settings.data_dir
+        generation = self._mesh.key_generation
+        if self._keys.generation is None:
+            self._keys = await in_thread(keys.save, data_dir, self._keys._replace(generation=generation))
+        own = next(member for member in self._mesh.members if member.name == self._settings.name)
+        if own.keys.next != self._keys.next.public:
+            self._keys_published_at = None
+            return
+        if self._keys_published_at is None:
+            self._keys_published_at = now
+        reaches_all = all(route.works for route in finder.routes.values())
+        if now - self._keys_published_at < _KEY_PROPAGATION_SECONDS or not keys.is_rotation_due(
+            self._keys, generation, time.time(), reaches_all
+        ):
+            return
+        self._keys = await in_thread(keys.rotate, data_dir, self._keys, generation)
+        for _ in range(_ANNOUNCEMENTS):
+            for peer in finder.plan.peers:
+                probes.send(peer.probe_address, pb.Probe(new_key=self._keys.current.public))
+            await asyncio.sleep(_ANNOUNCEMENT_PAUSE_SECONDS)
+        await in_thread(self._ensure_device, finder.plan, self._keys.current.private)
+        # The probes make WireGuard start the handshakes with the new key.
+        finder.probe_all(asyncio.get_running_loop().time())
+        log.info("rotated the node's WireGuard key")
+        self._on_change()

@@ -1,0 +1,64 @@
+"""Describes the network to which this machine is connected. The masters derive the node's site from that.
+
+`address.py` calls `describe` whenever it looks for the node's address, and so does the command that asks for
+an invitation to the mesh.
+"""
+
+import contextlib
+import socket
+import time
+from ipaddress import IPv4Address, ip_address
+from typing import Final
+
+from orchestra.linux.rtnetlink import Rtnetlink
+from orchestra.pb import agent_v1_pb2 as wire
+
+# An address in a range for documentation, which only a default route leads to. Nothing is sent to it.
+_OUTSIDE: Final = IPv4Address("192.0.2.255")
+_DISCARD_PORT: Final = 9
+# How often the ARP table is read while the router's entry is being resolved, and the pause before each read.
+_RESOLVE_READS: Final = 10
+_RESOLVE_PAUSE_SECONDS: Final = 0.02
+
+
+def describe(address: str, public_address: str = "", *, resolve: bool = True) -> wire.Uplink:
+    """Returns the uplink of the machine's own IP address `address`. It blocks.
+
+    With `resolve`, it makes the kernel look up the router's MAC address if that is not in the ARP table.
+    """
+    ip = ip_address(address)
+    uplink = wire.Uplink(interface=f"{ip}/{ip.max_prefixlen}", public_address=public_address)
+    if ip.is_loopback:
+        return uplink
+    # Some sandboxes have no netlink. The masters then decide by the address of the node's connection.
+    with contextlib.suppress(OSError), Rtnetlink() as kernel:
+        own = next((each for each in kernel.assigned_addresses() if each.ip == ip), None)
+        if own is None:
+            return uplink
+        uplink.interface = f"{ip}/{own.prefix_length}"
+        hop = kernel.next_hop(_OUTSIDE)
+        if hop is not None and hop.link == own.link and hop.router is not None:
+            router = str(hop.router)
+            uplink.router_mac = _mac_of(router) or (_resolve(router) if resolve else b"")
+    return uplink
+
+
+def _mac_of(neighbour: str) -> bytes:
+    with open("/proc/thread-self/net/arp") as table:
+        for line in table:
+            host, _, _, mac, *_ = line.split()
+            # An entry that is not resolved has only zeros.
+            if host == neighbour and mac.strip("0:"):
+                return bytes.fromhex(mac.replace(":", ""))
+    return b""
+
+
+def _resolve(neighbour: str) -> bytes:
+    # The kernel sends an ARP request before it sends the datagram.
+    with socket.socket(type=socket.SOCK_DGRAM) as sock:
+        sock.sendto(b"", (neighbour, _DISCARD_PORT))
+    for _ in range(_RESOLVE_READS):
+        time.sleep(_RESOLVE_PAUSE_SECONDS)
+        if mac := _mac_of(neighbour):
+            return mac
+    return b""
