@@ -5,10 +5,8 @@ The mesh is the WireGuard network that connects the sites. `mesh_v1.proto` has i
 """
 
 from functools import cache
-from ipaddress import ip_address, ip_network
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from typing import Final
-
-from orchestra.linux.ip import Ip, IpNetwork
 
 # The Node label that names the node's site.
 SITE_LABEL: Final = "orchestra.dev/site"
@@ -24,20 +22,21 @@ MESH_PORT: Final = 7072
 # The most machines in a mesh. Each of them has a tunnel to all others.
 MESH_MEMBERS_MAX: Final = 500
 
-# `Ip.is_private` cannot be used: it omits carrier-grade NAT, and includes the ranges for documentation.
+# The `is_private` of `ipaddress` cannot be used: it omits carrier-grade NAT, and includes the ranges for
+# documentation.
 _PRIVATE_RANGES: Final = (
     "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "127.0.0.0/8", "169.254.0.0/16",
     "fc00::/7", "fe80::/10", "::1/128",
 )  # fmt: skip
 
 
-def is_private(ip: Ip) -> bool:
+def is_private(ip: IPv4Address | IPv6Address) -> bool:
     """Returns whether an address belongs to a range that the internet does not route."""
     return any(ip in each for each in _private_networks())
 
 
 @cache
-def _private_networks() -> list[IpNetwork]:
+def _private_networks() -> list[IPv4Network | IPv6Network]:
     return [ip_network(each) for each in _PRIVATE_RANGES]
 
 
@@ -67,3 +66,8 @@ def parse_endpoint(text: str) -> str:
     ):
         raise ValueError("must be an IP address with an optional port, such as 203.0.113.5:7072")
     return f"{ip}:{int(port)}" if ip.version == 4 else f"[{ip}]:{int(port)}"
+
+
+def public_host(public_address: str) -> str:
+    """Returns the IP address in a text that `parse_endpoint` accepts. Raises: ValueError."""
+    return parse_endpoint(public_address).rpartition(":")[0].strip("[]")

@@ -1,0 +1,148 @@
+"""Traffic that is meant to be encrypted never travels in plaintext, and only members get any through."""
+
+import os
+import signal
+import socket
+from contextlib import closing
+from pathlib import Path
+
+from scripts.site_network.capture import Capture
+from scripts.site_network.layout import Lan, PublicMachine
+from scripts.site_network.network import router_of
+from tests.integration.mesh.clusters import (
+    DATAGRAM_PORT,
+    PAYLOAD,
+    connected,
+    echo,
+    members,
+    sending_datagrams,
+    unencrypted,
+    wait_for_kinds,
+    wait_for_pods_to_connect,
+)
+from tests.integration.netns_cluster import until
+from tests.integration.sites_cluster import SitesCluster
+from tests.needs import needs_sites
+
+pytestmark = needs_sites
+
+
+def wireguard(cluster: SitesCluster, machine: str, field: str) -> str:
+    """Returns what the real `wg` shows about a machine's device. All machines share the control sockets."""
+    links = cluster.run(machine, "ip", "-brief", "link").split()
+    return cluster.run(machine, "wg", "show", next(each for each in links if each.startswith("orchw")), field)
+
+
+def kill_wireguard_go(cluster: SitesCluster, machine: str) -> None:
+    (pid,) = (
+        each
+        for each in cluster.network.processes(machine)
+        if Path(f"/proc/{each}/comm").read_text().startswith("wireguard")
+    )
+    os.kill(pid, signal.SIGKILL)
+    until(lambda: pid not in cluster.network.processes(machine))
+
+
+def test_the_link_between_sites_shows_nothing_of_the_pods_whatever_happens(tmp_path: Path):
+    with (
+        SitesCluster(tmp_path, [PublicMachine("vm"), Lan("home", ["pi"])]) as cluster,
+        cluster.network.capture("vm") as at_vm,
+        cluster.network.capture("home") as at_home,
+    ):
+        # The VM's pod is already running when the second site appears.
+        cluster.up(["vm"], ["vm"])
+        pods = cluster.run_pods("vm")
+        cluster.start_agent("pi")
+        pods |= cluster.run_pods("pi")
+        wait_for_pods_to_connect(cluster, pods)
+        with (
+            sending_datagrams(cluster, "pi", pods["vm"], cluster.network.address("vm")),
+            sending_datagrams(cluster, "vm", pods["pi"], cluster.network.address("pi")),
+            connected(cluster, "pi", pods["vm"]) as connection,
+        ):
+            echo(connection)
+
+            old_keys = {node: wireguard(cluster, node, "public-key").strip() for node in pods}
+            cluster.cli("mesh", "rotate-keys")
+            for node, other in (("vm", "pi"), ("pi", "vm")):
+                until(lambda node=node: wireguard(cluster, node, "public-key").strip() != old_keys[node])
+                until(lambda node=node, other=other: old_keys[node] not in wireguard(cluster, other, "peers"))
+            echo(connection)
+
+            # Without its agent, a node keeps its tunnel. If that ends too, nothing else takes its place.
+            cluster.stop("pi")
+            echo(connection)
+            kill_wireguard_go(cluster, "pi")
+            assert cluster.greeting("pi", pods["vm"]) == []
+            # systemd-networkd, for example, deletes the routing rules of other programs.
+            cluster.run("pi", "ip", "rule", "flush", "protocol", "79")
+            assert cluster.greeting("pi", cluster.network.address("vm"), 10250) == []
+            cluster.start_agent("pi")
+            echo(connection)
+
+            kill_wireguard_go(cluster, "vm")
+            echo(connection)
+
+            # The revoked machine cannot learn of that, and keeps sending with its key.
+            with cluster.in_pod("vm"):
+                receiver = socket.socket(type=socket.SOCK_DGRAM)
+            with receiver:
+                receiver.bind(("", DATAGRAM_PORT))
+                receiver.settimeout(30)
+                assert receiver.recv(100) == PAYLOAD
+            cluster.cli("revoke", "node/pi")
+            until(lambda: not wireguard(cluster, "vm", "peers").strip())
+            assert wireguard(cluster, "pi", "peers").strip()
+            assert cluster.greeting("pi", pods["vm"]) == cluster.greeting("vm", pods["pi"]) == []
+
+        for capture in (at_vm, at_home):
+            assert len(capture.packets()) > 100
+        assert unencrypted(at_home.packets()) == []
+        assert unencrypted(at_vm.packets()) == []
+
+
+def test_a_running_cluster_on_one_lan_switches_to_encryption_and_back(tmp_path: Path):
+    with SitesCluster(tmp_path, [Lan("home", ["pi1", "pi2"])]) as cluster:
+        cluster.up(["pi1"], ["pi1", "pi2"])
+        pods = cluster.run_pods("pi1", "pi2")
+        wait_for_pods_to_connect(cluster, pods)
+        assert members(cluster) == {}
+        assert not (tmp_path / "pi1" / "mesh").exists()
+
+        def is_visible_on_the_lan(connection: socket.socket) -> bool:
+            with cluster.network.entered("pi2"):
+                capture = Capture("eth0")
+            with closing(capture):
+                echo(connection)
+            return any(PAYLOAD in packet for packet in capture.packets())
+
+        with connected(cluster, "pi1", pods["pi2"]) as connection:
+            assert is_visible_on_the_lan(connection)
+            cluster.cli("mesh", "encrypt", "all")
+            wait_for_kinds(cluster, {("pi1", "pi2"): "lan"})
+            assert not is_visible_on_the_lan(connection)
+
+            # Another machine on the LAN, here the router, cannot inject packets for pods.
+            with cluster.in_pod("pi2"):
+                receiver = socket.socket(type=socket.SOCK_DGRAM)
+            router = router_of("home")
+            cluster.run(router, "ip", "route", "add", pods["pi2"], "via", cluster.network.address("pi2"))
+            with cluster.network.entered(router):
+                outsider = socket.socket(type=socket.SOCK_DGRAM)
+            with receiver, outsider:
+                receiver.bind(("", DATAGRAM_PORT))
+                receiver.settimeout(30)
+                outsider.sendto(b"while encrypted", (pods["pi2"], DATAGRAM_PORT))
+
+                cluster.cli("mesh", "encrypt", "sites")
+                for machine in pods:
+                    until(
+                        lambda machine=machine: (
+                            "orchestra-mesh" not in cluster.run(machine, "nft", "list", "tables")
+                        )
+                    )
+                    assert "orchw" not in cluster.run(machine, "ip", "link")
+                    assert "proto 79" not in cluster.run(machine, "ip", "rule")
+                outsider.sendto(b"afterwards", (pods["pi2"], DATAGRAM_PORT))
+                assert receiver.recv(100) == b"afterwards"
+            assert is_visible_on_the_lan(connection)

@@ -1,0 +1,158 @@
+"""Nodes behind real NAT routers find their paths, and recover them."""
+
+import socket
+from pathlib import Path
+
+import pytest
+
+from scripts.site_network.layout import CloudVm, Lan, PublicMachine
+from tests.integration.mesh.clusters import (
+    connected,
+    echo,
+    members,
+    paths,
+    status,
+    wait_for_kinds,
+    wait_for_pods_to_connect,
+)
+from tests.integration.netns_cluster import until
+from tests.integration.sites_cluster import POD_PORT, SitesCluster
+from tests.needs import needs_sites
+
+pytestmark = needs_sites
+
+
+def pod_network(cluster: SitesCluster, node: str) -> dict:
+    conditions = cluster.read("node", node)["status"]["conditions"]
+    return next(each for each in conditions if each["type"] == "PodNetwork")
+
+
+def test_each_pair_takes_the_best_path_and_keeps_its_connections_when_an_address_changes(tmp_path: Path):
+    sites = [
+        PublicMachine("vm"),
+        Lan("home", ["pi"]),
+        Lan("office", ["pc"], "192.168.2.0/24"),
+        Lan("mobile", ["car"], "10.0.0.0/24", symmetric=True),
+    ]
+    kinds = {
+        **{("vm", node): "nat" for node in ("pi", "pc", "car")},
+        ("pi", "pc"): "nat",
+        ("pi", "car"): "relayed",
+        ("pc", "car"): "relayed",
+    }
+    with SitesCluster(tmp_path, sites) as cluster:
+        # As with PPPoE.
+        cluster.network.set_mtu("home", 1492)
+        cluster.up(["vm"], ["vm", "pi", "pc", "car"])
+        pods = cluster.run_pods("vm", "pi", "pc", "car")
+        found = wait_for_kinds(cluster, kinds)
+        assert found["pi", "pc"]["endpoint"].startswith(cluster.network.public_address("office") + ":")
+        assert found["pi", "car"]["relay"] == found["car", "pi"]["relay"] == "vm"
+        assert all(path["latencyMs"] > 0 for path in found.values())
+        wait_for_pods_to_connect(cluster, pods)
+
+        with (
+            connected(cluster, "vm", pods["pi"]) as to_public,
+            connected(cluster, "pc", pods["pi"]) as punched,
+            connected(cluster, "car", pods["pi"]) as relayed,
+        ):
+            address = cluster.network.change_public_address("home")
+            cluster.network.restart_router("mobile")
+            for connection in (to_public, punched, relayed):
+                echo(connection)
+        until(lambda: paths(cluster)["pc", "pi"]["endpoint"], lambda found: found.startswith(address + ":"))
+
+
+def test_two_sites_may_have_the_same_addresses(tmp_path: Path):
+    sites = [PublicMachine("vm"), Lan("home", ["pi"]), Lan("office", ["pc"])]
+    with SitesCluster(tmp_path, sites) as cluster:
+        assert cluster.network.address("pi") == cluster.network.address("pc")
+        cluster.up(["vm"], ["vm", "pi", "pc"])
+        pods = cluster.run_pods("vm", "pi", "pc")
+        wait_for_pods_to_connect(cluster, pods)
+
+        # Each node has an InternalIP of its own, at which its hostNetwork pods are reachable.
+        for node in ("pi", "pc"):
+            address = members(cluster)[node]["address"]
+            wanted = [
+                ("InternalIP", address),
+                ("ExternalIP", cluster.network.address(node)),
+                ("Hostname", node),
+            ]
+            until(
+                lambda node=node: cluster.read("node", node)["status"]["addresses"],
+                lambda found, wanted=wanted: [(each["type"], each["address"]) for each in found] == wanted,
+            )
+            with cluster.network.entered(node):
+                server = socket.create_server(("", POD_PORT))
+            with server, cluster.in_pod("pc" if node == "pi" else "pi"):
+                socket.create_connection((address, POD_PORT), 30).close()
+
+        cluster.stop("pi")
+        cluster.start_agent("pi")
+        until(lambda: members(cluster)["pi"]["status"], lambda found: found == "Ready")
+        assert cluster.read("pod", "pi")["status"]["containerStatuses"][0]["restartCount"] == 0
+        wait_for_pods_to_connect(cluster, pods)
+
+
+def test_blocked_udp_is_diagnosed_and_the_path_appears_once_it_is_open(tmp_path: Path):
+    with SitesCluster(tmp_path, [CloudVm("vm"), Lan("home", ["pi"])]) as cluster:
+        cluster.network.block_udp("vm")
+        cluster.start_master("vm")
+        cluster.start_agent("vm", f"--public-address={cluster.network.public_address('vm')}")
+        cluster.start_agent("pi")
+        cluster.wait_for_nodes("vm", "pi")
+        pods = cluster.run_pods("vm", "pi")
+
+        condition = until(lambda: pod_network(cluster, "pi"), lambda found: found["status"] == "False")
+        assert (
+            condition["message"] == "this node has no path to vm through WireGuard, which needs UDP port 7072"
+        )
+        assert "open UDP port 7072 in the firewall of vm" in paths(cluster)["vm", "pi"]["problem"]
+        assert any(each["isFailure"] for each in status(cluster)["findings"])
+
+        cluster.network.unblock_udp("vm")
+        wait_for_pods_to_connect(cluster, pods)
+        until(lambda: pod_network(cluster, "pi"), lambda found: found["reason"] == "WireGuard")
+
+
+@pytest.mark.exhaustive
+def test_another_relay_takes_over_without_any_master(tmp_path: Path):
+    sites = [
+        PublicMachine("master"),
+        PublicMachine("vm1"),
+        PublicMachine("vm2"),
+        Lan("home", ["pi"], symmetric=True),
+        Lan("office", ["pc"], "10.0.0.0/24", symmetric=True),
+    ]
+    with SitesCluster(tmp_path, sites) as cluster:
+        cluster.up(["master"], ["vm1", "vm2", "pi", "pc"])
+        pods = cluster.run_pods("pi", "pc")
+        found = wait_for_kinds(cluster, {("pi", "pc"): "relayed", ("vm1", "vm2"): "direct"})
+        wait_for_pods_to_connect(cluster, pods)
+        with connected(cluster, "pi", pods["pc"]) as connection:
+            cluster.cut_power("master")
+            cluster.cut_power(found["pi", "pc"]["relay"])
+            echo(connection)
+
+
+@pytest.mark.exhaustive
+def test_masters_behind_nat_replicate_through_the_mesh_and_return_from_a_power_cut(tmp_path: Path):
+    machines = ("vm", "pi1", "pi2")
+    with SitesCluster(tmp_path, [PublicMachine("vm"), Lan("home", ["pi1", "pi2"])]) as cluster:
+        cluster.up(["vm"], machines)
+        wait_for_kinds(cluster, {("vm", "pi1"): "nat", ("vm", "pi2"): "nat", ("pi1", "pi2"): "lan"})
+        for machine in machines[1:]:
+            cluster.start_master(machine)
+        until(lambda: cluster.cli("member", "list"), lambda found: "learner" not in found.lower())
+        for machine in machines:
+            cluster.cut_power(machine)
+            for device in cluster.run(machine, "wg", "show", "interfaces").split():
+                cluster.run(machine, "ip", "link", "delete", device)
+        cluster.network.change_public_address("home")
+        for machine in machines:
+            cluster.start_agent(machine)
+        for machine in machines:
+            cluster.start_master(machine)
+        until(lambda: cluster.cli("create", "configmap", "after", at="vm"))
+        wait_for_pods_to_connect(cluster, cluster.run_pods(*machines))
