@@ -105,7 +105,8 @@ async def _probe(master: str, seconds: float = PROBE_TIMEOUT_SECONDS) -> str:
         return "no answer"
     except (OSError, ValueError) as error:
         return socket_error_message(error) if isinstance(error, OSError) else str(error)
-    if status == [b"200"]:
+    # A master answers 401 if its --authentication-config forbids anonymous probes. It is then assumed ready.
+    if status in ([b"200"], [b"401"]):
         return ""
     return _NOT_READY if status == [b"500"] else "it serves no REST API"
 

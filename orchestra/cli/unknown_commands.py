@@ -83,10 +83,6 @@ ADVICE: Final = {
     "prune": "`orchestra image prune` removes unused images",
     "save": "`orchestra image save` writes images to a file",
     "load, import": "`orchestra image load FILE` stores the images of a file",
-    "login, logout": (
-        "`orchestra create secret docker-registry` stores the credentials of a registry, and "
-        "`orchestra config import FILE` stores your credentials for a cluster"
-    ),
     "inspect, show, cat": (
         "`orchestra describe TYPE NAME` shows an object, and `orchestra get TYPE NAME -o yaml` all of its "
         "fields"

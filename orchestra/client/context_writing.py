@@ -34,6 +34,8 @@ def config_content(config: Config, *, hides_secrets: bool = False) -> dict[str, 
                 )
         if context.token:
             entry["token"] = "REDACTED" if hides_secrets else context.token
+        if context.login_file:
+            entry["login"] = os.path.basename(context.login_file)
         contexts[name] = entry if hides_secrets else {key: value for key, value in entry.items() if value}
     return {"current-context": config.current, "contexts": contexts}
 

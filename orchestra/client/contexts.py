@@ -48,6 +48,9 @@ class Context(NamedTuple):
     key: bytes = b""
     # A bearer token.
     token: str = ""
+    # The absolute path of the file with the tokens of `orchestra login` (see `logins.py`). The configuration
+    # file has only its name, under the key `login`.
+    login_file: str = ""
 
 
 class Config(NamedTuple):
@@ -62,6 +65,11 @@ class Config(NamedTuple):
 def config_path(environment: Mapping[str, str]) -> str:
     """Returns the path of the configuration file, which need not exist."""
     return os.path.expanduser(environment.get("ORCHESTRA_CONFIG") or "~/.orchestra/config.yaml")
+
+
+def login_path(config_file: str, name: str) -> str:
+    """Returns the path of the login file with this name. It is in a folder beside the configuration file."""
+    return os.path.join(os.path.dirname(os.path.abspath(config_file)), "logins", os.path.basename(name))
 
 
 def load_config(environment: Mapping[str, str] = os.environ) -> Config:
@@ -144,5 +152,6 @@ def _parse_config(path: str, content: Any) -> Config:
             raise OrchestraError(
                 f'the configuration {path} has a certificate or key of "{name}" that is not base64'
             ) from None
-        contexts[name] = Context(server, namespace, authorities, certificate, key, token)
+        login_file = login_path(path, str(entry["login"])) if entry.get("login") else ""
+        contexts[name] = Context(server, namespace, authorities, certificate, key, token, login_file)
     return Config(path, str(content.get("current-context") or ""), contexts)

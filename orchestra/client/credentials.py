@@ -32,6 +32,7 @@ class Credentials(NamedTuple):
     token, token_file: a bearer token, or a file with one. The file is read for each call, since a pod's token
     is rotated.
     as_user, as_groups: the user and groups to impersonate.
+    login_file: a file with the tokens of `orchestra login`. A call blocks while their ID token is renewed.
     """
 
     authorities: bytes = b""
@@ -41,6 +42,7 @@ class Credentials(NamedTuple):
     token_file: str = ""
     as_user: str = ""
     as_groups: tuple[str, ...] = ()
+    login_file: str = ""
 
     def __repr__(self) -> str:
         return "Credentials(…)"
@@ -56,7 +58,8 @@ class Credentials(NamedTuple):
 
             # Every master's certificate has this fixed DNS name, because its address may change.
             return Tls(self.authorities, self.certificate, self.key, server_name=CLUSTER_TLS_NAME)
-        if self.certificate or ((self.token or self.token_file) and not is_loopback(address)):
+        has_token = self.token or self.token_file or self.login_file
+        if self.certificate or (has_token and not is_loopback(address)):
             raise UsageError(
                 "credentials need the cluster's authority: set --certificate-authority or "
                 "ORCHESTRA_CA_FILE to a file with the output of `orchestra cluster authority`"
@@ -65,7 +68,12 @@ class Credentials(NamedTuple):
 
     def metadata(self) -> tuple[tuple[str, str], ...]:
         """Returns the gRPC metadata for the token and for impersonation. Raises: OrchestraError."""
-        token = (read_text(self.token_file) if self.token_file else self.token).strip()
+        if self.login_file:
+            from orchestra.client.logins import current_login
+
+            token = current_login(self.login_file).id_token
+        else:
+            token = (read_text(self.token_file) if self.token_file else self.token).strip()
         if not (token.isascii() and token.isprintable()):
             raise UsageError("the token is damaged: it has a line break, or letters that no token has")
         bearer = ((AUTHORIZATION, f"Bearer {token}"),) if token else ()
@@ -108,7 +116,9 @@ def read_text(path: str) -> str:
 
 def credentials_of_context(context: Context) -> Credentials:
     """Returns the credentials in a context of the configuration file."""
-    return Credentials(context.authorities, context.certificate, context.key, context.token)
+    return Credentials(
+        context.authorities, context.certificate, context.key, context.token, login_file=context.login_file
+    )
 
 
 def pod_file(name: str, environment: Mapping[str, str]) -> str:

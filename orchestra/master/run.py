@@ -279,17 +279,12 @@ async def assemble(
         # Reviews is the gRPC form of TokenReview and the access reviews. Access lets administrators manage
         # users, join tokens and the cluster's keys.
         server.add(services["Reviews"], ReviewsService(gate))
-        server.add(services["SignIn"], SignInLoader(gate))
-        server.add(
-            services["Access"],
-            AccessService(
-                gate,
-                objects,
-                secrets,
-                lambda: _master_addresses(backend, settings, parts.port, network),
-                backend.members,
-            ),
-        )
+
+        def addresses() -> list[str]:
+            return _master_addresses(backend, settings, parts.port, network)
+
+        server.add(services["SignIn"], SignInLoader(gate, addresses))
+        server.add(services["Access"], AccessService(gate, objects, secrets, addresses, backend.members))
         # This task sends the records of `changes` ("marks") to the leader, for the dashboard's history.
         send_to_leader = server.insight.report_marks
         supervisor.start("changes", partial(changes.run, send_to_leader))

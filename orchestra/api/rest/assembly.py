@@ -66,6 +66,7 @@ def rest_api(
         add_reviews(routes, gate)
         # The subresource `serviceaccounts/token`, and OIDC discovery for those tokens.
         add_tokens(routes, objects, gate)
+        _add_sign_in(routes, gate)
     # The subresources of pods that need a stream to a node, such as `log` and `exec`.
     add_pod_streams(routes, objects, server.pod_streams)
     # The resource usage that node agents measure, served for example as metrics.k8s.io.
@@ -74,6 +75,17 @@ def rest_api(
     add_insight(routes, server.insight)
     _add_compose(routes, objects, server)
     return api
+
+
+def _add_sign_in(routes: Routes, gate: Gate) -> None:
+    """Adds the public settings of the OpenID Connect provider. Their code is loaded at first use."""
+
+    async def answer(call: RestCall) -> HttpResponse:
+        module = await import_in_thread("orchestra.api.rest.sign_in")
+        response: HttpResponse = await module.public_settings(gate)
+        return response
+
+    routes.add_non_resource("/openid/v1/sign-in", answer, is_public=True)
 
 
 def _add_compose(routes: Routes, objects: ObjectStore, server: ApiServer) -> None:

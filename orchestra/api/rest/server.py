@@ -157,6 +157,9 @@ class RestApi:
         target = call.target
         gate = self._gate
         rights: AccessRule = _required_rights
+        # The field `anonymous` of --authentication-config, or None. Without it, only public paths are served
+        # without credentials.
+        anonymous = gate.sign_in.anonymous if gate is not None and gate.keys.is_secure else None
         if target.plural:
             handler, is_stream = self._find_handler(call)
         else:
@@ -172,7 +175,10 @@ class RestApi:
                 handler = non_resource.handler
             else:
                 handler = _not_allowed
-            if non_resource is not None and non_resource.is_public:
+            is_public = non_resource is not None and non_resource.is_public
+            if is_public and anonymous is not None and not anonymous.allows(target.path):
+                rights = any_user
+            elif is_public:
                 # A public path is served without authentication or a deadline. The `timeout` parameter is
                 # parsed only to reject a malformed value, as on all other paths.
                 call.query.seconds("timeout")
@@ -182,10 +188,15 @@ class RestApi:
                     user = await context.public_user(gate)
                     _classify(gate, call, user, _right_from_url(target))
                 return await handler(call)
+        may_be_anonymous = (
+            anonymous is not None and anonymous.allows(target.path) and call.request.origin.has_tls
+        )
+        if may_be_anonymous and not context.has_credentials:
+            context.make_anonymous()
         # In an open cluster, the gate does not verify a token that arrives over plain HTTP. Such a request
         # is therefore checked as if it had no credentials. Otherwise a web page could send a made-up token to
         # bypass `check_unauthenticated`, which rejects requests from browsers.
-        if gate is not None and not (
+        elif gate is not None and not (
             context.has_credentials and (gate.keys.is_secure or call.request.origin.has_tls)
         ):
             await check_unauthenticated(gate, call.request, context.token)

@@ -41,6 +41,11 @@ def linux_only_error(what: str, instead: str) -> OrchestraError:
     return OrchestraError(f"{what} needs Linux, and this computer runs {SYSTEM_NAME}: {instead}")
 
 
+def has_screen() -> bool:
+    """Whether a command can open a browser for its user."""
+    return not IS_LINUX or any(map(os.environ.get, ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")))
+
+
 def cpu_architecture() -> str:
     """Returns this computer's CPU architecture as Linux's `uname -m` names it, such as x86_64."""
     import platform

@@ -132,6 +132,7 @@ async def build_entries(
             token=token.strip(),
             certificate=credentials.certificate.decode(),
             key=credentials.key.decode(),
+            login_file=credentials.login_file,
         )
         # These entries cannot be rewritten automatically, because a recreated cluster would not accept the
         # credentials.
@@ -152,6 +153,11 @@ async def build_entries(
             # the token's id, which is not secret, so clusters with the same address get separate files.
             save_profile(_profile_path([token_id(profile.token)])[0], profile)
         cluster = _cluster_entry(server, authorities, is_in_certificate=server == cluster_address)
+        if profile.login_file:
+            path, _ = _profile_path([profile.login_file, server])
+            save_profile(path, profile)
+            note = f"The file works only on this computer: it gets its token from {profile.login_file}."
+            return BuiltEntries(Entries(name, cluster, _plugin_user(path), origin=origin), shown_user, [note])
         entries = Entries(name, cluster, _static_user(profile) if authorities else {}, origin=origin)
         return BuiltEntries(entries, shown_user, [_static_note(server, server == cluster_address)])
 

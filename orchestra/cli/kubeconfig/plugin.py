@@ -2,7 +2,8 @@
 
 The "profile" is a private file with the user's credentials and the addresses of the cluster's masters
 (control plane servers). The plugin makes sure that the profile's "forwarder" runs, a local TCP proxy to
-whichever master is ready, and then prints the credentials. Each run of kubectl waits for it, so it imports
+whichever master is ready, and then prints the credentials. For a user of `orchestra login` it also renews
+the token, and is used even without a forwarder. Each run of kubectl waits for it, so it imports
 almost nothing.
 
 Source: Kubernetes, "client-go credential plugins".
@@ -101,29 +102,41 @@ def _register_client(path: str) -> None:
         open(os.path.join(clients_folder(path), str(os.getppid())), "wb").close()
 
 
-def credential(path: str) -> dict[str, Any]:
-    """Returns the ExecCredential of a profile, once its forwarder works. Raises: OrchestraError, OSError."""
-    profile = load_profile(path)
+def _wait_for_forwarder(path: str, port: int) -> None:
+    """Starts the forwarder if necessary, and waits until it works. Raises: OrchestraError, OSError."""
     deadline = time.monotonic() + _WAIT_SECONDS
     _register_client(path)
-    if (problem := ask_forwarder(path, profile.port)) is None:
+    if (problem := ask_forwarder(path, port)) is None:
         _start_forwarder(path)
     while problem is None:
         if time.monotonic() > deadline:
             raise OrchestraError(f"the forwarder to the masters does not start: see {path}.log")
         time.sleep(0.02)
-        problem = ask_forwarder(path, profile.port)
+        problem = ask_forwarder(path, port)
     if problem:
         raise OrchestraError(problem)
+
+
+def credential(path: str) -> dict[str, Any]:
+    """Returns the ExecCredential of a profile, once its forwarder works. Raises: OrchestraError, OSError."""
+    profile = load_profile(path)
+    if profile.port:
+        _wait_for_forwarder(path, profile.port)
+    token = profile.token
+    # This is not the credentials' real expiry. It only makes the client run the plugin again, which restarts
+    # the forwarder if it has died.
+    run_again_at = time.time() + RENEWAL_SECONDS
+    if profile.login_file:
+        from orchestra.client.logins import current_login
+
+        login = current_login(profile.login_file)
+        token = login.id_token
+        run_again_at = min(run_again_at, login.renew_at)
     status = {
-        "token": profile.token,
+        "token": token,
         "clientCertificateData": profile.certificate,
         "clientKeyData": profile.key,
-        # This is not the credentials' real expiry. It only makes the client run the plugin again after
-        # RENEWAL_SECONDS, which restarts the forwarder if it has died.
-        "expirationTimestamp": time.strftime(
-            "%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + RENEWAL_SECONDS)
-        ),
+        "expirationTimestamp": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(run_again_at)),
     }
     set_fields = {key: value for key, value in status.items() if value}
     version = os.environ.get(VERSION_VARIABLE) or "v1"

@@ -38,6 +38,8 @@ class Profile(NamedTuple):
     # are needed because kubectl runs a credential plugin only for an https:// server.
     own_certificate: str = ""
     own_key: str = ""
+    # The file with the tokens of `orchestra login`, which take the place of `token`.
+    login_file: str = ""
 
 
 def load_profile(path: str) -> Profile:

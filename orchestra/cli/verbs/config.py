@@ -8,6 +8,7 @@ A `Session` is one run of a command. It has the positional `arguments`, the flag
 names of the flags that the user passed in `given_flags`, an API client and the output.
 """
 
+import contextlib
 import os
 
 from orchestra.base.errors import OrchestraError, UsageError
@@ -98,6 +99,7 @@ async def _set_context(session: Session) -> int:
         certificate=credentials.certificate,
         key=credentials.key,
         token=credentials.token,
+        login_file=credentials.login_file,
     )
     _save_context(config, name, context)
     session.print_line(f'Context "{name}" {"modified" if existed else "created"}.')
@@ -170,6 +172,11 @@ async def _delete_context(session: Session) -> int:
     _check_context_exists(config, name)
     remaining = {known: context for known, context in config.contexts.items() if known != name}
     save_config(config._replace(contexts=remaining, current="" if config.current == name else config.current))
+    login_file = config.contexts[name].login_file
+    if login_file and all(each.login_file != login_file for each in remaining.values()):
+        # The file is missing after `orchestra logout`.
+        with contextlib.suppress(FileNotFoundError):
+            os.unlink(login_file)
     session.print_line(f"deleted context {name} from {config.path}")
     return 0
 

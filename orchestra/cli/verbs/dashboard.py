@@ -12,7 +12,6 @@ the parsed flags (`options`), the connection settings in effect (`settings`) and
 """
 
 import asyncio
-import os
 import socket
 from typing import Final
 from urllib.parse import urlsplit
@@ -21,7 +20,7 @@ from orchestra.aio.signals import on_signals
 from orchestra.aio.waiting import first_of, in_daemon_thread
 from orchestra.base.addresses import host_port, is_loopback
 from orchestra.base.errors import ApiError, OrchestraError, UsageError
-from orchestra.base.system.portability import IS_LINUX, socket_error_message
+from orchestra.base.system.portability import IS_LINUX, has_screen, socket_error_message
 from orchestra.cli.command import Command
 from orchestra.cli.dashboard import HOST, OPEN_PATH, BrowserRelay, sign_in_link
 from orchestra.cli.flags import Flag
@@ -112,8 +111,7 @@ async def _dashboard(session: Session) -> int:
 
 async def _open_browser(session: Session, address: str) -> None:
     """Opens a browser if the machine has a screen, and then waits until it is cancelled."""
-    has_screen = not IS_LINUX or any(map(os.environ.get, ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")))
-    if session.options.browser and has_screen:
+    if session.options.browser and has_screen():
         import webbrowser
 
         if not await in_daemon_thread(lambda: webbrowser.open(address)):

@@ -178,6 +178,12 @@ class ClusterChecks:
         # credentials.
         if security and security.stage != SECURE:
             self.findings.append(_INSECURE_CLUSTER)
+        if security and security.has_sign_in:
+            from orchestra.cli.sign_in.checks import fetch_statuses, sign_in_findings
+
+            statuses, silent_masters = await fetch_statuses(self._session)
+            self.findings += sign_in_findings(statuses)
+            self.skipped += (f"the sign-in provider from {each}" for each in silent_masters)
 
     async def _check_routes_and_policies(self, nodes: Sequence[core.Node]) -> None:
         client = self._session.client

@@ -243,3 +243,48 @@ class SecurityCalls:
             "Access/JoinMaster", identity.JoinRequest(name=name, public_key=public_key), timeout=timeout
         )
         return answer
+
+    async def enable_sign_in(
+        self, setting: trust.SignInSetting, client_secret: str = "", *, force: bool = False
+    ) -> pb.SignInStatus:
+        """Sets the cluster's OpenID Connect provider. `force` skips the check that it works."""
+        request = pb.EnableSignInRequest(setting=setting, client_secret=client_secret, force=force)
+        answer: pb.SignInStatus = await self._call_method("SignIn/Enable", request, write=True)
+        return answer
+
+    async def disable_sign_in(self) -> pb.SignInStatus:
+        """Removes the provider that `enable_sign_in` has set."""
+        answer: pb.SignInStatus = await self._call_method(
+            "SignIn/Disable", pb.SignInStatusRequest(), write=True
+        )
+        return answer
+
+    async def sign_in_status(self, *, checks: bool = True) -> pb.SignInStatus:
+        """Returns one master's providers. With `checks`, the master contacts them and reports problems."""
+        answer: pb.SignInStatus = await self._call_method(
+            "SignIn/Status", pb.SignInStatusRequest(checks=checks)
+        )
+        return answer
+
+    async def begin_login(self, redirect_uri: str = "") -> pb.LoginAttempt:
+        """Begins the code flow with a loopback `redirect_uri`, or without one the device flow."""
+        request = pb.BeginLoginRequest(redirect_uri=redirect_uri)
+        answer: pb.LoginAttempt = await self._call_method("SignIn/BeginLogin", request, write=True)
+        return answer
+
+    async def finish_login(self, attempt: pb.LoginAttempt, code: str = "") -> pb.LoginTokens:
+        """Returns the tokens of an attempt. They are empty while a device flow waits for its user."""
+        request = pb.FinishLoginRequest(attempt=attempt, code=code)
+        answer: pb.LoginTokens = await self._call_method("SignIn/FinishLogin", request, write=True)
+        return answer
+
+    async def refresh_login(self, refresh_token: str) -> pb.LoginTokens:
+        """Returns new tokens. The given refresh token may be invalid afterwards."""
+        request = pb.RefreshRequest(refresh_token=refresh_token)
+        answer: pb.LoginTokens = await self._call_method("SignIn/Refresh", request, write=True)
+        return answer
+
+    async def logout(self, refresh_token: str) -> bool:
+        """Revokes a refresh token. Returns False if the provider offers no way to do that."""
+        request = pb.RefreshRequest(refresh_token=refresh_token)
+        return bool((await self._call_method("SignIn/Logout", request, write=True)).is_revoked)

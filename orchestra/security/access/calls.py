@@ -83,6 +83,11 @@ class Caller:
         return ""
 
     @property
+    def id_token_expiry(self) -> int:
+        """The Unix time at which the OpenID Connect token of `user` expires, or 0 if there is none."""
+        return 0
+
+    @property
     def verb(self) -> str:
         """The verb of the first right that the request needs, or "" if it needs none."""
         return ""

@@ -97,9 +97,10 @@ function answer(request, response) {
 }
 
 for await (const line of readline.createInterface({ input: process.stdin })) {
+  const stateBefore = config?.state;
   config = JSON.parse(line);
   server ??= https.createServer({ cert: config.certificate, key: config.certificate }, answer);
-  if (config.state !== "up") server.closeAllConnections();
+  if (config.state !== stateBefore) server.closeAllConnections();
   if (config.state === "down") {
     server.close();
   } else if (!server.listening) {

@@ -114,14 +114,14 @@ class IdentityProvider:
         self.issuer = f"https://{self._address['host']}:{status['port']}"
         self.requests = status["requests"]
 
-    def claims(self, login: str, **changes) -> dict:
+    def claims(self, login: str, /, **changes) -> dict:
         """Returns the claims of a user's ID token. A change to `...` removes a claim."""
         now = int(time.time())
         claims = {"iss": self.issuer, "aud": CLIENT_ID, "sub": login, "iat": now, "exp": now + 3600}
         claims |= self.users[login] | changes
         return {name: value for name, value in claims.items() if value is not ...}
 
-    def token(self, login: str, key=None, **changes) -> str:
+    def token(self, login: str, /, key=None, **changes) -> str:
         """Signs an ID token without signing in, by default with the provider's key."""
         key = key or self.keys[0]
         return jwt.encode({"alg": "RS256", "kid": key.kid}, self.claims(login, **changes), key)

@@ -204,6 +204,7 @@ class AccessService:
             secret_keys=len(self._keys.keyring.secret_keys),
             secrets_behind=sum([len(page) async for page in self._secrets.pages_to_encrypt()]),
             encrypted=trust.encrypted,
+            has_sign_in=self._gate.sign_in.is_configured,
         )
 
     async def Secure(self, request: pb.SecureRequest, context: Context) -> pb.SecurityStatus:

@@ -14,6 +14,7 @@ import asyncio
 import base64
 import re
 import time
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from orchestra.base.errors import BadRequest, NotSupported, PreconditionFailed, Unauthorized, Unavailable
@@ -54,9 +55,13 @@ _FLAG_OF_FIELD: Final = {
 
 
 class SignInService:
-    """Implements the SignIn service. `access_v1.proto` describes its methods."""
+    """Implements the SignIn service. `access_v1.proto` describes its methods.
 
-    def __init__(self, gate: Gate) -> None:
+    `addresses` returns the masters' API addresses.
+    """
+
+    def __init__(self, gate: Gate, addresses: Callable[[], Sequence[str]]) -> None:
+        self._addresses = addresses
         self._gate = gate
         self._keys = gate.keys
         # Counts the calls without credentials, for each client host.
@@ -101,7 +106,9 @@ class SignInService:
     async def Status(self, request: pb.SignInStatusRequest) -> pb.SignInStatus:
         await self._gate.credential_cache.catch_up()
         providers = await self._gate.sign_in.providers()
-        status = pb.SignInStatus(master=self._keys.name, is_stored=self._keys.trust.HasField("sign_in"))
+        status = pb.SignInStatus(
+            master=self._keys.name, is_stored=self._keys.trust.HasField("sign_in"), masters=self._addresses()
+        )
         if request.checks:
             # Users sign in only with the first provider. The others need no usable client.
             checks = (_checked(each, checks_client=each is providers[0]) for each in providers)

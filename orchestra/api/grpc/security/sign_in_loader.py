@@ -4,7 +4,7 @@
 package.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 from google.protobuf.message import Message
@@ -15,9 +15,10 @@ from orchestra.security.access.filters.gate import Gate
 
 
 class SignInLoader:
-    """Has a handler for each method of the service."""
+    """Has a handler for each method of the service. The arguments are those of `SignInService`."""
 
-    def __init__(self, gate: Gate) -> None:
+    def __init__(self, gate: Gate, addresses: Callable[[], Sequence[str]]) -> None:
+        self._addresses = addresses
         self._gate = gate
         self._service: object = None
 
@@ -27,6 +28,6 @@ class SignInLoader:
     async def _call(self, method: str, request: Message, context: Context) -> Message:
         module = await import_in_thread("orchestra.api.grpc.security.sign_in")
         if self._service is None:
-            self._service = module.SignInService(self._gate)
+            self._service = module.SignInService(self._gate, self._addresses)
         response: Message = await getattr(self._service, method)(request)
         return response

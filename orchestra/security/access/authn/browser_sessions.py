@@ -90,7 +90,8 @@ class BrowserSessions:
     def _credential_expiry(self, caller: Caller) -> int:
         """Returns the Unix time at which the caller's own credential expires.
 
-        Raises: Forbidden unless the caller is a person with a user credential, or needs no credential.
+        Raises: Forbidden unless the caller is a person with a user credential or an ID token, or needs
+        neither.
         """
         user = caller.user
         # `caller.credential` is the ID of the credential with which the caller has authenticated.
@@ -103,6 +104,8 @@ class BrowserSessions:
         is_local_user = not own and user.name.startswith(LOCAL_PREFIX)
         if not is_impersonating and (is_unsecured or is_local_user):
             return _NEVER
+        if caller.id_token_expiry:
+            return caller.id_token_expiry
         if own is None or own.type != Credential.USER or own.HasField("session"):
             raise Forbidden(
                 "only a person with credentials of its own gets a link: for a ServiceAccount, paste the "

@@ -39,12 +39,15 @@ from orchestra.security.access.filters.audit import AuditLog, AuditSettings
 from orchestra.security.access.filters.flow_control import FlowControl
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.security.auth.limits import CallerLimits, CallerUsage
-from orchestra.security.auth.model import ANONYMOUS, Attributes, User
+from orchestra.security.auth.model import ANONYMOUS, UNAUTHENTICATED, Attributes, User
 from orchestra.store.kv.contract import StoreUnavailable
 
 log = get_logger("access")
 
 _ANONYMOUS: Final = User(ANONYMOUS)
+# Stands for the headers of a REST request that may be anonymous. It is recognized by its identity, so no
+# client can send it.
+ANONYMOUS_METADATA: Final[Metadata] = (("no credentials", ""),)
 _NO_ATTRIBUTES: Final = Attributes(verb="")
 # A master also serves etcd's API, whose clients send their token under this metadata key.
 _ETCD_TOKEN: Final = "token"
@@ -216,6 +219,10 @@ class Gate:
         metadata = context.invocation_metadata()
         epoch = self.epoch
         source = context.peer()
+        if metadata is ANONYMOUS_METADATA:
+            # The result is not cached, because the connection's next request may have another path.
+            anonymous = User(ANONYMOUS, (UNAUTHENTICATED,))
+            return AuthenticatedCaller(metadata, epoch, Identity(anonymous), anonymous, (), False, source)
         identity = await self._find_with_retry(
             lambda: self._authenticator.identify(context, _bearer_token(metadata))
         )

@@ -45,7 +45,7 @@ from orchestra.security.access.calls import (
     any_user,
     no_credentials,
 )
-from orchestra.security.access.filters.gate import AuthenticatedCaller, Gate
+from orchestra.security.access.filters.gate import ANONYMOUS_METADATA, AuthenticatedCaller, Gate
 from orchestra.security.auth.flows.flow_schemas import FlowClass
 from orchestra.security.auth.model import (
     ANONYMOUS,
@@ -271,6 +271,11 @@ class _GuardedCall(Caller):
         return "" if self._caller.impersonation_rights else self._caller.identity.credential
 
     @property
+    def id_token_expiry(self) -> int:
+        identity = self._caller.identity
+        return identity.expires_seconds if identity.issuer and not self._caller.impersonation_rights else 0
+
+    @property
     def verb(self) -> str:
         return self._verb
 
@@ -455,7 +460,7 @@ class WebContext:
             elif name == "sec-websocket-protocol" and TOKEN_PROTOCOL in value:
                 encoded = value.partition(TOKEN_PROTOCOL)[2].partition(",")[0].strip()
                 metadata.append((AUTHORIZATION, _bearer(base64.urlsafe_b64decode, f"{encoded}==")))
-        self._metadata = tuple(metadata)
+        self._metadata: Metadata = tuple(metadata)
 
     @property
     def has_credentials(self) -> bool:
@@ -464,6 +469,10 @@ class WebContext:
         has_token = any(key == AUTHORIZATION and value for key, value in self._metadata)
         # `authority` is the trusted CA at the end of the client certificate's chain, if there is one.
         return has_token or bool(origin.authority and self._request.peer_certificate())
+
+    def make_anonymous(self) -> None:
+        """Makes the Gate authorize a request without credentials as the user system:anonymous."""
+        self._metadata = ANONYMOUS_METADATA
 
     @property
     def token(self) -> str:

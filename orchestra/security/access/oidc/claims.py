@@ -63,8 +63,9 @@ class ClaimMapper:
 
     def __init__(self, settings: ProviderSettings) -> None:
         self.settings = settings
-        sources = (settings.username, settings.groups, settings.uid, *settings.claim_rules)
-        about_claims = [*(each.expression for each in sources), *(text for _, text in settings.extra)]
+        about_claims = [each.expression for each in (settings.username, settings.groups, settings.uid)]
+        about_claims += [rule.expression for rule in settings.claim_rules]
+        about_claims += [expression for _, expression in settings.extra]
         # The programs by their variable and their expression.
         self.programs = {("claims", text): CLAIMS_ENVIRONMENT.compile(text) for text in about_claims if text}
         for rule in settings.user_rules:
@@ -165,7 +166,7 @@ class _Mapping:
         groups = value if isinstance(value, list) else [value]
         if not all(isinstance(group, str | None) for group in groups):
             raise Unauthorized(f'its claim "{source.claim}" is neither a string nor a list of strings')
-        return tuple((source.prefix or "") + valid_text(group or "") for group in groups)
+        return tuple((source.prefix or "") + valid_text(str(group or "")) for group in groups)
 
     def _extra(self) -> tuple[tuple[str, str], ...]:
         token_id = text_in(self._claims, "jti")

@@ -81,9 +81,10 @@ def new_attempt() -> Attempt:
     return Attempt(secrets.token_urlsafe(24), secrets.token_urlsafe(24), secrets.token_urlsafe(48))
 
 
-def scopes_of(provider: Provider, discovery: Discovery) -> tuple[str, ...]:
+def scopes_of(provider: Provider, discovery: Discovery | None) -> tuple[str, ...]:
     """Returns the configured scopes, or else the usual ones that the provider supports."""
-    supported = discovery.scopes_supported or ("email", "profile")
+    listed = discovery.scopes_supported if discovery else ()
+    supported = listed or ("email", "profile")
     scopes = provider.settings.scopes or [scope for scope in _USUAL_SCOPES if scope in supported]
     return tuple(dict.fromkeys(("openid", *scopes)))
 

@@ -163,8 +163,8 @@ def _validate_mappings(errors: FieldErrors, path: str, provider: ProviderSetting
             _compile(errors, f"{extra_path}.valueExpression", expression)
         else:
             errors.required(f"{extra_path}.valueExpression")
-    if not username.claim and _uses_claim(username.expression, "email"):
-        expressions = [each.expression for each in (username, *provider.claim_rules)]
+    if not username.claim and username.prefix is None and _uses_claim(username.expression, "email"):
+        expressions = [username.expression, *(rule.expression for rule in provider.claim_rules)]
         expressions += [expression for _, expression in provider.extra]
         if not any(_uses_claim(each, "email_verified") for each in expressions):
             errors.invalid(f"{path}.username.expression", username.expression, _EMAIL_UNVERIFIED)
