@@ -147,8 +147,6 @@ def test_masters_behind_nat_replicate_through_the_mesh_and_return_from_a_power_c
         until(lambda: cluster.cli("member", "list"), lambda found: "learner" not in found.lower())
         for machine in machines:
             cluster.cut_power(machine)
-            for device in cluster.run(machine, "wg", "show", "interfaces").split():
-                cluster.run(machine, "ip", "link", "delete", device)
         cluster.network.change_public_address("home")
         for machine in machines:
             cluster.start_agent(machine)
