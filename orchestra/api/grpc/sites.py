@@ -11,8 +11,11 @@ from orchestra.aio.rpc.contract import Context
 from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.pb import sites_v1_pb2 as pb
+from orchestra.security.auth.model import Attributes
 
 SITES = pb.DESCRIPTOR.services_by_name["Sites"]
+# The right to read the status, which has the nodes' names and addresses.
+READ_MESH = Attributes("list", "", "nodes")
 
 
 class SitesService:

@@ -72,7 +72,7 @@ def rest_api(
     # The resource usage that node agents measure, served for example as metrics.k8s.io.
     add_monitoring(routes, objects, server.usage, server.pod_streams)
     # Orchestra's own /insight/v1, which gives its web dashboard a cluster overview, diagnoses and history.
-    add_insight(routes, server.insight)
+    add_insight(routes, server.insight, server.sites)
     _add_compose(routes, objects, server)
     return api
 

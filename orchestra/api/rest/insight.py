@@ -17,6 +17,7 @@ from google.protobuf.message import Message
 
 from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.rpc.web import HttpResponse
+from orchestra.api.grpc.sites import READ_MESH, SitesService
 from orchestra.api.requests.insight import Insight
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import WRITE_TIMEOUT_SECONDS, RestCall
@@ -25,8 +26,11 @@ from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.status import failure_status
 from orchestra.api.rest.watching import Send, over_websocket
 from orchestra.base.errors import ApiError, BadRequest
+from orchestra.objects.network.mesh_status import mesh_data
 from orchestra.objects.query_parameters import Query
 from orchestra.pb import insight_v1_pb2 as pb
+from orchestra.pb import sites_v1_pb2 as sites_pb
+from orchestra.security.access.calls import CALLER
 
 M = TypeVar("M", bound=Message)
 
@@ -37,7 +41,7 @@ _LARGE_UPDATE_BYTES: Final = 32 << 10
 _LARGE_REPLY_BYTES: Final = 8 << 10
 
 
-def add_insight(routes: Routes, insight: Insight) -> None:
+def add_insight(routes: Routes, insight: Insight, sites: SitesService) -> None:
     """Adds the paths. Every user may request them: the service returns only what that user may read."""
 
     async def why(call: RestCall) -> HttpResponse:
@@ -55,6 +59,15 @@ def add_insight(routes: Routes, insight: Insight) -> None:
 
     async def traffic(call: RestCall) -> HttpResponse:
         return await _reply(await insight.ListTraffic(fill_request(pb.Ref(), call.query)))
+
+    async def mesh(call: RestCall) -> HttpResponse:
+        await CALLER.get().require(READ_MESH)
+        status = await sites.Status(sites_pb.StatusRequest(), None)
+        encode = partial(_mesh_json, status)
+        is_large = len(status) > _LARGE_REPLY_BYTES
+        return HttpResponse(
+            200, _HEADERS, await compute_in_thread_if(is_large, encode, queue_name="encoding")
+        )
 
     async def overview(call: RestCall) -> None:
         request = fill_request(pb.OverviewRequest(), call.query)
@@ -92,6 +105,7 @@ def add_insight(routes: Routes, insight: Insight) -> None:
     routes.add_non_resource("/insight/v1/history", history, checks_rights=True)
     routes.add_non_resource("/insight/v1/claims", claims, checks_rights=True)
     routes.add_non_resource("/insight/v1/traffic", traffic, checks_rights=True)
+    routes.add_non_resource("/insight/v1/mesh", mesh, checks_rights=True)
 
 
 def fill_request(request: M, query: Query) -> M:
@@ -121,6 +135,10 @@ def _fields(message: Message, query: Query, prefix: str) -> dict[str, object]:
 
 def _json(message: Message) -> bytes:
     return json.dumps(json_format.MessageToDict(message), separators=(",", ":")).encode()
+
+
+def _mesh_json(status: bytes) -> bytes:
+    return json.dumps(mesh_data(sites_pb.MeshStatus.FromString(status)), separators=(",", ":")).encode()
 
 
 def _json_with_cached_items(message: Message, field: str, json_of: Callable[[bytes], bytes]) -> bytes:

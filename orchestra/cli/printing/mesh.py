@@ -26,14 +26,17 @@ def _member_row(member: MemberData, now_seconds: int) -> list[str]:
 
 
 def one_per_pair(members: Sequence[MemberData]) -> list[tuple[str, PathData]]:
-    """Returns each pair's path once, with the member that reports it. It prefers an end that fails."""
+    """Returns each pair's path once, with the member that reports it, and the broken paths first.
+
+    It prefers the report of an end that fails.
+    """
     pairs: dict[frozenset[str], tuple[str, PathData]] = {}
     for member in members:
         for path in member["paths"]:
             pair = frozenset((member["name"], path["member"]))
             if pair not in pairs or (path["kind"] == "none" and pairs[pair][1]["kind"] != "none"):
                 pairs[pair] = member["name"], path
-    return list(pairs.values())
+    return sorted(pairs.values(), key=lambda each: each[1]["kind"] != "none")
 
 
 def kind_text(path: PathData) -> str:
@@ -50,9 +53,9 @@ def latency_text(path: PathData) -> str:
     return f"{milliseconds:.1f} ms" if milliseconds < 10 else f"{milliseconds:.0f} ms"
 
 
-def paths_table(paths: Sequence[tuple[str, PathData]]) -> str:
+def paths_table(paths: Sequence[tuple[str, PathData]], *, shows_problems: bool = True) -> str:
     """Returns a table of paths. Each comes with the name of the member at which it starts."""
-    has_problems = any(path["problem"] for _, path in paths)
+    has_problems = shows_problems and any(path["problem"] for _, path in paths)
     header = ["FROM", "TO", "PATH", "LATENCY", "ENDPOINT", "CARRIES-PODS", "PROBLEM"]
     rows = [
         [

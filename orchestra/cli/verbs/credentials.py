@@ -190,6 +190,8 @@ async def _revoke(subject_type: Any, session: Session) -> int:
         for each in revoked:
             if each.type in _ROLE_BY_TOKEN_TYPE and subject_type != "token":
                 session.print_line(f"token/{each.id} revoked")
+            elif each.type == Credential.NODE and subject_type == "master":
+                session.print_line(f"node/{each.name} revoked")
     if subject_type == "master":
         # The revoked master knew the certificate authority's private key, and the key that encrypts the
         # stored Secrets. So the cluster replaces both.

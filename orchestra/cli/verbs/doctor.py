@@ -16,6 +16,7 @@ from orchestra.base.records import dataclass
 from orchestra.base.system.portability import IS_LINUX, SYSTEM_NAME, linux_only_error
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
+from orchestra.cli.printing.mesh import one_per_pair, paths_table
 from orchestra.cli.printing.structured import FORMATTERS
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.doctor_cluster import ClusterChecks
@@ -32,6 +33,10 @@ from orchestra.hosts.doctor.local_machine import (
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.services.layout import MASTER, ROLES
 from orchestra.objects.findings.finding import Finding, worst_first
+from orchestra.objects.network.mesh_status import PathData
+
+# The most paths of the mesh in the text output.
+_PATHS_MAX = 30
 
 
 @dataclass
@@ -44,6 +49,8 @@ class _DoctorReport:
     skipped: list[str]
     # The problems that --fix has fixed.
     fixed: list[str] = field(default_factory=list)
+    # The paths through the WireGuard mesh, each with the node at which it starts.
+    paths: list[tuple[str, PathData]] = field(default_factory=list)
 
     @property
     def is_ok(self) -> bool:
@@ -105,6 +112,7 @@ def _report_as_data(report: _DoctorReport) -> dict[str, object]:
         "findings": findings,
         "fixed": report.fixed,
         "skipped": report.skipped,
+        "paths": [{"node": node, **path} for node, path in report.paths],
     }
 
 
@@ -126,6 +134,12 @@ def _report_as_text(session: Session, report: _DoctorReport, has_cluster: bool) 
         lines += _section_lines(title, report.machine, offers_fix=not session.options.fix)
     if has_cluster:
         lines += _section_lines(f"The cluster at {session.settings.server}", report.cluster, offers_fix=False)
+    if report.paths:
+        lines.append("Paths through the mesh:")
+        table = paths_table(report.paths[:_PATHS_MAX], shows_problems=False)
+        lines += (f"  {line}" for line in table.splitlines())
+        if len(report.paths) > _PATHS_MAX:
+            lines.append(f"  and {len(report.paths) - _PATHS_MAX} more: see `orchestra mesh status`")
     return "\n".join([*lines, *(f"Not checked: {what}" for what in report.skipped)])
 
 
@@ -151,6 +165,7 @@ async def _doctor(session: Session) -> int:
             roles=[], machine=[], cluster=worst_first(cluster.findings), skipped=[skipped, *cluster.skipped]
         )
         all_fixed = True
+    report.paths = one_per_pair(cluster.mesh_members)
     if options.output:
         session.write(FORMATTERS[options.output](_report_as_data(report)))
     else:

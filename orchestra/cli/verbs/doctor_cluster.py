@@ -39,6 +39,7 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.network.exposing import addresses_of, port_of
 from orchestra.objects.network.ingress_classes import class_of, served_names
+from orchestra.objects.network.mesh_status import MemberData, doctor_findings, mesh_data
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
 from orchestra.pb.trust_v1_pb2 import SECURE
@@ -72,6 +73,8 @@ class ClusterChecks:
         # Whether a program that scrapes the kubelet's port is installed, which the firewall must let in.
         self.has_scrapers = False
         self.findings: list[Finding] = []
+        # The members of the WireGuard mesh between sites, with their paths.
+        self.mesh_members: list[MemberData] = []
         # A text for each part that could not be examined, with the reason.
         self.skipped: list[str] = []
         # The least and the most seconds by which a master's clock may be ahead of this machine's, or None if
@@ -152,6 +155,8 @@ class ClusterChecks:
         nodes = await self._fetch_or_skip("the nodes", client.list(NODE))
         if nodes is not None:
             self.findings += cluster.node_findings(nodes.items)
+        if nodes is not None:
+            await self._fetch_or_skip("the mesh", self._check_mesh())
         self.findings += version_findings(__version__, versions, nodes.items if nodes else ())
         # In the output, "applications" are workloads and pods. "Sites" are Ingresses, Gateways, their routes,
         # and Services.
@@ -184,6 +189,15 @@ class ClusterChecks:
             statuses, silent_masters = await fetch_statuses(self._session)
             self.findings += sign_in_findings(statuses)
             self.skipped += (f"the sign-in provider from {each}" for each in silent_masters)
+
+    async def _check_mesh(self) -> None:
+        try:
+            status = await self._session.client.mesh_status()
+        except NotSupported:
+            # Masters before Orchestra 0.6.0 have no mesh.
+            return
+        self.findings += doctor_findings(status)
+        self.mesh_members = mesh_data(status)["members"]
 
     async def _check_routes_and_policies(self, nodes: Sequence[core.Node]) -> None:
         client = self._session.client

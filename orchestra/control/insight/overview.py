@@ -370,6 +370,7 @@ class _Viewer:
             yield from (
                 _problem_of_finding(each) for each in node_findings if not each.problem.endswith(" not ready")
             )
+            yield from map(_problem_of_finding, publisher.mesh_findings)
         yield from self._problems_of_entries(
             index.applications, self._sees_application, self._problems_max or _PROBLEMS_PER_LIST
         )

@@ -102,6 +102,8 @@ class OverviewPublisher:
         self.machines = MachineFindings()
         self.masters: Sequence[pb.Master] = ()
         self.master_findings: Sequence[Finding] = ()
+        # The problems of the WireGuard mesh between the nodes.
+        self.mesh_findings: Sequence[Finding] = ()
         # The Unix time of the last scheduled backup: 0 before the first, and None if none are scheduled.
         self.backup_time: int | None = None
         # The wall time of the last publication, in seconds.
@@ -165,6 +167,7 @@ class OverviewPublisher:
                         tasks.start("findings", self._update_findings_in_background)
                         tasks.start("sites", (await self._site_monitor()).run)
                         tasks.start("traffic", self._poll_route_rates)
+                        tasks.start("mesh", self._poll_mesh)
                         await self._publish_changes()
                 # A viewer may have come while the tasks were ending.
                 if not self._viewers:
@@ -199,6 +202,7 @@ class OverviewPublisher:
         """Drops the index and the site monitor, to free their memory."""
         self._sites = None
         self.route_rates = None
+        self.mesh_findings = ()
         self.index.clear()
         self.index = ClusterIndex(self._hub.informers, self._clock)
         self._is_current = False
@@ -258,6 +262,7 @@ class OverviewPublisher:
             self.machines,
             self.masters,
             self.master_findings,
+            self.mesh_findings,
             self.backup_time,
             self.site_problems,
             self.route_rates,
@@ -297,6 +302,19 @@ class OverviewPublisher:
                 rates, _ = await module.current_rates(self._hub)
             if rates or self.route_rates:
                 self.route_rates = rates or None
+                self.index.changed.set()
+            await asyncio.sleep(_USAGE_SECONDS)
+
+    async def _poll_mesh(self) -> None:
+        """Asks the members of the mesh for their paths, so that publishing need not wait."""
+        assigner = self._hub.sites
+        while True:
+            findings: Sequence[Finding] = ()
+            if assigner.mesh is not None or len(assigner.index.sizes) > 1:
+                module = await import_in_thread("orchestra.control.agents.mesh.administration")
+                findings = await module.problems(assigner, self._hub.usage_queries)
+            if list(findings) != list(self.mesh_findings):
+                self.mesh_findings = findings
                 self.index.changed.set()
             await asyncio.sleep(_USAGE_SECONDS)
 

@@ -17,6 +17,8 @@ UPLINK_ANNOTATION: Final = "orchestra.dev/uplink"
 OFF: Final = "off"
 SITES: Final = "sites"
 ALL: Final = "all"
+# The key in the masters' store whose value is the message StoredMesh of `sites_v1.proto`.
+MESH_KEY: Final = b"/orchestra/mesh"
 # The UDP port of WireGuard on every node. It is not WireGuard's usual port 51820, which users' own VPNs take.
 MESH_PORT: Final = 7072
 # The most machines in a mesh. Each of them has a tunnel to all others.

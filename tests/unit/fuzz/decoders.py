@@ -12,12 +12,15 @@ from pathlib import Path
 
 from google.protobuf.message import DecodeError
 
+from orchestra.aio.rpc.arrival import Arrival
 from orchestra.api.etcd.errors import EtcdError
 from orchestra.api.etcd.requests import NEVER_COMPACTED, decode_request, txn_of
 from orchestra.api.etcd.rules import KEYS_RESOURCE, RULES
 from orchestra.base.errors import ApiError, BadRequest, Unauthorized, UsageError
 from orchestra.cli.daemons import network_flags
 from orchestra.cli.flags import parse
+from orchestra.control.agents.mesh import placement
+from orchestra.control.agents.mesh.members import endpoints_of
 from orchestra.linux import arp_ndp
 from orchestra.objects.certificate_requests import client_refusal, parse_certificate_request
 from orchestra.objects.codec import to_manifest
@@ -26,11 +29,13 @@ from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.kinds import DEPLOYMENT, KINDS
 from orchestra.objects.manifests import load_documents
+from orchestra.objects.network import sites
 from orchestra.objects.network.ranges import ranges_of
 from orchestra.objects.selectors import parse_label_selector
 from orchestra.objects.syntax.yaml_writer import yaml_text
 from orchestra.pb import etcd_rpc_pb2 as etcd
 from orchestra.pb import raft_v1_pb2 as raft
+from orchestra.pb.agent_v1_pb2 import Uplink
 from orchestra.security.auth.tokens import JoinString, is_join_string, new_token, parse_join_string, token_id
 from orchestra.security.pki.certificates import (
     issue_certificate,
@@ -88,6 +93,19 @@ def join_strings(data):
         assert join.text() in text
         assert token_id(join.token)
         pinned_authority(join.pin)
+
+
+def uplinks(data):
+    """As a Node's annotation, and as the uplink and the connection of an agent."""
+    text = data.decode(errors="replace")
+    interface, endpoint, source, destination, *_ = (*text.split(), "", "", "", "")
+    link = Uplink(interface=interface, public_address=endpoint, router_mac=data[:6])
+    seen = placement.observe(link, Arrival(source, destination, "m1"), {"192.0.2.1"}, None)
+    index = placement.SiteIndex()
+    for name, location in (("stored", placement.Location.decode(text)), ("seen", seen)):
+        assert placement.Location.decode(location.encode()) == location
+        assert all(sites.parse_endpoint(each) == each for each in endpoints_of(location))
+        index.put(name, index.choose(name, location, Arrival(), "", ""), location)
 
 
 def tokens(data):
@@ -326,6 +344,13 @@ TARGETS = {
         (dns_messages.dns_queries, dns_messages.QUERIES),
         (dns_messages.dns_replies, dns_messages.REPLIES),
         (address_ranges, [b"10.1.0.0/16,fd00::/56 10.2.0.0/24 a.b 192.0.2.0/28,::5-::9,192.0.2.99"]),
+        (
+            uplinks,
+            [
+                b"192.168.1.5/24 [2001:db8::1]:7 192.0.2.1 10.0.0.1",
+                b"site=a interface=fd00::5/64 public=192.0.2.7 endpoint=192.0.2.7:9",
+            ],
+        ),
         (loopback_files, [b'[130,[["a","b",7,1,{"80/TCP":18080},{"80/TCP":"why"}]]]']),
         (signing_requests, [base64.b64decode(signing_request("a").spec.request.split(b"-----")[2])]),
         (go_templates.go_templates, [text.encode() for text in go_templates.TEMPLATES]),

@@ -28,9 +28,11 @@ from orchestra.api.requests.paging import page_of
 from orchestra.base.errors import AlreadyExists, BadRequest, NotFound, Unavailable
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import NODE
+from orchestra.objects.network.sites import MESH_KEY
 from orchestra.pb import access_v1_pb2 as pb
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb.identity_v1_pb2 import JoinRequest
+from orchestra.pb.sites_v1_pb2 import StoredMesh
 from orchestra.pb.trust_v1_pb2 import MOVING, OPEN, PREPARING, SECURE, Credential, Keyring, Trust
 from orchestra.security.access.authn.credentials import JOIN_TOKENS, CredentialManager
 from orchestra.security.access.encryption.encrypted_resources import add_resources
@@ -129,9 +131,11 @@ class AccessService:
         if target_type == "master":
             await self._revoke_master(name)
             # Revoking a master also revokes every join token of the cluster. JOIN_TOKENS are their two types.
-            return pb.Credentials(
-                items=map(_without_token_hash, await revoke(lambda each: each.type in JOIN_TOKENS))
-            )
+            revoked = await revoke(lambda each: each.type in JOIN_TOKENS)
+            # The WireGuard key on the same disk would give access to every node and pod.
+            if await self._is_mesh_member(name):
+                revoked += await revoke(lambda each: (each.type, each.name) == (Credential.NODE, name))
+            return pb.Credentials(items=map(_without_token_hash, revoked))
         if target_type == "token":
             revoked = await revoke(lambda each: each.type in JOIN_TOKENS and each.id == name)
         else:
@@ -143,6 +147,11 @@ class AccessService:
                 f'{target_type} "{name}" has no credentials to revoke: see `orchestra {listing}`', name=name
             )
         return pb.Credentials(items=map(_without_token_hash, revoked))
+
+    async def _is_mesh_member(self, name: str) -> bool:
+        found = await self._objects.guarded_store.get(MESH_KEY)
+        members = () if found is None else StoredMesh.FromString(found.value).members
+        return any(each.member.name == name for each in members)
 
     async def _revoke_master(self, name: str) -> None:
         """Removes a master, and replaces the authority and the key for Secrets, which that master knows."""

@@ -15,6 +15,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from orchestra.api.grpc.request_info import RIGHTS, access_rule_for
+from orchestra.api.grpc.sites import READ_MESH
 from orchestra.objects.kinds import (
     API_SERVICE,
     CUSTOM_RESOURCE_DEFINITION,
@@ -159,7 +160,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
     },
     # The WireGuard mesh between sites. An invited machine can reach every node and pod.
     "sites.v1.Sites": {
-        "Status": requires_orchestra_right("get", "mesh"),
+        "Status": requires_right(READ_MESH),
         "SetEncryption": _admin_rule("update", "mesh"),
         "RotateKeys": _admin_rule("update", "mesh"),
         "Invite": _admin_rule("create", "meshinvitations", "name"),

@@ -11,14 +11,17 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from orchestra.aio.rpc.arrival import Arrival
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import AlreadyExists, BadRequest, DeadlineExceeded, NotFound, PreconditionFailed
 from orchestra.control.agents.mesh import findings, members, placement, switching
 from orchestra.control.agents.mesh.assigner import SiteAssigner
 from orchestra.control.agents.mesh.manager import MeshManager
 from orchestra.control.agents.requests.usage import UsageQueries
+from orchestra.objects.findings.finding import Finding
 from orchestra.objects.kinds import SERVICE_CIDR
 from orchestra.objects.names import dns_subdomain, label_value
 from orchestra.objects.network import sites
+from orchestra.objects.network.mesh_status import doctor_findings
 from orchestra.objects.network.ranges import ENCRYPTION, KUBERNETES
 from orchestra.pb import mesh_v1_pb2 as mesh
 from orchestra.pb import sites_v1_pb2 as pb
@@ -29,6 +32,7 @@ _INVITATION_SECONDS_MAX: Final = 30 * 86400
 # How long an invitation waits for the keys of the connected members, and how often it looks for them.
 KEYS_WAIT_SECONDS: Final = 20.0
 _KEYS_POLL_SECONDS: Final = 0.1
+_TEXT_CHARS_MAX: Final = 400
 
 
 async def _current_mesh(assigner: SiteAssigner) -> pb.StoredMesh:
@@ -37,6 +41,27 @@ async def _current_mesh(assigner: SiteAssigner) -> pb.StoredMesh:
     for informer in (assigner.nodes, assigner.cidrs):
         await informer.wait_revision(assigner.objects.store.revision)
     return pb.StoredMesh() if assigner.mesh is None else assigner.mesh.stored
+
+
+def _checked_state(encoded: bytes) -> mesh.NodeState | None:
+    """Decodes an agent's report, and makes its texts short and printable. Returns None if it is invalid."""
+
+    def checked(text: str) -> str:
+        text = text[:_TEXT_CHARS_MAX]
+        return text if text.isprintable() else "".join(each if each.isprintable() else " " for each in text)
+
+    try:
+        state = mesh.NodeState.FromString(encoded)
+    except DecodeError:
+        return None
+    del state.paths[sites.MESH_MEMBERS_MAX :]
+    state.error = checked(state.error)
+    for path in state.paths:
+        path.member = checked(path.member)
+        path.endpoint = checked(path.endpoint)
+        path.relay = checked(path.relay)
+        path.problem = checked(path.problem)
+    return state
 
 
 async def status(assigner: SiteAssigner, queries: UsageQueries) -> pb.MeshStatus:
@@ -51,14 +76,11 @@ async def status(assigner: SiteAssigner, queries: UsageQueries) -> pb.MeshStatus
             found.expires_seconds = entry.expires_seconds
         elif session is not None and not session.outbox.closed:
             report = await queries.ask_mesh(session)
-            try:
-                if report is not None:
-                    found.state.MergeFromString(report.mesh)
-                found.presence = pb.MemberStatus.SILENT if report is None else pb.MemberStatus.ANSWERED
-            except DecodeError:
-                found.presence = pb.MemberStatus.SILENT
-                found.ClearField("state")
-            del found.state.paths[sites.MESH_MEMBERS_MAX :]
+            await yield_if_due()
+            state = None if report is None else _checked_state(report.mesh)
+            found.presence = pb.MemberStatus.SILENT if state is None else pb.MemberStatus.ANSWERED
+            if state is not None:
+                found.state.CopyFrom(state)
         return found
 
     answer = pb.MeshStatus(
@@ -80,6 +102,11 @@ async def status(assigner: SiteAssigner, queries: UsageQueries) -> pb.MeshStatus
             is_failure=True,
         )
     return answer
+
+
+async def problems(assigner: SiteAssigner, queries: UsageQueries) -> list[Finding]:
+    """Returns the findings of `status`, for the dashboard's overview."""
+    return doctor_findings(await status(assigner, queries))
 
 
 async def set_encryption(

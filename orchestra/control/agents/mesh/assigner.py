@@ -35,8 +35,6 @@ if TYPE_CHECKING:
 
 log = get_logger("agents")
 
-# The store key of the message StoredMesh.
-MESH_KEY: Final = b"/orchestra/mesh"
 # A node's public address is stored at most this often, because it may alternate between two providers.
 PUBLIC_ADDRESS_SECONDS: Final = 60
 # How long the masters' addresses are cached.
@@ -113,7 +111,7 @@ class SiteAssigner:
             return
         async with self._loading:
             if not self._is_loaded:
-                stored = await self.objects.guarded_store.get(MESH_KEY)
+                stored = await self.objects.guarded_store.get(sites.MESH_KEY)
                 if stored is not None:
                     await self.started_mesh().adopt(stored)
                 self._is_loaded = True
@@ -126,7 +124,7 @@ class SiteAssigner:
         if self.mesh is None:
             from orchestra.control.agents.mesh.manager import MeshManager
 
-            self.mesh = MeshManager(self, MESH_KEY)
+            self.mesh = MeshManager(self)
         return self.mesh
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:

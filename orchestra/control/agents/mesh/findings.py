@@ -13,6 +13,7 @@ from typing import Final
 from orchestra.control.agents.mesh.members import is_on_master
 from orchestra.control.agents.mesh.placement import Location, valid_endpoint
 from orchestra.objects.network import sites
+from orchestra.objects.network.mesh_status import MEMBER_OFFLINE
 from orchestra.objects.nodes import AGENT_LABELS
 from orchestra.pb import core
 from orchestra.pb import mesh_v1_pb2 as mesh
@@ -20,7 +21,6 @@ from orchestra.pb import sites_v1_pb2 as pb
 
 _FINDINGS_MAX: Final = 50
 _NAMES_MAX: Final = 3
-_TEXT_CHARS_MAX: Final = 400
 
 
 def some(names: Iterable[str]) -> str:
@@ -85,7 +85,7 @@ def _member_findings(status: pb.MeshStatus, locations: Mapping[str, Location]) -
         if each.state.error:
             yield pb.Finding(
                 reason="NoWireGuard",
-                message=f"node {name} cannot run WireGuard: {each.state.error[:_TEXT_CHARS_MAX]}",
+                message=f"node {name} cannot run WireGuard: {each.state.error}",
                 advice=f"run `sudo orchestra doctor` on {name}",
                 is_failure=True,
                 node=name,
@@ -115,8 +115,10 @@ def _path_findings(status: pb.MeshStatus, locations: Mapping[str, Location]) -> 
         for each in status.members
         if each.presence != pb.MemberStatus.INVITED and not each.state.error and each.member.HasField("keys")
     }
-    # By a sorted pair of sites: the broken pairs of members, each with the problem that an agent reports.
-    broken: dict[tuple[str, str], dict[tuple[str, str], str]] = {}
+    offline = {name for name, each in members.items() if each.presence == pb.MemberStatus.DISCONNECTED}
+    # By a sorted pair of sites, and whether one end is offline: the broken pairs of members, each with the
+    # problem that an agent reports.
+    broken: dict[tuple[str, str, bool], dict[tuple[str, str], str]] = {}
     connected_sites: set[str] = set()
     for name, each in members.items():
         for path in each.state.paths:
@@ -128,24 +130,24 @@ def _path_findings(status: pb.MeshStatus, locations: Mapping[str, Location]) -> 
                     connected_sites |= {first_site, second_site}
             elif path.carries_pods:
                 pair = min(name, path.member), max(name, path.member)
-                problems = broken.setdefault((first_site, second_site), {})
-                problems[pair] = problems.get(pair) or path.problem[:_TEXT_CHARS_MAX]
-    for (first_site, second_site), problems in sorted(broken.items()):
+                problems = broken.setdefault((first_site, second_site, path.member in offline), {})
+                problems[pair] = problems.get(pair) or path.problem
+    for (first_site, second_site, is_offline), problems in sorted(broken.items()):
         pair = min(problems)
         names = {name for each in problems for name in each}
-        absent = [name for name in names if members[name].presence == pb.MemberStatus.DISCONNECTED]
-        more = f" (and {len(problems) - 1} more pairs)" if len(problems) > 1 else ""
+        more = f" ({len(problems)} paths are down)" if len(problems) > 1 else ""
         message = f"no path between {pair[0]} and {pair[1]}{more}"
         is_cut_off = first_site != second_site and not {first_site, second_site} <= connected_sites
         if is_cut_off:
             message = f'the sites "{first_site}" and "{second_site}" cannot reach each other: {message}'
         advice = _port_advice([members[name].member for name in sorted(names)], locations) or problems[pair]
-        if absent:
-            message += f"; not connected to the masters either: {some(absent)}"
+        reason = "SiteUnreachable" if is_cut_off else "PathDown"
+        if is_offline:
+            reason = MEMBER_OFFLINE
+            message += f"; not connected to the masters either: {some(names & offline)}"
             advice = f"check that the machine and its agent run. If they do, {advice}"
         elif problems[pair] and problems[pair] != advice:
             message += f": {problems[pair]}"
-        reason = "SiteUnreachable" if is_cut_off else "PathDown"
         yield pb.Finding(reason=reason, message=message, advice=advice, is_failure=True, node=pair[0])
 
 

@@ -23,6 +23,7 @@ from orchestra.control.agents.mesh import members
 from orchestra.control.agents.mesh.placement import Location
 from orchestra.objects.kinds import SERVICE_CIDR
 from orchestra.objects.network import ranges
+from orchestra.objects.network.sites import MESH_KEY
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import mesh_v1_pb2 as mesh
 from orchestra.pb import sites_v1_pb2 as pb
@@ -58,10 +59,9 @@ _PAUSE_SECONDS_PER_MEMBER: Final = 0.004
 class MeshManager:
     """Keeps the stored mesh current, in a background task that runs until `stop`."""
 
-    def __init__(self, assigner: "SiteAssigner", key: bytes) -> None:
+    def __init__(self, assigner: "SiteAssigner") -> None:
         self._assigner = assigner
         self._objects = assigner.objects
-        self._key = key
         # The stored value, which is empty if there is none, and its revision, which is then 0.
         self.stored = pb.StoredMesh()
         self._revision = 0
@@ -240,9 +240,9 @@ class MeshManager:
         return str(chosen)
 
     async def _write(self, wanted: pb.StoredMesh | None) -> None:
-        unchanged = Compare(self._key, CompareTarget.MOD, CompareResult.EQUAL, self._revision)
-        operation = DeleteRange(self._key) if wanted is None else Put(self._key, wanted.SerializeToString())
-        commit = await self._objects.guarded_store.commit([unchanged], [operation], [self._key])
+        unchanged = Compare(MESH_KEY, CompareTarget.MOD, CompareResult.EQUAL, self._revision)
+        operation = DeleteRange(MESH_KEY) if wanted is None else Put(MESH_KEY, wanted.SerializeToString())
+        commit = await self._objects.guarded_store.commit([unchanged], [operation], [MESH_KEY])
         if not commit.succeeded:
             # An earlier write has timed out, but was applied.
             self._adopt(commit.current_kvs[0])

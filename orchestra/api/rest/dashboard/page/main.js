@@ -20,6 +20,7 @@ const VIEWS = new Map([
   ["history", async () => (await import("./views/history.js")).HistoryView],
   ["kinds", async () => (await import("./views/kinds.js")).KindsView],
   ["list", async () => (await import("./views/list.js")).ListView],
+  ["mesh", async () => (await import("./views/mesh.js")).MeshView],
   ["object", async () => (await import("./views/object.js")).ObjectView],
 ]);
 

@@ -7,11 +7,11 @@ import pytest
 
 from orchestra.base.errors import AlreadyExists, BadRequest, Forbidden, Invalid, NotFound, PreconditionFailed
 from orchestra.control.agents.mesh import administration
-from orchestra.control.agents.mesh.assigner import MESH_KEY
 from orchestra.control.agents.mesh.members import REGISTER_AGAIN_SECONDS
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
 from orchestra.objects.network import sites
 from orchestra.objects.network.ranges import MESH_CIDR
+from orchestra.objects.network.sites import MESH_KEY
 from orchestra.objects.pods.isolation import IDS_LABEL
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb.trust_v1_pb2 import Credential

@@ -6,9 +6,9 @@ from itertools import permutations
 import pytest
 
 from orchestra.aio.rpc.arrival import Arrival
-from orchestra.control.agents.mesh.assigner import MESH_KEY, PUBLIC_ADDRESS_SECONDS
+from orchestra.control.agents.mesh.assigner import PUBLIC_ADDRESS_SECONDS
 from orchestra.objects.kinds import NODE
-from orchestra.objects.network.sites import SITE_LABEL, UPLINK_ANNOTATION
+from orchestra.objects.network.sites import MESH_KEY, SITE_LABEL, UPLINK_ANNOTATION
 from tests.unit.control.agents.mesh.machines import HOME, VM, cluster_of_sites, settle, uplink
 
 LAN_MASTER = "192.168.1.2"

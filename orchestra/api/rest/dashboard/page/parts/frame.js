@@ -114,6 +114,9 @@ function sections(mayHere, mayEverywhere) {
     if (title === "Workloads" && mayHere("list", "", "secrets")) {
       entries.push(entry(href(["helm"]), "Helm releases", view === "helm"));
     }
+    if (title === "Network" && mayEverywhere("list", "", "nodes")) {
+      entries.push(entry(href(["mesh"]), "Mesh", view === "mesh"));
+    }
     return (
       entries.length > 0 && div(null, p({ "aria-hidden": true }, title), ul({ "aria-label": title }, entries))
     );
