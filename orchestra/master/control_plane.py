@@ -134,6 +134,7 @@ class ControlPlane:
             published_ports=self.controllers.published_ports.record_report,
             # Above this number of nodes, agents connect to any master, which relays to the leader.
             large_nodes=settings.large_nodes,
+            sites=self.controllers.context.sites,
         )
         # The hub sends changes of Services and the like to all agents in batches, called rounds. It slows
         # them down during a "burst", which is a time in which the controllers create many pods at once.

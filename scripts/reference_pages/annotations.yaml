@@ -469,6 +469,20 @@ sections:
         The node autoscaler is removing the node. The value is `STAGE since TIME`, with the current step of
         the removal and the time at which that step began.
       see: how-to/nodes-by-demand.md
+    orchestra.dev/site-lease:
+      where: Node
+      by: the leader
+      means: >-
+        For how many milliseconds the node may keep its at-most-one pods running while its site is cut off,
+        followed by the names of the nodes that can confirm such a cut.
+      see: concepts/nodes.md#when-a-site-is-cut-off
+    orchestra.dev/stands-in-for:
+      where: Pod
+      by: the ReplicaSet controller
+      means: >-
+        The name of a pod at a site that was cut off. This pod was created as its temporary replica, and is
+        deleted when that pod is ready again.
+      see: concepts/nodes.md#when-a-site-is-cut-off
     orchestra.dev/stopped-by-job:
       where: Pod
       by: the leader

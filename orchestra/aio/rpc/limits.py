@@ -59,6 +59,8 @@ class Keepalive(NamedTuple):
     # Whether a peer that does not answer pings stays connected as long as its kernel acknowledges TCP
     # segments.
     allows_pauses: bool = False
+    # If not 0, the upper limit of `probe_timeout_ms`.
+    probe_timeout_ms_max: int = 0
 
     @property
     def probe_interval_ms(self) -> int:
@@ -72,7 +74,8 @@ class Keepalive(NamedTuple):
         It is shorter than `timeout_ms`, so that the agent can reconnect before the keep-alive ends its
         session.
         """
-        return max(self.timeout_ms - 1200, self.timeout_ms * 2 // 5)
+        timeout_ms = max(self.timeout_ms - 1200, self.timeout_ms * 2 // 5)
+        return min(timeout_ms, self.probe_timeout_ms_max or timeout_ms)
 
 
 # For both sides of a session. It detects within 3 s a machine that has died or was cut off.

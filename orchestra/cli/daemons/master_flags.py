@@ -170,6 +170,14 @@ FLAGS = (
         type="duration",
         default=0.0,
     ),
+    Flag(
+        "site-cut-timeout",
+        "In a cluster of several sites: how long a site may be cut off from the masters before its nodes "
+        "count as failed. Until then its pods keep running, its StatefulSet pods are not replaced, and its "
+        "volumes do not fail over. 0 turns the wait off.",
+        type="duration",
+        default=900.0,
+    ),
     Flag("with-parent", "Stop when standard input closes, as when the parent process exits.", type="bool"),
 )
 
@@ -188,6 +196,8 @@ def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
         raise UsageError("--node-eviction-grace must not be negative")
     if options.node_ping_timeout < 0:
         raise UsageError("--node-ping-timeout must not be negative")
+    if not 0 <= options.site_cut_timeout <= 7 * 24 * 3600:
+        raise UsageError("--site-cut-timeout must be between 0 and 168h")
     if options.node_lease < 1:
         raise UsageError("--node-lease must be at least 1s: agents could not renew a shorter one in time")
     if options.watch_progress_notify_interval <= 0:
@@ -216,6 +226,7 @@ def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
         listen=_address("--listen", options.listen),
         node_eviction_grace_ms=int(options.node_eviction_grace * 1000),
         node_lease_ms=int(options.node_lease * 1000),
+        site_cut_timeout_ms=int(options.site_cut_timeout * 1000),
         node_ping_timeout_ms=int(options.node_ping_timeout * 1000),
         advertise=_reachable_address("--advertise", options.advertise) if options.advertise else "",
         follows_address=options.follow_address,

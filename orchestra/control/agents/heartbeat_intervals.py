@@ -22,6 +22,7 @@ SESSIONS_MAX: Final = 10_000
 LARGE_NODES: Final = ControllerSettings().large_nodes
 # A shrinking cluster keeps its pace until it is down to this percentage of that pace's size threshold.
 _HYSTERESIS_PERCENT: Final = 80
+_SITE_PING_TIMEOUT_MS_MAX: Final = 7500
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +77,15 @@ def pace_of(nodes: int, previous: Pace = SMALL_CLUSTER_PACE, large_nodes: int = 
         if nodes * 100 > multiple * large_nodes * threshold_percent:
             return pace
     return SMALL_CLUSTER_PACE
+
+
+def site_ping_timeout_ms(lease_ms: int) -> int:
+    """Returns the least ping timeout in a cluster of several sites, whose links may be slow and lossy.
+
+    TCP doubles its pause after each lost retransmission, so a lossy link stalls for seconds now and then. But
+    a witness of a site lease must notice a cut well before the lease can no longer be renewed.
+    """
+    return max(SESSION_KEEPALIVE.timeout_ms, min(lease_ms // 4, _SITE_PING_TIMEOUT_MS_MAX))
 
 
 def keepalive_of(pace: agent.Pace) -> Keepalive | None:

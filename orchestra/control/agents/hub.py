@@ -30,7 +30,7 @@ A node's *spawner* is the process that starts containers. It outlives the agent,
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.batches import call_in_batches
 from orchestra.aio.rpc.arrival import Arrival
@@ -81,10 +81,12 @@ from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.pod_loads import PodLoads
+from orchestra.control.controllers.framework.settings import ControllerSettings
+from orchestra.control.controllers.framework.sites import Sites
 from orchestra.control.controllers.published_ports.loader import ReportHandler
 from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
 from orchestra.objects.kinds import NODE
-from orchestra.objects.pods.fencing import LEASE_MS
+from orchestra.objects.pods.fencing import LEASE_MS, SITE_LEASE
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
@@ -94,6 +96,9 @@ from orchestra.store.events import Recorder
 from orchestra.store.informer import Informers
 from orchestra.store.objects import ObjectStore
 from orchestra.store.storage_capacity import CapacityTracker
+
+if TYPE_CHECKING:
+    from orchestra.control.agents.health.site_leases import SiteLeases
 
 log = get_logger("agents")
 
@@ -118,6 +123,7 @@ class AgentHub:
         loads: receives the CPU and memory usage of autoscaled pods.
         space: receives the free disk space of nodes.
         large_nodes: above this number of nodes, agents connect to any master, which forwards the session.
+        sites: the controllers' index of the nodes' sites.
     """
 
     def __init__(
@@ -136,6 +142,7 @@ class AgentHub:
         loads: PodLoads | None = None,
         space: CapacityTracker | None = None,
         large_nodes: int = LARGE_NODES,
+        sites: Sites | None = None,
     ) -> None:
         self.informers = informers
         self.liveness = liveness
@@ -154,9 +161,14 @@ class AgentHub:
         self._objects = objects
         self._recorder = recorder
         self._nodes = informers.of(NODE)
+        self._site_index = sites or Sites(self._nodes, liveness, objects.clock, ControllerSettings())
+        # None until the cluster has several sites, or has had them.
+        self._site_leases: SiteLeases | None = None
         self._registration_queue = RegistrationQueue()
         # Builds the Welcome messages, which accept an agent and tell it the masters' addresses and the pace.
-        self._welcomes = WelcomeSender(master, masters, lease_ms, self._node_count, large_nodes, liveness)
+        self._welcomes = WelcomeSender(
+            master, masters, lease_ms, self._node_count, large_nodes, liveness, self._site_index
+        )
         self._sessions = SessionTable(liveness, objects.clock)
         self.service_use = service_use or ServiceUse()
         self.service_use.agent_outboxes = lambda: {
@@ -191,7 +203,13 @@ class AgentHub:
         self.lease_extension = LeaseExtension(objects, liveness, lease_ms)
         # `check_guards` raises an error if the store shows that this master no longer leads. It is called
         # before leases are renewed.
-        self._leases = LeaseRenewer(objects.check_guards, self._welcomes.pace, self.lease_extension.grant)
+        self._leases = LeaseRenewer(
+            objects.check_guards,
+            self._welcomes.pace,
+            self.lease_extension.grant,
+            lambda node: self._site_leases.granted(node) if self._site_leases else None,
+            objects.clock.monotonic_ns,
+        )
         # A receipt is a hash of the resourceVersions of a node's pods. The agent gets it from the leader, and
         # presents it when it reconnects. If it still matches, the pods are not sent again.
         self._receipts = Receipts(self._feed.pods, self._may_lack_pods)
@@ -201,6 +219,7 @@ class AgentHub:
             drain_notifier=self._drain_notifier, resources=self.resources, routes=self.routes,
             loads=self._loads, image_peers=self.image_peers, service_use=self.service_use, recorder=recorder,
             nodes=self._nodes, published_ports=published_ports, csi=self._csi, sites=self.sites,
+            site_heartbeat=self._site_heartbeat,
         )  # fmt: skip
         # Limits the concurrent writes of pod statuses, for all sessions together.
         self._writes = asyncio.Semaphore(WRITES_AT_ONCE)
@@ -243,6 +262,8 @@ class AgentHub:
         self._drain_notifier.stop()
         self._loads.stop()
         self._leases.stop()
+        if self._site_leases is not None:
+            self._site_leases.stop()
         # In batches, so that a large cluster's sessions do not all end in one event loop iteration.
         call_in_batches(self._sessions, lambda session: session.outbox.close(_stopping_error()))
 
@@ -527,8 +548,9 @@ class AgentHub:
         self._drain_notifier.notify(newly_drained)
         if session.synced and not self._stopping:
             now_ns = self._objects.clock.monotonic_ns()
-            if session.is_agent_expected:
-                # The agent has already opened a newer session, or the stream broke at a forwarding master.
+            if session.is_agent_expected or self._may_be_link_fault(session):
+                # The agent has already opened a newer session, or the stream broke at a forwarding master or
+                # on its way between two sites.
                 self._crash_detector.expect_reconnect(node, session.instance, now_ns)
             elif session.attended and session.restarting_seconds is None:
                 # The agent announced no restart, so it may have crashed. `attended` means that it promised in
@@ -545,6 +567,43 @@ class AgentHub:
             log.info("agent disconnected", node=node)
         session.end()
 
+    def _may_be_link_fault(self, session: AgentSession) -> bool:
+        """Whether a session may have ended because of a slow or broken link between two sites."""
+        has_broken = not session.is_closed_by_peer and session.restarting_seconds is None
+        return (
+            has_broken
+            and self._site_index.are_several
+            and not self._site_index.is_reported_silent(session.node)
+        )
+
+    def _site_heartbeat(self, node: str, heartbeat: agent.Heartbeat) -> None:
+        """Handles the fields of a heartbeat that concern a cluster of several sites."""
+        if self._site_leases is None:
+            # After the removal of the second site, the site leases must still be revoked.
+            found = self._nodes.get("", node) if heartbeat.asked_ns else None
+            if not self._site_index.are_several and (
+                found is None or SITE_LEASE not in found.metadata.annotations
+            ):
+                return
+            from orchestra.control.agents.health.site_leases import SiteLeases
+
+            self._site_leases = SiteLeases(
+                self._objects, self._nodes, self.liveness, self._site_index, self._renew
+            )
+        self._site_leases.record_heartbeat(node, heartbeat.heard_ns)
+        for neighbor in self._site_index.record_heartbeat(
+            node, heartbeat.heard_ns, heartbeat.silent_neighbors
+        ):
+            # A node that its neighbor does not reach gets the short timeouts of a cluster of one site.
+            if (session := self._sessions.get(neighbor)) is not None:
+                self._welcomes.set_keepalive(session)
+            elif self._site_index.is_reported_silent(neighbor):
+                self._crash_detector.node_is_silent(neighbor)
+
+    def _renew(self, node: str) -> None:
+        if (session := self.session(node)) is not None:
+            self._inbox.renew_lease(session)
+
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         """Ends the session of a deleted Node, so that its agent registers again."""
         if new is not None or old is None:
@@ -556,6 +615,8 @@ class AgentHub:
             self.liveness.mark_leaving(name)
             session.outbox.close(Unavailable("the Node object was deleted: dial again to register"))
         self.liveness.forget(name)
+        if self._site_leases is not None:
+            self._site_leases.forget(name)
 
 
 def _stopping_error() -> Unavailable:

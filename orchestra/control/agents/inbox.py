@@ -93,6 +93,8 @@ class Inbox:
     csi: CsiFeed
     # Receives the reports on how the nodes' machines are connected.
     sites: SiteAssigner
+    # Receives the heartbeats of synced sessions, for a cluster of several sites.
+    site_heartbeat: Callable[[str, agent.Heartbeat], None]
     recorder: Recorder
     nodes: Informer[core.Node]
 
@@ -188,14 +190,16 @@ class Inbox:
             session.has_tried_masters.set()
         self.liveness.heartbeat(session.node, self.clock.monotonic_ns())
         self.welcomes.send_if_changed(session)
-        self._renew_lease(session)
+        if session.synced:
+            self.site_heartbeat(session.node, heartbeat)
+        self.renew_lease(session)
         # An agent asks for a receipt by sending the id under which it is to be issued.
         if heartbeat.receipt_id:
             self.receipts.issue(session, heartbeat.receipt_id)
         # Stops the task that stores the node's pod statuses, if it is idle. The next report restarts it.
         session.stop_idle_writer()
 
-    def _renew_lease(self, session: AgentSession) -> None:
+    def renew_lease(self, session: AgentSession) -> None:
         """Renews the node's lease if the last heartbeat asks for that, and the session is synced.
 
         Until it is synced, the controllers may still consider the node down, and be waiting for its lease to
@@ -233,7 +237,7 @@ class Inbox:
             self.liveness.connected(session.node, session.instance, now_ns)
             # From now on, the pod statuses that the agent reports are stored.
             session.pod_reports.begin()
-            self._renew_lease(session)
+            self.renew_lease(session)
         # This records `endpoints_version`, and returns the terminating pods to which no node routes any more.
         drained_pods = self.drain_notifier.drains.applied(session.node, endpoints_version)
         self.drain_notifier.notify(drained_pods)

@@ -120,6 +120,8 @@ class AgentSession:
         # The masters' addresses, and the heartbeat and ping intervals, that the agent was last sent.
         self.masters: tuple[str, ...] = ()
         self.pace = SMALL_CLUSTER_PACE
+        # The least ping timeout that the agent was last sent. It is 0 in a cluster of one site.
+        self.site_ping_timeout_ms = 0
         # The last Receipt message to the agent: its id, and a hash of the resourceVersions of the node's
         # pods. A Receipt confirms that the agent's pod reports are stored, and that the agent has been sent
         # these versions. A new leader that computes the same hash need not send the pods again.

@@ -22,7 +22,7 @@ from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.kinds.families import ObjectWithStatus, WorkloadOrCronJob
 from orchestra.objects.pods.placement import unscheduled_message
-from orchestra.objects.pods.readiness import is_marked_node_lost, is_ready
+from orchestra.objects.pods.readiness import is_marked_cut_off, is_marked_node_lost, is_ready, is_site_cut_off
 from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.strategies.pod import summary_of
@@ -72,7 +72,7 @@ def of_pod(pod: core.Pod, now_ns: int) -> Health:
         return Health(WELL, status)
     # The control plane has set the pod to not ready because it has lost contact with the pod's node.
     if is_marked_node_lost(pod):
-        return Health(BAD, "NodeLost")
+        return Health(BAD, "NodeCutOff" if is_marked_cut_off(pod) else "NodeLost")
     if status == "SchedulingGated":
         return Health(BUSY, status)
     # `unscheduled_message` returns the message of the pod's condition PodScheduled, if its status is False.
@@ -216,7 +216,7 @@ def of_pods(pods_per_state: Mapping[int, int]) -> Health:
 def of_node(node: core.Node) -> Health:
     """Evaluates a node."""
     if not is_ready(node):
-        return Health(BAD, "Not ready")
+        return Health(BAD, "Site cut off" if is_site_cut_off(node) else "Not ready")
     for each in node.status.conditions:
         if each.type in _BAD_NODE_CONDITIONS and each.status == "True":
             return Health(BAD, each.type)

@@ -143,6 +143,7 @@ def _controller_settings(settings: MasterSettings) -> ControllerSettings:
         # An agent that reaches no master for this long kills its pods that must never run on two nodes, such
         # as most StatefulSet pods, so that they can be replaced safely. No Lease object is involved.
         node_lease_ms=settings.node_lease_ms,
+        site_cut_timeout_ms=settings.site_cut_timeout_ms,
         # Maintains the built-in objects, such as the default roles, ServiceAccounts and StorageClass.
         default_objects=True,
         # The ACME server, such as Let's Encrypt, from which TLS certificates are ordered.

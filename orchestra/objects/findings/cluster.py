@@ -15,7 +15,10 @@ from typing import Final
 
 from orchestra.objects.findings.finding import Finding, abbreviate_names
 from orchestra.objects.findings.paths import path_findings, send_only_nodes
+from orchestra.objects.network.sites import SITE_LABEL
+from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT
 from orchestra.objects.pods.path_faults import PathFaultType
+from orchestra.objects.pods.readiness import is_site_cut_off
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
 
@@ -55,7 +58,8 @@ def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
         )
         yield Finding("the cluster has no node, so no pod runs", remedy, is_fatal=True)
     ready = list(filter(_is_ready, nodes))
-    not_ready = [node.metadata.name for node in nodes if not _is_ready(node)]
+    yield from _cut_off_findings(nodes)
+    not_ready = [node.metadata.name for node in nodes if not _is_ready(node) and not is_site_cut_off(node)]
     # Nodes that can send but not receive: a ready node reports that it gets their probes, but that its own
     # probes to them get no reply.
     send_only = [name for name in send_only_nodes(ready) if name in not_ready]
@@ -75,6 +79,19 @@ def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
     yield from _condition_findings(ready)
     yield from path_findings(ready)
     yield from _machine_id_findings(ready)
+
+
+def _cut_off_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
+    names_by_site: defaultdict[str, list[str]] = defaultdict(list)
+    for node in filter(is_site_cut_off, nodes):
+        names_by_site[node.metadata.labels.get(SITE_LABEL, "")].append(node.metadata.name)
+    for site, names in names_by_site.items():
+        remedy = (
+            "check the site's internet connection; only if its machines are switched off, end the wait with "
+            f"`orchestra taint node -l {SITE_LABEL}={site} {OUT_OF_SERVICE_TAINT}:NoExecute`"
+        )
+        problem = f"site {site} is cut off, and keeps its pods for now: {_nodes_are(names)} not connected"
+        yield Finding(problem, remedy, is_fatal=False)
 
 
 def _is_ready(node: core.Node) -> bool:

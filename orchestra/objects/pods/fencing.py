@@ -14,10 +14,15 @@ The StatefulSet controller gives its pods the annotation AT_MOST_ONE, which has 
   if its agent cannot reach a master. It is replaced only after the agent has reported its termination.
 - "false": the pod is not fenced.
 
+In a cluster of several sites, a node also holds a *site lease*: the permission to renew its own lease, for a
+limited time, while its whole site is cut off from the masters. Each renewal needs an answer from a *witness*,
+which is another node of the site that answers only while it reaches no master either. So if the witnesses are
+connected, a lost node's lease expires as usual. A node that is alone at its site needs no witness.
+
 A deletion that explicitly sets the grace period to 0, such as `delete --force`, bypasses fencing.
 """
 
-from typing import Final
+from typing import Final, NamedTuple
 
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import core
@@ -28,10 +33,38 @@ PINNED: Final = "pinned"
 LEASE_LOST: Final = "LeaseLost"
 # The default duration of an agent's lease.
 LEASE_MS: Final = 30_000
+# The Node annotation with the node's site lease: its duration in milliseconds, and then its witnesses.
+SITE_LEASE: Final = "orchestra.dev/site-lease"
+# The default duration of a site lease, which is also how long a site that is cut off keeps its pods.
+SITE_CUT_TIMEOUT_MS: Final = 900_000
 # How much faster the master's clock may run than the agent's.
 _CLOCK_DRIFT_PERCENT: Final = 2
 # The time that the agent may take to kill the pods after its lease has expired.
 _KILL_MARGIN_NS: Final = 2_000_000_000
+
+
+class SiteLease(NamedTuple):
+    """The terms on which a node may renew its own lease."""
+
+    # Counted from the last heartbeat that a master has answered.
+    duration_ms: int
+    # Node names, sorted.
+    witnesses: tuple[str, ...] = ()
+
+    def annotation(self) -> str:
+        """Returns the value of the annotation SITE_LEASE."""
+        return ",".join((str(self.duration_ms), *self.witnesses))
+
+
+def site_lease_of(node: core.Node) -> SiteLease | None:
+    """Returns the site lease that a node may hold. A damaged annotation counts as one without witnesses."""
+    text = node.metadata.annotations.get(SITE_LEASE)
+    if text is None:
+        return None
+    duration, *witnesses = text.split(",")
+    if not (duration.isascii() and duration.isdecimal() and len(duration) < 12):
+        return SiteLease(SITE_CUT_TIMEOUT_MS)
+    return SiteLease(int(duration), tuple(witnesses))
 
 
 def needs_lease(pod: core.Pod) -> bool:
@@ -70,4 +103,9 @@ def default_grace_seconds(pod: core.Pod) -> int:
 
 def safe_after_ns(lease_ns: int) -> int:
     """Returns how long after an agent's disconnection its pods that need a lease have certainly stopped."""
-    return lease_ns + lease_ns * _CLOCK_DRIFT_PERCENT // 100 + _KILL_MARGIN_NS
+    return with_clock_drift_ns(lease_ns) + _KILL_MARGIN_NS
+
+
+def with_clock_drift_ns(duration_ns: int) -> int:
+    """Returns the longest time that a master may measure while an agent measures `duration_ns`."""
+    return duration_ns + duration_ns * _CLOCK_DRIFT_PERCENT // 100

@@ -9,6 +9,11 @@ from orchestra.pb import core
 
 # The reason with which the master sets a pod's Ready condition to False when it loses contact with the node.
 NODE_NOT_READY: Final = "NodeNotReady"
+# The reason instead of NODE_NOT_READY while the master keeps the pod, because only the link to the node's
+# site may be down.
+NODE_CUT_OFF: Final = "NodeCutOff"
+# The reason of a Node's Ready condition while no node of its site is connected, and the site keeps its pods.
+SITE_CUT_OFF: Final = "SiteCutOff"
 # The types of pod conditions that the node's agent writes. Those of readiness gates are not among them.
 AGENT_CONDITIONS: Final = (
     "PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodRestartInPlace",
@@ -53,7 +58,19 @@ def is_marked_node_lost(pod: core.Pod) -> bool:
 
     The agent's next status report for the pod replaces that condition.
     """
-    return any(c.type == "Ready" and c.reason == NODE_NOT_READY for c in pod.status.conditions)
+    return any(
+        c.type == "Ready" and c.reason in (NODE_NOT_READY, NODE_CUT_OFF) for c in pod.status.conditions
+    )
+
+
+def is_marked_cut_off(pod: core.Pod) -> bool:
+    """Whether the pod's node is lost, but the pod is kept because it probably still runs at another site."""
+    return any(c.reason == NODE_CUT_OFF and c.type == "Ready" for c in pod.status.conditions[:])
+
+
+def is_site_cut_off(node: core.Node) -> bool:
+    """Whether no node of this node's site is connected, and the masters are waiting for the site's return."""
+    return any(c.type == "Ready" and c.reason == SITE_CUT_OFF for c in node.status.conditions)
 
 
 def readiness_gate_statuses(pod: core.Pod) -> list[tuple[str, str]]:

@@ -29,7 +29,9 @@ class Lease:
 
     def registration(self) -> Registration:
         """For the session of a new agent process."""
-        return Registration(self._clock.monotonic_ns)
+        registration = Registration(self._clock.monotonic_ns)
+        registration.lease_until_ns = self._until_ns
+        return registration
 
     def admit(self, pod: "ModelPod") -> None:
         """Starts a pod once there is a lease."""

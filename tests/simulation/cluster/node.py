@@ -2,11 +2,13 @@
 
 import asyncio
 import random
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
+from orchestra.aio.waiting import first_of
 from orchestra.base.units import NS_PER_SECOND as NS
+from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.objects.pods.fencing import needs_lease
 from orchestra.objects.pods.network import NETWORK_LABEL, PODS
 from orchestra.objects.pods.readiness import is_marked_node_lost, is_ready
@@ -73,6 +75,9 @@ class Node:
         self.load: LoadFunction = idle
         self._loads: tuple[LoadReporter, asyncio.Task[None]] | None = None
         self.capacity = capacity
+        # The node's label orchestra.dev/site, or "". `sites.py` sets it, and `run_beside_session`.
+        self.site = ""
+        self.run_beside_session: Callable[[MasterSession], Awaitable[None]] | None = None
         self.conditions: list[core.NodeCondition] = []
         self.reboot: Callable[[wire.Reboot], None] = lambda order: None
         # Called when a pod changes.
@@ -165,7 +170,10 @@ class Node:
     async def _begin_agent(self, session: MasterSession) -> None:
         # The masters notice the end of the old process before the new one has started.
         await asyncio.sleep(START_SECONDS)
-        await session.run()
+        if self.run_beside_session is None:
+            await session.run()
+        else:
+            await first_of(session.run(), self.run_beside_session(session))
 
     async def stop_agent(self) -> None:
         """Restarts the agent in an orderly way; the pods keep running."""
@@ -259,6 +267,8 @@ class Node:
             labels={"zone": f"z{len(self.name) % 2}", NETWORK_LABEL: PODS},
             pods=[pod.report() for pod in self.pods.values()],
         )
+        if self.site:
+            said.labels[SITE_LABEL] = self.site
         said.addresses.add(type="InternalIP", address=self.address)
         for name in sorted(self.capacity):
             said.capacity[name].string = self.capacity[name]

@@ -99,15 +99,19 @@ class Pipe(Generic[T]):
 class _Context:
     """The part of a call's context that the Agents service uses."""
 
-    def __init__(self, metadata: Any, down: Pipe[bytes]) -> None:
+    def __init__(self, metadata: Any, down: Pipe[bytes], origin: RequestOrigin) -> None:
+        self._origin = origin
         self._metadata = metadata
         self._down = down
 
     def origin(self) -> RequestOrigin:
-        return RequestOrigin()
+        return self._origin
 
     async def write(self, message: wire.MasterMessage | bytes) -> None:
         self._down.put(message if isinstance(message, bytes) else message.SerializeToString())
+
+    def peer(self) -> str:
+        return ""
 
     def invocation_metadata(self) -> Any:
         return self._metadata or ()
@@ -132,6 +136,7 @@ class Connection:
 
     def set_keepalive(self, keepalive: Keepalive) -> None:
         self.silence_seconds = (keepalive.interval_ms + keepalive.timeout_ms) / 1000
+        self.is_between_sites = keepalive.probe_timeout_ms_max > 0
 
     def Session(self, metadata: Any = None) -> "Link":
         if self.link.has_begun:
@@ -163,6 +168,7 @@ class Link:
         self.down: Pipe[bytes] = Pipe(self.agent, network.timeline, lambda: delay(node))
         self._serving: asyncio.Task[None] | None = None
         self.doubt = asyncio.Event()
+        self._origin = RequestOrigin()
 
     # For the agent's Session, as on a gRPC stream.
 
@@ -229,7 +235,19 @@ class Link:
         self.agent.loop.call_at_moment(now + seconds * _DOUBT_SHARE, self.doubt.set)
         moment = now + seconds
         self.agent.loop.call_at_moment(moment, self._found_silent)
-        self.server.loop.call_at_moment(moment, self._end_call)
+        if self.connection.is_between_sites:
+            self._end_call_if_overdue(now)
+        else:
+            self.server.loop.call_at_moment(moment, self._end_call)
+
+    def _end_call_if_overdue(self, silent_since: float) -> None:
+        """Follows the master's keep-alive, which it may shorten during the silence."""
+        keepalive = self._origin.keepalive or SESSION_KEEPALIVE
+        now = self._network.timeline.now
+        if now >= silent_since + (keepalive.interval_ms + keepalive.timeout_ms) / 1000:
+            self._end_call()
+        else:
+            self.server.loop.call_at_moment(now + 0.25, self._end_call_if_overdue, silent_since)
 
     def _found_silent(self) -> None:
         self.down.silent, self.connection.is_broken = False, True
@@ -244,7 +262,7 @@ class Link:
 
     async def _serve(self, gate: AgentsService) -> None:
         """Runs the service's generator, as gRPC does."""
-        context: Any = _Context(self.metadata, self.down)
+        context: Any = _Context(self.metadata, self.down, self._origin)
         answers = gate.Session(self._requests(), context)
         error: Exception = HalfClosed()
         try:

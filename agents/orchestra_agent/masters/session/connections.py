@@ -151,13 +151,13 @@ class MasterDialer:
         return connection
 
     async def find_replacement_if_silent(self, connection: MasterConnection) -> None:
-        """Returns once the master is silent and another one answers.
+        """Returns once the master is silent and a new connection, normally to another master, is open.
 
-        The connection to that other master is kept for `take_next` to return.
+        The new connection is kept for `take_next` to return.
         """
         while self._wait_until_silent is not None:
             # The agent may learn of other masters later.
-            if not (others := self._masters.fallback_addresses(connection.address)):
+            if not (others := self._masters.replacement_addresses(connection.address)):
                 await asyncio.sleep(_SINGLE_MASTER_RECHECK_SECONDS)
                 continue
             await self._wait_until_silent(connection.stub)
@@ -172,7 +172,11 @@ class MasterDialer:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(_CONFIRM_SILENCE_SECONDS):
                         await self._wait_until_silent(connection.stub)
-                    log.warning("the master is silent: turning to another one", master=connection.address)
+                    log.warning(
+                        "the master is silent: turning to a new connection",
+                        master=connection.address,
+                        to=new_connection.address,
+                    )
                     await self._set_replacement(new_connection.detach())
                     return
         # Without `wait_until_silent` there is nothing to detect, so wait until cancelled.

@@ -25,7 +25,7 @@ from typing import Final
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.racing import STAGGER_SECONDS
 from orchestra.aio.rpc.channel import check_address
-from orchestra.aio.rpc.limits import AGENT_KEEPALIVE
+from orchestra.aio.rpc.limits import AGENT_KEEPALIVE, Keepalive
 from orchestra.base.errors import UsageError
 from orchestra.pb import agent_v1_pb2 as wire
 
@@ -46,6 +46,13 @@ _CONNECT_SINGLE_MASTER_S: Final = 10.0
 # queuing time from the ping timeout in `Pace`, which is longer in larger clusters. For example, a ping
 # timeout of 2 seconds above the default gives 2 * 6 seconds.
 _HANDSHAKE_QUEUE_FACTOR: Final = 6
+# In a cluster of several sites, a handshake takes several slow round trips, and a lost SYN costs a second.
+# These are the least connect timeout, and the least time before a second master is dialled.
+_SITES_CONNECT_S: Final = 6.0
+_SITES_STAGGER_S: Final = 1.0
+# In such a cluster, the agent dials again after this much silence, although the keep-alive waits longer. When
+# a router's public address changes, the old connection may stay silent rather than be reset.
+_SITES_PROBE_TIMEOUT_MS: Final = 2500
 # The largest number of master addresses to remember.
 _KNOWN_MAX: Final = 32
 # In a large cluster: how many sessions in a row may fail on one open connection before the agent tries
@@ -73,7 +80,9 @@ class MasterChooser:
         # Whether the last `Pace` from a leader has announced a large cluster.
         self.is_large_cluster = False
         # The interval and timeout of the keep-alive pings. In a large cluster they come from that `Pace`.
-        self.keepalive = AGENT_KEEPALIVE
+        self._keepalive = AGENT_KEEPALIVE
+        # From the last Welcome: the least ping timeout if the cluster has several sites, and otherwise 0.
+        self.site_ping_timeout_ms = 0
         # True until the agent has had a session or has chosen a master at random. It is sent in the Register
         # message. If it is True, the leader of a large cluster rejects the registration and returns all
         # masters' addresses. The agent then calls `choose_at_random`, so that agents spread over the masters.
@@ -116,6 +125,16 @@ class MasterChooser:
         self._election_backoff = Backoff(_ELECTION_MS_MIN, _ELECTION_MS_MAX, rng=rng)
 
     @property
+    def keepalive(self) -> Keepalive:
+        """The settings of the pings on the connection to a master."""
+        if self.site_ping_timeout_ms <= self._keepalive.timeout_ms:
+            return self._keepalive
+        return self._keepalive._replace(
+            timeout_ms=self.site_ping_timeout_ms,
+            probe_timeout_ms_max=max(self._keepalive.probe_timeout_ms, _SITES_PROBE_TIMEOUT_MS),
+        )
+
+    @property
     def has_several_masters(self) -> bool:
         """Whether more than one master is known."""
         return len(self._known) > 1
@@ -133,9 +152,9 @@ class MasterChooser:
     def apply_pace(self, pace: wire.Pace) -> None:
         """Applies the keep-alive of a large cluster. An empty message means that the cluster is small."""
         self.is_large_cluster = pace.ping_interval_ms > 0 and pace.ping_timeout_ms > 0
-        self.keepalive = AGENT_KEEPALIVE
+        self._keepalive = AGENT_KEEPALIVE
         if self.is_large_cluster:
-            self.keepalive = AGENT_KEEPALIVE._replace(
+            self._keepalive = AGENT_KEEPALIVE._replace(
                 interval_ms=pace.ping_interval_ms, timeout_ms=pace.ping_timeout_ms
             )
 
@@ -198,20 +217,28 @@ class MasterChooser:
             ),
         )
 
+    def replacement_addresses(self, address: str) -> Sequence[str]:
+        """Returns the addresses to dial if the connection to `address` has gone silent, the best first."""
+        others = self.fallback_addresses(address)
+        # Between sites, the master is probably fine, and a router has forgotten the connection.
+        return (address, *others) if self.site_ping_timeout_ms else others
+
     def connect_timeout_seconds(self) -> float:
         """Returns the timeout for connecting to any master."""
         return max(
             _CONNECT_S + 2 * self._handshake_queue_seconds(),
             0 if self.has_several_masters else _CONNECT_SINGLE_MASTER_S,
+            _SITES_CONNECT_S if self.site_ping_timeout_ms else 0,
         )
 
     def stagger_seconds(self) -> float:
         """Returns how long a master has to answer before another master is dialled in parallel."""
-        return STAGGER_SECONDS + self._handshake_queue_seconds()
+        stagger_s = _SITES_STAGGER_S if self.site_ping_timeout_ms else STAGGER_SECONDS
+        return stagger_s + self._handshake_queue_seconds()
 
     def _handshake_queue_seconds(self) -> float:
         """Returns the extra time for a handshake that queues behind other agents. It is normally 0."""
-        extra_ping_timeout_seconds = (self.keepalive.timeout_ms - AGENT_KEEPALIVE.timeout_ms) / 1000
+        extra_ping_timeout_seconds = (self._keepalive.timeout_ms - AGENT_KEEPALIVE.timeout_ms) / 1000
         return max(_HANDSHAKE_QUEUE_FACTOR * extra_ping_timeout_seconds, self._startup_extra_seconds)
 
     def on_timeout(self) -> int:

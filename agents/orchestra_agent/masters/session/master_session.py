@@ -25,7 +25,7 @@ import asyncio
 import contextlib
 import random
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from orchestra.aio.rpc.contract import CallError, Code
@@ -157,6 +157,13 @@ class MasterSession:
         """
         self.registration.lease_wanted = True
         self._requests.request_heartbeat()
+
+    def report_silent_neighbors(self, nodes: Iterable[str]) -> None:
+        """Tells the leader which nodes of this node's site do not answer its network probes."""
+        silent = tuple(sorted(nodes))
+        if silent != self._requests.silent_neighbors:
+            self._requests.silent_neighbors = silent
+            self._requests.request_heartbeat()
 
     async def say_goodbye(self, *, restarting_s: int = 0, attended: bool = False) -> None:
         """Tells the master that this agent is exiting. It waits for at most one second.

@@ -17,6 +17,7 @@ import time
 from collections.abc import Callable
 
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
+from orchestra.pb import agent_v1_pb2 as wire
 
 # Heartbeats per lease duration, while the agent needs a lease.
 _HEARTBEATS_PER_LEASE = 6
@@ -56,6 +57,11 @@ class Registration:
         self.lease_until_ns = 0
         # Whether a pod on this node needs a lease. Otherwise heartbeats do not ask for one.
         self.lease_wanted = False
+        # The terms on which the node may renew the lease itself while its site is cut off, or None.
+        self.site_lease: wire.SiteLease | None = None
+        # When the agent sent the last heartbeat that a master has acknowledged. `site_lease` counts from
+        # then.
+        self.acknowledged_ns = 0
         # Counts changes, so that `wait_for_change` misses none.
         self.version = 0
         self._changed = asyncio.Event()
@@ -92,12 +98,16 @@ class Registration:
         """Whether a master has reported within the last minute that another agent has this node's name."""
         return self.taken and self.now() - self._refused_ns < _REFUSAL_LIFETIME_NS
 
-    def renew_lease(self, sent_ns: int, extension_ms: int = 0) -> None:
+    def renew_lease(
+        self, sent_ns: int, extension_ms: int = 0, site_lease: wire.SiteLease | None = None
+    ) -> None:
         """Renews the lease, because a master has acknowledged the heartbeat that was sent at `sent_ns`.
 
         `extension_ms` is extra time that the leader of a large cluster grants, because its many agents need
-        longer to reach a new leader.
+        longer to reach a new leader. `site_lease` replaces the node's site lease.
         """
+        self.site_lease = site_lease
+        self.acknowledged_ns = sent_ns
         self.lease_until_ns = max(self.lease_until_ns, sent_ns + self.lease_ns + extension_ms * NS_PER_MS)
         self.notify()
 

@@ -65,6 +65,8 @@ class StreamRequests:
     reconnect: bool = False
     # End the stream with a Goodbye, and register again on a new connection, for example with new node labels.
     replace: bool = False
+    # The nodes of this node's site that do not answer its network probes. Each heartbeat lists them.
+    silent_neighbors: tuple[str, ...] = ()
 
     def request_heartbeat(self, has_tried_masters: bool = False) -> None:
         """Requests an immediate heartbeat."""
@@ -108,6 +110,8 @@ class SessionStream:
         # Whether this agent has ended the stream with a Goodbye.
         self.has_said_goodbye = False
         self._interval_s = _HEARTBEAT_DEFAULT_S
+        # When the leader sent the last Heard of this stream, by its own clock. Heartbeats repeat it.
+        self._heard_ns = 0
         # The sequence number of the newest batch that may be acknowledged, and of the newest that has been.
         self._sequence_to_ack = self._sequence_acked = 0
         # The batches that are applied but not yet acknowledged, oldest first. Each has its sequence number,
@@ -148,6 +152,11 @@ class SessionStream:
         """Applies the heartbeat interval and the keep-alive, which depend on the cluster's size."""
         self._interval_s = welcome.heartbeat_interval_ms / 1000 or _HEARTBEAT_DEFAULT_S
         self._context.masters.apply_pace(welcome.pace)
+        self._context.masters.site_ping_timeout_ms = welcome.site_ping_timeout_ms
+        if welcome.site_ping_timeout_ms and not self._context.registration.lease_wanted:
+            # Even a node without at-most-one pods needs the answers, as a witness of its neighbors' leases.
+            self._context.registration.lease_wanted = True
+            self._context.requests.request_heartbeat()
         self._connection.set_keepalive(self._context.masters.keepalive)
 
     async def serve(self, relayed_to: str) -> wire.Refused | None:
@@ -234,9 +243,7 @@ class SessionStream:
                 case "welcome":
                     self._handle_later_welcome(message.welcome)
                 case "heard":
-                    # In a large cluster, a change of leader takes longer, so the leader lengthens the lease
-                    # by `extension_ms`.
-                    context.registration.renew_lease(message.heard.asked_ns, message.heard.extension_ms)
+                    self._handle_heard(message.heard)
                 case "receipt":
                     # The outbox keeps the receipt for the next Register, unless a pod was reported meanwhile.
                     context.outbox.take_receipt(message.receipt)
@@ -264,6 +271,13 @@ class SessionStream:
                     log.debug("unknown message from the master", which=other)
             # Free the memory now: an initial snapshot is large, and the next message may be minutes away.
             del message
+
+    def _handle_heard(self, heard: wire.Heard) -> None:
+        site_lease = heard.site_lease if heard.HasField("site_lease") else None
+        # In a large cluster, a change of leader takes longer, so the leader lengthens the lease by
+        # `extension_ms`.
+        self._context.registration.renew_lease(heard.asked_ns, heard.extension_ms, site_lease)
+        self._heard_ns = heard.sent_ns
 
     def _handle_later_welcome(self, welcome: wire.Welcome) -> None:
         """Handles a later Welcome, with which the master updates the list of masters and the intervals."""
@@ -358,6 +372,8 @@ class SessionStream:
         heartbeat.unreached_masters[:] = sorted(context.masters.unreachable)
         heartbeat.tried_masters = requests.has_tried_masters
         requests.has_tried_masters = False
+        heartbeat.heard_ns = self._heard_ns
+        heartbeat.silent_neighbors[:] = requests.silent_neighbors
         if context.registration.lease_wanted:
             heartbeat.asked_ns = context.registration.now()
         if context.masters.is_large_cluster and self.is_synced:

@@ -113,7 +113,7 @@ class Outbox:
     """
 
     def __init__(self, node: str, rounds: Rounds, bookmark: bytes | None = None) -> None:
-        self._node = node
+        self.node = node
         self._rounds = rounds
         self._bookmark = bookmark
         # The queued updates, by key. A batch has `_priority_updates`, then shared objects, then `_updates`.
@@ -384,7 +384,7 @@ class Outbox:
         return _StallTimer(self._loop, self._stalled)
 
     def _stalled(self) -> None:
-        log.warning("agent does not read its stream, session ended", node=self._node)
+        log.warning("agent does not read its stream, session ended", node=self.node)
         self.close(None)
         if self._task is not None:
             end_call(self._task)

@@ -11,9 +11,15 @@ from collections.abc import Callable, Sequence
 
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS
-from orchestra.control.agents.heartbeat_intervals import SMALL_CLUSTER_PACE, Pace, pace_of
+from orchestra.control.agents.heartbeat_intervals import (
+    SMALL_CLUSTER_PACE,
+    Pace,
+    pace_of,
+    site_ping_timeout_ms,
+)
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.control.controllers.framework.sites import Sites
 from orchestra.pb import agent_v1_pb2 as agent
 
 log = get_logger("agents")
@@ -30,6 +36,7 @@ class WelcomeSender:
         nodes: returns the number of nodes in the cluster.
         large_nodes: the number of nodes above which the cluster is large.
         liveness: the connection states of all nodes, from which controllers tell that a node is down.
+        sites: the nodes' sites. In a cluster of several sites, pings have a longer timeout.
     """
 
     def __init__(
@@ -40,6 +47,7 @@ class WelcomeSender:
         nodes: Callable[[], int],
         large_nodes: int,
         liveness: Liveness,
+        sites: Sites,
     ) -> None:
         self._master = master
         self._masters = masters
@@ -47,6 +55,7 @@ class WelcomeSender:
         self._nodes = nodes
         self._large_nodes = large_nodes
         self._liveness = liveness
+        self._sites = sites
         self._pace = SMALL_CLUSTER_PACE
 
     def pace(self) -> Pace:
@@ -105,22 +114,41 @@ class WelcomeSender:
         masters = tuple(self._masters())
         pace = self._pace_for(session)
         # The session has the `masters` and the `pace` of its last Welcome.
-        if masters != session.masters or pace is not session.pace:
+        has_new_timeout = self._site_ping_timeout_ms() != session.site_ping_timeout_ms
+        if masters != session.masters or pace is not session.pace or has_new_timeout:
             session.outbox.send(self._welcome(session, masters, pace))
+        elif session.site_ping_timeout_ms:
+            # The neighbor that has reported this node as silent may have disconnected since.
+            self.set_keepalive(session)
 
     def _pace_for(self, session: AgentSession) -> Pace:
         pace = self.pace()
         # An older agent does not support the longer intervals.
         return pace if session.follows_pace else SMALL_CLUSTER_PACE
 
-    @staticmethod
-    def _welcome(session: AgentSession, masters: tuple[str, ...], pace: Pace) -> agent.MasterMessage:
+    def _site_ping_timeout_ms(self) -> int:
+        return site_ping_timeout_ms(self._lease_ms) if self._sites.are_several else 0
+
+    def set_keepalive(self, session: AgentSession) -> None:
+        """Sets the pings of a session's connection, from the content of the session's last Welcome."""
+        # `origin` is the agent's connection, or None if another master relays the session.
+        if session.origin is None:
+            return
+        keepalive = session.pace.keepalive
+        # If a neighbor does not reach the node either, the link between the sites is not the cause.
+        is_patient = session.site_ping_timeout_ms > keepalive.timeout_ms
+        if is_patient and not self._sites.is_reported_silent(session.node):
+            session.origin.keepalive = keepalive._replace(timeout_ms=session.site_ping_timeout_ms)
+        else:
+            # None selects the server's default for pings.
+            session.origin.keepalive = keepalive if session.pace.is_large else None
+
+    def _welcome(self, session: AgentSession, masters: tuple[str, ...], pace: Pace) -> agent.MasterMessage:
         """Builds a Welcome, records its content in the session, and applies the pace to the connection."""
-        # `origin` is the agent's connection, or None if another master relays the session. A `keepalive` of
-        # None selects the server's default for pings.
-        if session.origin is not None:
-            session.origin.keepalive = pace.keepalive if pace.is_large else None
         session.masters = masters
         session.pace = pace
+        session.site_ping_timeout_ms = self._site_ping_timeout_ms()
+        self.set_keepalive(session)
         welcome = agent.Welcome(masters=masters, heartbeat_interval_ms=pace.heartbeat_ms, pace=pace.message())
+        welcome.site_ping_timeout_ms = session.site_ping_timeout_ms
         return agent.MasterMessage(welcome=welcome)

@@ -218,6 +218,15 @@ class CrashDetector:
             # the agent's stream has not arrived yet, and this does nothing.
             self._liveness.restart_expected(node, instance, seconds, now_ns)
 
+    def node_is_silent(self, node: str) -> None:
+        """Ends the wait for a reconnecting agent, because a node at its site reports that it is down."""
+        wait = self._waits.get(node)
+        if wait is not None and wait.expected_until:
+            self.cancel_wait(node)
+            self._liveness.disconnected(
+                node, restarting_seconds=None, now_ns=wait.since_ns, instance=wait.instance
+            )
+
     def cancel_wait(self, node: str) -> None:
         """Ends the wait for a node, if there is one, without reporting anything."""
         wait = self._waits.pop(node, None)

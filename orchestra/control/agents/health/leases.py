@@ -39,6 +39,8 @@ class LeaseRenewer:
         extend: records the wanted extension, in milliseconds, in the store, and returns the extension to send
             to the agents. If the write fails, it returns no more than the value that was recorded before,
             because a later leader reads that record to learn how long leases can last.
+        site_lease: returns the site lease to send to a node now, if any (see `site_leases.py`).
+        now_ns: the monotonic clock.
     """
 
     def __init__(
@@ -46,10 +48,14 @@ class LeaseRenewer:
         confirm: Callable[[], Awaitable[None]],
         pace: Callable[[], Pace],
         extend: Callable[[int], Awaitable[int]],
+        site_lease: Callable[[str], agent.SiteLease | None],
+        now_ns: Callable[[], int],
     ) -> None:
         self._confirm = confirm
         self._pace = pace
         self._extend = extend
+        self._site_lease = site_lease
+        self._now_ns = now_ns
         # For each agent's outbox (its send queue): `Heartbeat.asked_ns` of its last unanswered heartbeat.
         self._unanswered: dict[Outbox, int] = {}
         self._task: asyncio.Task[None] | None = None
@@ -80,7 +86,12 @@ class LeaseRenewer:
             else:
                 extension_ms = await self._extend(self._pace().lease_extension_ms)
                 async for outbox, asked_ns in iterate_time_sliced(asked.items()):
-                    heard = agent.Heard(asked_ns=asked_ns, extension_ms=extension_ms)
+                    heard = agent.Heard(
+                        asked_ns=asked_ns,
+                        extension_ms=extension_ms,
+                        sent_ns=self._now_ns(),
+                        site_lease=self._site_lease(outbox.node),
+                    )
                     outbox.send(agent.MasterMessage(heard=heard))
             if self._pace().is_large:
                 await asyncio.sleep(BATCH_PAUSE_SECONDS)

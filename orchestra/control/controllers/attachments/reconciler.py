@@ -25,7 +25,7 @@ from orchestra.control.controllers.framework.contract import ControllerContext, 
 from orchestra.control.controllers.framework.writes import OwnWrites, delete_options
 from orchestra.objects.kinds import CSI_DRIVER, NODE, VOLUME_ATTACHMENT
 from orchestra.objects.nodes.out_of_service import is_out_of_service
-from orchestra.objects.pods.fencing import AT_MOST_ONE, needs_lease, safe_after_ns
+from orchestra.objects.pods.fencing import AT_MOST_ONE, needs_lease, safe_after_ns, with_clock_drift_ns
 from orchestra.objects.volumes import are_bound, csi, is_foreign_ephemeral_claim
 from orchestra.objects.volumes.matching import claim_keys, reservation_key
 from orchestra.pb import core, storage
@@ -191,7 +191,16 @@ class AttachDetachReconciler:
         ]
 
     def _down_since_ns(self, node: str) -> int | None:
-        """Returns since when a node's agent has not renewed its lease, or None if it is connected."""
+        """Returns since when a node's agent has not renewed its lease, or None if it is connected.
+
+        That time may be in the future, because a node whose site is cut off renews its own lease.
+        """
+        lost_ns = self._lost_since_ns(node)
+        if lost_ns is None:
+            return None
+        return lost_ns + with_clock_drift_ns(self._context.sites.self_renewal_ns(node, lost_ns))
+
+    def _lost_since_ns(self, node: str) -> int | None:
         liveness = self._context.liveness
         state = liveness.state(node)
         if state is not None:

@@ -22,7 +22,8 @@ from orchestra.control.controllers.framework.pod_bursts import PodBursts
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.control.controllers.framework.selector_index import PodSelectorIndex
 from orchestra.control.controllers.framework.settings import ControllerSettings
-from orchestra.objects.kinds import POD, ApiObject
+from orchestra.control.controllers.framework.sites import Sites
+from orchestra.objects.kinds import NODE, POD, ApiObject
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informer, Informers
 from orchestra.store.kv.election import NO_TERM
@@ -104,6 +105,8 @@ class ControllerContext:
     selections: PodSelectorIndex = field(init=False)
     # Detects periods in which very many pods change, so that controllers can reconcile less often.
     bursts: PodBursts = field(init=False)
+    # Knows the nodes' sites, and how long to wait for a lost node whose site may be cut off.
+    sites: Sites = field(init=False)
 
     @property
     def rng(self) -> random.Random:
@@ -115,6 +118,8 @@ class ControllerContext:
         # Controllers may run for a limited time in each event loop iteration. `is_bulk_work_waiting` returns
         # whether they used up that time in the last one, which means that they are overloaded.
         object.__setattr__(self, "bursts", PodBursts(self.clock, is_bulk_work_waiting))
+        sites = Sites(self.informers.of(NODE), self.liveness, self.clock, self.settings)
+        object.__setattr__(self, "sites", sites)
         # With `replays=False`, the handler is not called for the pods that are cached already.
         self.informers.of(POD).subscribe(self.bursts.pod_changed, replays=False)
 
@@ -128,6 +133,10 @@ class ControllerContext:
         time by up to `lease_extension_ns`, so the result includes that.
         """
         return self.settings.node_lease_ms * NS_PER_MS + self.liveness.lease_extension_ns
+
+    def lease_ns_of(self, node: str, lost_at_ns: int) -> int:
+        """Like `lease_ns`, for a lost node that may keep renewing its lease while its site is cut off."""
+        return self.lease_ns + self.sites.self_renewal_ns(node, lost_at_ns)
 
     @property
     def is_standby(self) -> bool:

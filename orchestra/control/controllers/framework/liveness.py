@@ -68,6 +68,8 @@ class Liveness:
         # Whether all masters had been shut down cleanly before this master became the leader. If so, a node
         # that has not connected yet was probably shut down with them, and has not crashed.
         self.after_planned_stop = False
+        # Called with a node's name, before the subscribers, when its session begins or ends. `Sites` sets it.
+        self.on_connection_change: Callable[[str], None] = lambda node: None
         self._states: dict[str, NodeState] = {}
         self._subscribers: list[Callable[[str], None]] = []
 
@@ -161,9 +163,16 @@ class Liveness:
         return unsubscribe
 
     def _set(self, state: NodeState) -> None:
+        before = self._states.get(state.node)
         self._states[state.node] = state
+        if before is None or (before.connected, before.since_ns) != (state.connected, state.since_ns):
+            self.on_connection_change(state.node)
+        self.notify(state.node)
+
+    def notify(self, node: str) -> None:
+        """Calls the subscribers for a node. `Sites` uses it when the time to wait for a node changes."""
         for callback in tuple(self._subscribers):
             try:
-                callback(state.node)
+                callback(node)
             except Exception as error:  # noqa: BLE001 - a subscriber's defect must not end an agent's session
-                _log.error("a liveness subscriber failed", error, node=state.node)
+                _log.error("a liveness subscriber failed", error, node=node)

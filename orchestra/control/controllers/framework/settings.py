@@ -6,7 +6,7 @@ agent is the daemon on each node, like the kubelet. It keeps a connection to a m
 
 from orchestra.base.records import dataclass
 from orchestra.objects.network.https import AcmeSettings
-from orchestra.objects.pods.fencing import LEASE_MS
+from orchestra.objects.pods.fencing import LEASE_MS, SITE_CUT_TIMEOUT_MS
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,6 +24,8 @@ class ControllerSettings:
     # `orchestra.dev/at-most-one: "true"`, which the StatefulSet controller adds to most of its pods. Such a
     # pod is replaced only after a longer wait, so it never runs on two nodes. No Lease object is involved.
     node_lease_ms: int = LEASE_MS
+    # How long a site of which no node is connected keeps its pods. With 0, its nodes count as failed at once.
+    site_cut_timeout_ms: int = SITE_CUT_TIMEOUT_MS
     # How long agents have to connect after the master has started, or after a disruption has ended.
     startup_grace_ms: int = 10_000
     # In a cluster with more nodes than this, agents connect to any master instead of only to the leader, and

@@ -40,6 +40,7 @@ class NodeHealth:
         self._clock = context.clock
         # The state of each agent's connection to this master.
         self._liveness = context.liveness
+        self._sites = context.sites
         self._grace_ns = context.settings.startup_grace_ms * NS_PER_MS
         self._interval_ns = context.settings.disrupted_eviction_interval_ms * NS_PER_MS
         self._started_ns = context.clock.monotonic_ns()
@@ -172,5 +173,6 @@ class NodeHealth:
         )
         for name in lost:
             node = self._nodes.get("", name)
-            if node is not None:
+            # A node whose site may only be cut off keeps its pods for longer anyway.
+            if node is not None and not self._sites.tolerates_cuts(name):
                 self._recorder.record(node, "Warning", "EvictionSlowed", message)

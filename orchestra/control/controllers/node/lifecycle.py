@@ -33,6 +33,7 @@ from orchestra.control.controllers.node.taint_eviction import EvictionsReconcile
 from orchestra.control.controllers.node.unreachable_nodes import CutOffNodes
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
 from orchestra.objects.kinds import NODE, POD
+from orchestra.objects.pods.readiness import SITE_CUT_OFF
 from orchestra.pb import core
 from orchestra.store.informer import BY_NODE
 
@@ -131,7 +132,7 @@ class NodeLifecycleReconciler:
         if not observed.is_cut_off:
             # Pods are marked as not ready first, so that Services stop using them as soon as possible.
             await run_in_batches(
-                [partial(self.evictions.make_unready, self._writes, pod) for pod in plan.unready]
+                [partial(self.evictions.make_unready, self._writes, observed, pod) for pod in plan.unready]
             )
         # The plan's `condition` (Ready) and `taints` are None if they stay as they are.
         if plan.condition is not None:
@@ -184,6 +185,7 @@ class NodeLifecycleReconciler:
             # are lost (a "wave"), evictions wait until no node has been lost for 1 s, but at most 10 s.
             until_ns = lifecycle.wave_ends_ns(len(self._nodes), lost, at_ns or 0, self.cut_off.last_loss_ns)
             not_before_ns = max(not_before_ns, until_ns)
+        hold = self._context.sites.hold(node, at_ns or 0) if state is AgentState.LOST else None
         observed = NodeObserved(
             node=node,
             agent=state,
@@ -193,7 +195,7 @@ class NodeLifecycleReconciler:
             disruption=self._health.disruption,
             # After this long without contact to the control plane, an agent kills the pods that must never
             # run twice, such as a StatefulSet's. Those pods are evicted only after that.
-            lease_ns=self._context.lease_ns,
+            lease_ns=self._context.lease_ns_of(key, at_ns or 0),
             lost_at_ns=at_ns or 0,
             # The node is reconciled again at this deadline.
             awaited_until_ns=at_ns if state not in (AgentState.CONNECTED, AgentState.LOST) else None,
@@ -201,6 +203,8 @@ class NodeLifecycleReconciler:
             taints_seen_ns=self._update_taints_seen(node, now_ns),
             shutdown=self._shutdown_deadlines(key),
             is_cut_off=key in self.cut_off,
+            held_until_ns=hold.until_ns if hold else None,
+            cut_off_site=hold.cut_off_site if hold else "",
         )
         return observed, lifecycle.plan(observed, now_ns, self._clock.wall_ns())
 
@@ -249,6 +253,8 @@ class NodeLifecycleReconciler:
                 log.warning("node is not ready", node=key, reason=condition.reason)
             reason = "NodeReady" if ready else "NodeNotReady"
             self._recorder.record(node, "Normal", reason, f"Node {key} status is now: {reason}")
+        if condition.reason == SITE_CUT_OFF:
+            self._recorder.record(node, "Warning", SITE_CUT_OFF, f"The site of node {key} is cut off")
 
     async def _write_taints(self, key: str, node: core.Node, taints: tuple[core.Taint, ...]) -> None:
         # The keys of this controller's taints: not ready, unreachable, unschedulable and pressure.

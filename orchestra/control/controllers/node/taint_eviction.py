@@ -35,7 +35,7 @@ from orchestra.control.controllers.node.unreachable_nodes import CutOffNodes
 from orchestra.control.controllers.node.webhook_pods import irreplaceable_pod_uids
 from orchestra.control.controllers.plans.pods import condition
 from orchestra.objects.kinds import NODE, POD
-from orchestra.objects.pods.readiness import NODE_NOT_READY
+from orchestra.objects.pods.readiness import NODE_CUT_OFF, NODE_NOT_READY
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core
 from orchestra.store.events import Recorder
@@ -105,7 +105,7 @@ class EvictionsReconciler:
                 *plan.unready,
                 *(each.pod for each in plan.evict if each.pod.metadata.uid in kept_uids),
             )
-            await run_in_batches([partial(self.make_unready, self._writes, pod) for pod in staying])
+            await run_in_batches([partial(self.make_unready, self._writes, observed, pod) for pod in staying])
         # The node is reconciled again at the earlier of two times: after a fixed delay if pods were kept for
         # a webhook, and at `plan.requeue_at_ns`, if that is set. DONE means "do not requeue".
         return earliest_requeue(
@@ -113,25 +113,34 @@ class EvictionsReconciler:
             requeue_at(plan.requeue_at_ns, self._clock.monotonic_ns()),
         )
 
-    async def make_unready(self, writes: OwnWrites[str], pod: core.Pod) -> None:
+    async def make_unready(self, writes: OwnWrites[str], observed: NodeObserved, pod: core.Pod) -> None:
         """Sets the Ready condition of a lost node's pod to False, so that it leaves its Services.
 
         `writes` makes the write. The node lifecycle controller also calls this, and passes its own instance.
         """
         node = pod.spec.nodeName
+        is_held = observed.held_until_ns is not None
 
         def change(live: core.Pod) -> bool:
             ready = condition(live, "Ready")
-            if ready is None or ready.status != "True":
+            was_ready = ready is not None and ready.status == "True"
+            if not was_ready and not is_held:
                 return False
             agent_state, _ = self._health.agent_state(node, self._clock.monotonic_ns())
             if agent_state is not AgentState.LOST:
                 # The agent is back, and reports the readiness of its pods.
                 return False
-            ready.status = "False"
-            ready.reason = NODE_NOT_READY
-            ready.message = f"node {node} is not ready"
-            ready.lastTransitionTime.CopyFrom(time_from_ns(self._clock.wall_ns()))
+            if ready is None:
+                ready = live.status.conditions.add(type="Ready")
+            if ready.status != "False":
+                ready.status = "False"
+                ready.lastTransitionTime.CopyFrom(time_from_ns(self._clock.wall_ns()))
+            if is_held:
+                ready.reason = NODE_CUT_OFF
+                ready.message = f"node {node} is cut off from the masters, and may still be running the pod"
+            else:
+                ready.reason = NODE_NOT_READY
+                ready.message = f"node {node} is not ready"
             return True
 
         # `mutate` applies `change` to the pod, and writes it if that returns True. `unless_gone` returns None

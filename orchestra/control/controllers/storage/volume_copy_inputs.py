@@ -139,6 +139,7 @@ class VolumeObserver:
         memory = self.memories.get(volume.metadata.name) or VolumeMemory()
         clock = self._context.clock
         liveness = self._context.liveness
+        node = volumes.node_of(volume)
         return VolumeObserved(
             volume,
             self._pods(volume),
@@ -149,7 +150,7 @@ class VolumeObserver:
             wall_seconds=clock.wall_ns() // NS_PER_SECOND,
             # Orchestra's node agent kills the pods with the annotation orchestra.dev/at-most-one=true once it
             # has been disconnected for this long. After that, they can safely be replaced on another node.
-            lease_ns=self._context.lease_ns,
+            lease_ns=self._context.lease_ns_of(node, self._lost_since_ns(node) or 0),
             failures=memory.failures,
             replicated_ns=memory.replicated_ns,
             is_replication_limit_reached=self.running_replications >= CONCURRENT_REPLICATIONS_MAX,
@@ -159,8 +160,7 @@ class VolumeObserver:
             is_leaving=self._is_leaving,
             # True if the whole control plane was shut down gracefully, and the volume's node has not
             # connected since the restart. The node was then probably switched off on purpose, too.
-            is_absent_after_planned_stop=liveness.after_planned_stop
-            and liveness.state(volumes.node_of(volume)) is None,
+            is_absent_after_planned_stop=liveness.after_planned_stop and liveness.state(node) is None,
             find_group=cache(partial(self._group, volume)),
             why_unplaced=lambda pods, node: self._why_unplaced(
                 pods, node, self.caches.pods.by_index(BY_NODE, node.metadata.name)

@@ -11,18 +11,19 @@ The informer's index BY_CONTROLLER lists pods by the uid in their controller own
 from typing import Final
 
 from orchestra.control.controllers.plans.pods import is_active, is_ready
-from orchestra.control.controllers.workloads.plans.replica_sets import UniformPodCounts
+from orchestra.control.controllers.workloads.plans.replica_sets import UniformPodCounts, is_cut_off
 from orchestra.objects.pods.labels import labels_of
 from orchestra.pb import core
 from orchestra.store.informer import BY_CONTROLLER, Informer, controller_uids
 
 # The name of the index that groups pods that are alike: they have the same controller and the same labels.
 _BY_OWNER_AND_LABELS: Final = "alike"
-# The name of the index of pods that are inactive or not ready. A key is one of the two prefixes below,
+# The name of the index of pods that are inactive or not ready. A key is one of the three prefixes below,
 # followed by the uid of the pod's controller.
 _NOT_SERVING: Final = "unserving"
 _UNREADY = "unready/"
 _INACTIVE = "inactive/"
+_CUT_OFF = "cut-off/"
 
 
 def _owner_and_labels_keys(pod: core.Pod) -> list[str]:
@@ -34,7 +35,7 @@ def _not_serving_keys(pod: core.Pod) -> list[str]:
     if not is_active(pod):
         prefix = _INACTIVE
     elif not is_ready(pod):
-        prefix = _UNREADY
+        prefix = _CUT_OFF if is_cut_off(pod) else _UNREADY
     else:
         return []
     return [prefix + uid for uid in controller_uids(pod)]
@@ -53,12 +54,13 @@ class PodCounter:
         """Returns the counts of an owner's active pods, and a list of its inactive pods.
 
         `uid` is the owner's. The result is None, and the caller has to read all pods, if the owner has no
-        pods, if their labels differ (are not "uniform"), or if more than `inactive_max` are inactive.
+        pods, if their labels differ (are not "uniform"), if more than `inactive_max` are inactive, or if one
+        is at a site that is cut off.
         """
         pods = self._pods
         total = pods.count_by_index(BY_CONTROLLER, uid)
         inactive = pods.count_by_index(_NOT_SERVING, _INACTIVE + uid)
-        if inactive > inactive_max:
+        if inactive > inactive_max or pods.count_by_index(_NOT_SERVING, _CUT_OFF + uid):
             return None
         # One pod of the owner, the last that was indexed. If all pods have its labels, it stands for them.
         sample = pods.last_by_index(BY_CONTROLLER, uid)

@@ -184,6 +184,8 @@ class ReplicasReconciler:
         again.
         """
         deleted = [pod for pod in plan.actions.delete if pod.metadata.uid in changes.deleted]
+        # The plan has not counted the pods at a site that is cut off.
+        deleted = [pod for pod in deleted if not replica_sets.is_cut_off(pod)]
         active = plan.counts
         for pods, sign in ((changes.created, 1), (deleted, -1)):
             if pods:

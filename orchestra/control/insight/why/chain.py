@@ -40,7 +40,12 @@ from orchestra.objects.kinds import ApiObject, Kind, ObjectT, kind_of
 from orchestra.objects.kinds.families import WorkloadOrCronJob
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.placement import NEAREST_NODE_EVENT_REASON, unscheduled_message
-from orchestra.objects.pods.readiness import is_marked_node_lost, readiness_gate_statuses
+from orchestra.objects.pods.readiness import (
+    is_marked_cut_off,
+    is_marked_node_lost,
+    is_ready,
+    readiness_gate_statuses,
+)
 from orchestra.objects.pods.start_order import SERVICE_LABEL, has_start_order_gate
 from orchestra.objects.volumes import csi, snapshots
 from orchestra.objects.volumes.matching import claim_key
@@ -349,9 +354,9 @@ class CauseChain:
             _add_findings(step, volume_findings([volume]))
 
     async def _explain_node(self, node: core.Node, depth: int) -> None:
-        state, status, _ = health.of_node(node)
+        state = health.of_node(node).state
         ready = next((each.message for each in node.status.conditions if each.type == "Ready"), "")
-        text = f"It is not ready. {sentence(ready)}" if status == "Not ready" else "It is ready."
+        text = f"It is not ready. {sentence(ready)}" if not is_ready(node) else "It is ready."
         step = await self._add_step(node, depth, state, text)
         _add_findings(step, node_findings([node]))
         # A ready node with findings is shown as BUSY, so that it does not appear fully healthy.
@@ -407,6 +412,8 @@ def _pod_text(pod: core.Pod, state: pb.State.ValueType, status: str) -> str:
         return "It is being deleted."
     if not node:
         return "It has no node."
+    if is_marked_cut_off(pod):
+        return f"Its node {node} is cut off from the masters. It probably still runs there, so it is kept."
     if is_marked_node_lost(pod):
         return f"Its node {node} does not answer."
     if status == "Restarting":

@@ -62,6 +62,8 @@ async def test_agents_register_in_the_order_of_arrival_and_a_slow_one_holds_up_n
 class _Heard(list[int]):
     """Stands for an agent's outbox."""
 
+    node = "n1"
+
     def __hash__(self) -> int:  # type: ignore[override]
         return id(self)
 
@@ -80,7 +82,7 @@ async def test_heartbeats_share_a_confirmation_but_none_that_began_before_them()
         return wanted_ms
 
     leases, early, late = (
-        LeaseRenewer(confirm, lambda: SMALL_CLUSTER_PACE, extend),
+        LeaseRenewer(confirm, lambda: SMALL_CLUSTER_PACE, extend, lambda node: None, lambda: 0),
         [_Heard(), _Heard()],
         _Heard(),
     )

@@ -18,6 +18,9 @@ While many nodes are lost (16 or more by default), but not all, the lost nodes a
 EndpointSlice controller then treats their pods as not ready, without waiting for each pod's status to be
 written.
 
+In a cluster of several sites, a lost node may be *held*: only the link to its site may be down, so its pods
+are marked as not ready, but are not evicted (see `framework/sites.py`).
+
 A StatefulSet's pod must not be replaced while it may still run on a lost node. The pod's annotation
 `orchestra.dev/at-most-one` selects one of two protections:
 
@@ -36,11 +39,12 @@ from enum import Enum
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines, pods_to_evict
-from orchestra.control.controllers.plans.pods import is_deleting, is_ready
+from orchestra.control.controllers.plans.pods import is_deleting, is_finished, is_ready
 from orchestra.objects.nodes.out_of_service import is_out_of_service
 from orchestra.objects.pods.admission import default_tolerations
 from orchestra.objects.pods.fencing import LEASE_MS, is_pinned, needs_lease, safe_after_ns
-from orchestra.objects.times import time_from_ns
+from orchestra.objects.pods.readiness import SITE_CUT_OFF, is_marked_cut_off
+from orchestra.objects.times import format_duration, time_from_ns
 from orchestra.pb import core
 
 NOT_READY_TAINT = default_tolerations.NOT_READY_TAINT
@@ -123,6 +127,10 @@ class NodeObserved:
     shutdown: ShutdownDeadlines | None = None
     # Whether the EndpointSlice controller already treats all of the node's pods as not ready.
     is_cut_off: bool = False
+    # For a lost node that is held: when the hold ends. Otherwise None.
+    held_until_ns: int | None = None
+    # For a held node of whose site no node is connected: the site's name. Otherwise "".
+    cut_off_site: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,7 +195,8 @@ def needs_pods(node: core.Node, agent: AgentState) -> bool:
 def plan(observed: NodeObserved, now_ns: int, wall_ns: int) -> NodePlan:
     """Plans the actions for one node. `wall_ns` is used only for the timestamps that are written."""
     evict, evict_at = _evictions(observed, now_ns)
-    deadlines_ns = [at for at in (evict_at, observed.awaited_until_ns) if at is not None and at > now_ns]
+    times_ns = (evict_at, observed.awaited_until_ns, observed.held_until_ns)
+    deadlines_ns = [at for at in times_ns if at is not None and at > now_ns]
     return NodePlan(
         condition=_condition(observed, wall_ns),
         taints=_taints(observed, wall_ns),
@@ -214,6 +223,13 @@ def _condition(observed: NodeObserved, wall_ns: int) -> core.NodeCondition | Non
     if observed.agent is AgentState.AWAITED:
         return None
     status, reason, message = _CONDITIONS[observed.agent]
+    if observed.cut_off_site and observed.held_until_ns is not None:
+        reason = SITE_CUT_OFF
+        timeout = format_duration(observed.held_until_ns - observed.lost_at_ns)
+        message = (
+            f'no node of site "{observed.cut_off_site}" is connected. Its pods are kept for up to {timeout}, '
+            "because only the link to the site may be down"
+        )
     before = ready_condition(observed.node)
     if before is not None and (before.status, before.reason, before.message) == (status, reason, message):
         return None
@@ -262,6 +278,9 @@ def _taints(observed: NodeObserved, wall_ns: int) -> tuple[core.Taint, ...] | No
 def _unready(observed: NodeObserved, now_ns: int) -> tuple[core.Pod, ...]:
     if observed.agent is not AgentState.LOST or observed.disruption is Disruption.FULL:
         return ()
+    if observed.held_until_ns is not None:
+        # Unready pods are marked too, so that their ReplicaSets start temporary replicas.
+        return tuple(pod for pod in observed.pods if not is_finished(pod) and not is_marked_cut_off(pod))
     leaving = _evictions(observed, now_ns + _IMMINENT_REMOVAL_NS)[0] if observed.is_cut_off else ()
     removed = {each.pod.metadata.uid for each in leaving if each.force and not each.pod.metadata.finalizers}
     return tuple(pod for pod in observed.pods if pod.metadata.uid not in removed and is_ready(pod))
@@ -311,6 +330,8 @@ def _evictions(observed: NodeObserved, now_ns: int) -> tuple[tuple[Eviction, ...
         if until_ns is None:
             continue
         at_ns = max(until_ns, not_before_ns)
+        if observed.held_until_ns is not None and not is_deleting(pod):
+            at_ns = max(at_ns, observed.held_until_ns)
         if may_be_running and needs_lease(pod):
             # This waits for the lease's duration, plus margins for clock drift and for killing the pod.
             at_ns = max(at_ns, observed.lost_at_ns + safe_after_ns(observed.lease_ns))

@@ -4,6 +4,10 @@ The controller in `workloads/replica_sets.py` calls these pure functions. The pl
 reuse the helpers for conditions and availability. A pod is *active* if it has not finished and has no
 deletionTimestamp. `now_ns` is wall time.
 
+A pod is *cut off* if it has no PersistentVolumeClaim, may run twice, and is kept on a lost node because only
+the link to the node's site may be down. It does not count as a replica, so the owner creates a *temporary
+replica* for it. When the node returns, the temporary replica is deleted rather than the original pod.
+
 A function that returns `Steps[T]` is a generator with the result T. It yields wherever its caller may pause
 it to let other tasks run. `finish(steps)` runs such a generator without pauses, and returns its result.
 
@@ -30,6 +34,7 @@ from orchestra.control.controllers.plans.pods import (
 from orchestra.control.controllers.workloads.plans import backoff
 from orchestra.objects.kinds.families import ReplicaSetLike, ScalableObject
 from orchestra.objects.pods.fencing import is_fenced
+from orchestra.objects.pods.readiness import is_marked_cut_off
 from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import apps, core
 
@@ -41,6 +46,8 @@ PODS_PER_RECONCILE_MAX = 500
 PODS_PER_STEP = 100
 
 REPLICA_FAILURE = "ReplicaFailure"
+# The annotation of a temporary replica. Its value is the name of the pod that it stands in for.
+STANDS_IN_FOR = "orchestra.dev/stands-in-for"
 # Each owner keeps up to this many finished pods, for their logs and their status. An owner that is scaled to
 # 0 keeps none.
 FINISHED_MAX = 10
@@ -134,6 +141,13 @@ def wanted_replicas(owner: ScalableObject) -> int:
     return int(owner.spec.replicas) if owner.spec.HasField("replicas") else 1
 
 
+def is_cut_off(pod: core.Pod) -> bool:
+    """Whether an active pod needs a temporary replica. One with a claim would only wait for the volume."""
+    if not is_marked_cut_off(pod) or is_fenced(pod):
+        return False
+    return not any(each.volumeSource.persistentVolumeClaim.claimName for each in pod.spec.volumes)
+
+
 def plan(observed: ReplicasObserved, now_ns: int) -> ReplicasPlan:
     """Plans the actions that lead to the desired number of pods."""
     return finish(plan_in_steps(observed, now_ns))
@@ -150,6 +164,7 @@ def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan
     owned: list[core.Pod] = []
     active: list[core.Pod] = []
     terminating: list[core.Pod] = []
+    cut_off: list[core.Pod] = []
     finished: list[core.Pod] = []
     ready_time_in_future: list[core.Pod] = []
     counts = PodCounts()
@@ -173,10 +188,13 @@ def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan
         release += ownership.release
         owned += ownership.owned
         for pod in ownership.owned:
-            if not is_finished(pod):
-                (terminating if is_deleting(pod) else active).append(pod)
-            elif not (is_deleting(pod) or deleting):
-                finished.append(pod)
+            if is_finished(pod):
+                if not (is_deleting(pod) or deleting):
+                    finished.append(pod)
+            elif is_deleting(pod):
+                terminating.append(pod)
+            else:
+                (cut_off if is_cut_off(pod) else active).append(pod)
         counts = counts.plus(counts_of(owner, active[batch_start:], now_ns))
         ready_time_in_future += ready_in_future(active[batch_start:], min_ready_seconds, now_ns)
         available_times.append(next_available_at(active[batch_start:], min_ready_seconds, now_ns))
@@ -186,12 +204,15 @@ def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan
     # may start only after it has stopped. So it is not replaced while it is terminating.
     still_stopping = sum(is_fenced(pod) for pod in terminating)
     create = min(max(0, missing - held - still_stopping), PODS_PER_RECONCILE_MAX)
+    surplus = (yield from _surplus_pods(observed, active, -missing, now_ns)) if missing < 0 else ()
+    # If the owner is scaled down during a cut, as in a rollout, its pods at that site go too.
+    surplus += () if deleting else tuple(cut_off[wanted:])
     return ReplicasPlan(
         PodActions(
             OwnershipPlan(tuple(adopt), tuple(release), tuple(owned)),
-            create=(pod_from_template(owner),) * create if create else (),
+            create=_new_pods(owner, create, cut_off, active) if create else (),
             # Both delete pods: `delete` active ones with a grace period, `remove` finished ones at once.
-            delete=(yield from _surplus_pods(observed, active, -missing, now_ns)) if missing < 0 else (),
+            delete=surplus[:PODS_PER_RECONCILE_MAX],
             remove=_oldest(finished, len(finished) - (FINISHED_MAX if wanted else 0)),
             # The lastTransitionTime of these pods' Ready condition is set to the current time.
             reset_ready=tuple(ready_time_in_future),
@@ -203,6 +224,20 @@ def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan
         terminating=tuple(terminating),
         requeue_at_ns=min((at for at in available_times if at is not None), default=None),
     )
+
+
+def _new_pods(
+    owner: ReplicaSetLike, count: int, cut_off: Sequence[core.Pod], active: Sequence[core.Pod]
+) -> tuple[core.Pod, ...]:
+    """Returns `count` new pods, beginning with the missing temporary replicas."""
+    covered = {pod.metadata.annotations.get(STANDS_IN_FOR) for pod in active} if cut_off else set()
+    uncovered = [pod.metadata.name for pod in cut_off if pod.metadata.name not in covered]
+    temporary = []
+    for name in uncovered[:count]:
+        pod = pod_from_template(owner)
+        pod.metadata.annotations[STANDS_IN_FOR] = name
+        temporary.append(pod)
+    return (*temporary, *(pod_from_template(owner),) * (count - len(temporary)))
 
 
 def _surplus_pods(
@@ -238,6 +273,9 @@ def _choose_pods_to_delete(
     pods_per_node = count_by_node(active) if related_by_node is None else related_by_node
     # For each pod, a sort key by which the pod to delete first comes first.
     ranks: list[tuple[int | str, ...]] = []
+    # The names of the ready pods, and for each pod the name of the pod that it stands in for, if any.
+    ready_names = set[str]()
+    originals: list[str | None] = []
     for pods in batches(active, PODS_PER_STEP):
         if ranks:
             yield
@@ -245,7 +283,11 @@ def _choose_pods_to_delete(
             deletion_rank(pod, pods_per_node.get(pod.spec.nodeName, 0), counts_as_available(pod))
             for pod in pods
         )
-    return tuple(active[at] for at in sorted(range(len(active)), key=ranks.__getitem__)[:count])
+        ready_names.update(pod.metadata.name for pod in pods if is_ready(pod))
+        originals += (pod.metadata.annotations.get(STANDS_IN_FOR) for pod in pods)
+    # A temporary replica goes first if its original pod is back and ready.
+    order = sorted(range(len(active)), key=lambda at: (originals[at] not in ready_names, ranks[at]))
+    return tuple(active[at] for at in order[:count])
 
 
 def count_by_node(pods: Sequence[core.Pod]) -> dict[str, int]:

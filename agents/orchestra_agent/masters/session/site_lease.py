@@ -1,0 +1,100 @@
+"""Renews the node's lease without a master, while the node's whole site is cut off.
+
+The *lease* is the node's time-limited permission to run at-most-one pods, such as those of StatefulSets (see
+`registration.py`). In a cluster of several sites, the leader also grants a *site lease*: the permission to
+renew the lease without a master, for a limited time. Each renewal needs the confirmation of a *witness*,
+another node of the site, that it has no session either. `orchestra/objects/pods/fencing.py` has the rules,
+and `orchestra/control/controllers/framework/sites.py` has the leader's side.
+
+`daemon/sites.py` runs this. All times are by CLOCK_BOOTTIME.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
+
+from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra_agent.masters.session.registration import Registration
+
+log = get_logger("agent.lease")
+
+# How often the need for a renewal is checked, per lease duration.
+_CHECKS_PER_LEASE: Final = 30
+# A renewal is due once this fraction of the lease has passed. Heartbeats renew it after a sixth.
+_DUE_FRACTION: Final = 1 / 5
+
+
+class SiteLeaseRenewer:
+    """Extends the lease in `registration` whenever the masters' renewals stay away and the terms allow it.
+
+    ask_witnesses: returns whether one of the nodes has confirmed that it has no session.
+    save: is called before each renewal, with the state that `restore` needs after a restart of the agent.
+    """
+
+    def __init__(
+        self,
+        registration: Registration,
+        ask_witnesses: Callable[[Sequence[str]], Awaitable[bool]],
+        save: Callable[[wire.SavedSiteLease], None],
+    ) -> None:
+        self._registration = registration
+        self._ask_witnesses = ask_witnesses
+        self._save = save
+        # `acknowledged_ns` at the last log message, so that each cut is logged once.
+        self._logged_for_ns = 0
+
+    def restore(self, saved: wire.SavedSiteLease) -> None:
+        """Resumes the site lease that an earlier agent process has saved since the machine booted."""
+        registration = self._registration
+        # A later end shows that a master has renewed the lease since, perhaps with other terms.
+        if registration.sessions or registration.lease_until_ns > saved.lease_until_ns:
+            return
+        registration.site_lease = saved.terms
+        registration.acknowledged_ns = saved.acknowledged_ns
+        registration.lease_ns = saved.lease_ns
+
+    async def run(self) -> None:
+        """Renews the lease when that is due, until it is cancelled."""
+        registration = self._registration
+        while True:
+            if registration.site_lease is None:
+                await registration.wait_for_change(registration.version)
+                continue
+            left_ns = registration.lease_until_ns - registration.now()
+            if left_ns < registration.lease_ns * (1 - _DUE_FRACTION):
+                await self._renew(registration.site_lease)
+            await asyncio.sleep(registration.lease_ns / _CHECKS_PER_LEASE / NS_PER_SECOND)
+
+    async def _renew(self, terms: wire.SiteLease) -> None:
+        registration = self._registration
+        # The new lease counts from before the question, because the witness may connect right after it.
+        asked_ns = registration.now()
+        if asked_ns > registration.acknowledged_ns + terms.duration_ms * NS_PER_MS or self._is_too_late():
+            return
+        if terms.witnesses and not await self._ask_witnesses(terms.witnesses):
+            return
+        if registration.site_lease is not terms or self._is_too_late():
+            return
+        if self._logged_for_ns != registration.acknowledged_ns:
+            self._logged_for_ns = registration.acknowledged_ns
+            log.warning(
+                "this site reaches no master: at-most-one pods keep running", for_s=terms.duration_ms // 1000
+            )
+        until_ns = asked_ns + registration.lease_ns
+        self._save(
+            wire.SavedSiteLease(
+                terms=terms,
+                acknowledged_ns=registration.acknowledged_ns,
+                lease_ns=registration.lease_ns,
+                lease_until_ns=until_ns,
+            )
+        )
+        registration.lease_until_ns = max(registration.lease_until_ns, until_ns)
+        registration.notify()
+
+    def _is_too_late(self) -> bool:
+        """Whether the lease is in its last third. The leader relies on it not being renewed then."""
+        registration = self._registration
+        return registration.now() >= registration.stop_at_ns(registration.lease_until_ns)
