@@ -136,7 +136,10 @@ class Agent:
             parts.fallback.restore(stored.loopback, idle=none_running)
             network = parts.network
             # The stored state is the cluster's address ranges, and the NetworkPolicies.
-            await network.open(stored.network, stored.policies, has_pods=bool(recovered.sandboxes))
+            network.restore_topology(stored.network)
+            # The Service rules must avoid a site that is cut off from their first version on.
+            parts.load_site_support()
+            await network.open(stored.policies, has_pods=bool(recovered.sandboxes))
             # `sync` makes the proxy listen on the node ports of the Services in its catalog. With an empty
             # catalog, it would close the ports that the previous agent left open. Published ports are
             # known only once `published_ports` has started, which then makes this call.
@@ -156,6 +159,7 @@ class Agent:
                 await parts.updates.fail_unroutable_pods()
                 # The event `synced` is set once a master has sent all objects for this node.
                 network.start(parts.supervisor, parts.session.synced)
+                parts.start_site_support()
                 # `stored.damaged` has a message for each file of `store` that could not be read.
                 for message in (*damage_messages, *stored.damaged):
                     event = instructions.RecordEvent("Warning", "DamagedFile", message, container="")

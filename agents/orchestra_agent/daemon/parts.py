@@ -11,6 +11,7 @@ feature only when that is first needed.
 import os
 from collections.abc import Callable, Iterable
 from functools import partial
+from typing import TYPE_CHECKING
 
 from orchestra.aio.rpc.services import channel_of
 from orchestra.aio.supervisor import Supervisor
@@ -63,6 +64,9 @@ from orchestra_agent.volumes.persistent_volumes.folders import DiskFolders
 from orchestra_agent.volumes.persistent_volumes.known_volumes import KnownVolumes
 from orchestra_agent.volumes.persistent_volumes.provisioner import VolumeProvisioner
 from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
+
+if TYPE_CHECKING:
+    from orchestra_agent.daemon.sites import SiteSupport
 
 
 class AgentParts:
@@ -144,6 +148,9 @@ class AgentParts:
             self.reporter.record,
             self.store.save_loopback,
         )
+        # None until the cluster has several sites.
+        self._sites: SiteSupport | None = None
+        self._has_site_tasks = False
         # Returns this process's free memory to the operating system.
         self.memory_trimmer = memory.MemoryTrimmer()
         # Reboots the machine on the master's request.
@@ -175,7 +182,7 @@ class AgentParts:
         )
         listener = NetworkListener(
             conditions_changed=self.reporter.node_changed,
-            save_topology=self.store.save_network,
+            save_topology=self._topology_changed,
             save_policies=self.store.save_policies,
             record_event=self.reporter.record,
             ranges_changed=self._pod_cidrs_changed,
@@ -322,6 +329,27 @@ class AgentParts:
             self.session,
             settings.master_wait_seconds,
         )
+
+    def _topology_changed(self, dump: Callable[[], bytes]) -> None:
+        self.store.save_network(dump)
+        self.start_site_support()
+
+    def load_site_support(self) -> "SiteSupport | None":
+        """Returns the component for a cluster of several sites, which it creates once there are several."""
+        if self._sites is None and self.network.topology.has_several_sites:
+            from orchestra_agent.daemon.sites import SiteSupport
+
+            folder = self.settings.data_dir / "kept"
+            self._sites = SiteSupport(self.settings.name, self.session, self.network, folder, boot_id())
+        return self._sites
+
+    def start_site_support(self) -> None:
+        """Starts that component's tasks, if it is needed and they do not run yet."""
+        if not self._has_site_tasks and (sites := self.load_site_support()) is not None:
+            self._has_site_tasks = True
+            self.supervisor.start("sites", sites.run)
+            self.supervisor.start("sites-first-probes", sites.probe_until_synced)
+            self.supervisor.start("site-lease", sites.lease.run)
 
     def _yield_host_ports(self, host_ports: Iterable[HostPortKey]) -> None:
         """Closes a port for health checks, metrics or the kubelet's API if a pod needs it as a hostPort."""

@@ -23,6 +23,7 @@ import time
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
+from typing import TYPE_CHECKING
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import in_thread
@@ -56,6 +57,9 @@ from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.settings import AgentSettings
+
+if TYPE_CHECKING:
+    from orchestra_agent.network.routing.paths.prober import PathProber
 
 log = get_logger("agent.network")
 
@@ -185,6 +189,11 @@ class NodeNetwork:
         self._sync_tasks: set[asyncio.Task[None]] = set()
 
     @property
+    def prober(self) -> "PathProber | None":
+        """Sends probes to other nodes. It is None until the cluster has had a node on another machine."""
+        return self._routes.prober
+
+    @property
     def is_mode_known(self) -> bool:
         """Whether it is known if the node has a pod network. That usually needs the CIDRs from a master."""
         return bool(self._why_unsupported or self.topology.cluster.pod_cidrs)
@@ -233,15 +242,18 @@ class NodeNetwork:
         is_leaving = self.topology.node(self._node).is_leaving
         return ServiceHealth(failing_since, is_leaving, mode, tuple(versions))
 
-    async def open(self, saved_topology: bytes, saved_policies: bytes | None, *, has_pods: bool) -> None:
+    def restore_topology(self, saved_topology: bytes) -> None:
+        """Loads the topology that the agent saved before it restarted. Call it before `open`."""
+        # The topology is saved as a `wire.Orders`, the protobuf message in which masters send their updates.
+        self.topology.handle(wire.Orders.FromString(saved_topology))
+
+    async def open(self, saved_policies: bytes | None, *, has_pods: bool) -> None:
         """Sets up the network from the state that the agent saved before it restarted.
 
         `has_pods` means that some pods from before the restart still run.
         """
         self._has_inherited_pods = has_pods
         await self.policies.open(saved_policies, [] if self._why_unsupported else self._inherited_tables())
-        # The topology is saved as a `wire.Orders`, the protobuf message in which masters send their updates.
-        self.topology.handle(wire.Orders.FromString(saved_topology))
         await self.mesh.open()
         await self.configure()
 

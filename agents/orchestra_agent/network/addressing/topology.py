@@ -37,6 +37,11 @@ class Topology:
         # The updates of a snapshot that is not complete yet; None outside of a snapshot.
         self._snapshot: list[wire.Order] | None = None
 
+    @property
+    def has_several_sites(self) -> bool:
+        """Whether the nodes have more than one value of the label orchestra.dev/site."""
+        return len({node.site for node in self.nodes.values() if node.site}) > 1
+
     def start_list(self) -> None:
         """Begins a snapshot: `handle` buffers all updates until a batch with `synced` completes it."""
         self._snapshot = []

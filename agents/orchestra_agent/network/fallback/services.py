@@ -217,7 +217,15 @@ class LoopbackServices:
             # True while the catalog is a copy from this node's disk that the control plane has not confirmed.
             # `routes_of` then falls back to endpoints that are not ready.
             offline = self._catalog.offline
-            direct = routes_of(service, slices, self._node, ports=places, zone=self._zone, offline=offline)
+            direct = routes_of(
+                service,
+                slices,
+                self._node,
+                ports=places,
+                zone=self._zone,
+                offline=offline,
+                site_nodes=self._catalog.site_nodes,
+            )
             for route, (_, port) in zip(direct, places, strict=True):
                 # Replaces each unreachable pod IP by its detour, or drops it if there is no node port.
                 reachable = self._detours.reachable(route.addresses, port.nodePort)

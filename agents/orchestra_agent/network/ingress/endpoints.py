@@ -148,7 +148,16 @@ def endpoints(
         index = _port_index(service, port, slices)
         # `offline` means that the catalog was loaded from this node's disk, and not from the control plane.
         # Readiness may then be outdated, so a port without ready endpoints uses the unready ones.
-        listed = endpoints_of(port, slices, node_facts.node, zone=zone, offline=catalog.offline, index=index)
+        listed = endpoints_of(
+            port,
+            slices,
+            node_facts.node,
+            zone=zone,
+            offline=catalog.offline,
+            index=index,
+            site_nodes=catalog.site_nodes,
+            site_only=True,
+        )
         # `routable_endpoints` drops other IP versions, and link-local, multicast and unspecified addresses.
         # It keeps loopback addresses only if the node's own address is one.
         routable = without_endpoints_on(

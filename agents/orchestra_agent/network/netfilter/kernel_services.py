@@ -366,6 +366,7 @@ class KernelServices:
             published=self._published.get(owner, ()),
             offline=offline,
             unreachable_nodes=self.unreachable_nodes,
+            site_nodes=self._catalog.site_nodes,
             host_namespaces=self._host_namespaces,
         )
 

@@ -37,6 +37,7 @@ from orchestra_agent.node.address import is_assigned
 
 if TYPE_CHECKING:
     from orchestra_agent.network.routing.paths.checks import PathChecks
+    from orchestra_agent.network.routing.paths.prober import PathProber
 
 log = get_logger("agent.network")
 
@@ -105,6 +106,11 @@ class NodeRoutes:
         Their probes arrive at this node, but this node's probes to them get no reply.
         """
         return self._checks.send_only_nodes() if self._checks is not None else []
+
+    @property
+    def prober(self) -> "PathProber | None":
+        """Sends probes to other nodes. It is None until the cluster has had a node on another machine."""
+        return self._checks.prober if self._checks is not None else None
 
     def probe_now(self) -> None:
         """Probes the paths at once, because there is a sign that some node has become unreachable."""

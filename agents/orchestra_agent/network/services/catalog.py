@@ -14,6 +14,7 @@ from orchestra_agent.network.services.serialization import decode_services, enco
 
 # The namespace and name of a Service. EndpointSlices are identified in the same way.
 ServiceKey = tuple[str, str]
+_Slices = Collection[discovery.EndpointSlice]
 
 
 class ServiceCatalog:
@@ -30,6 +31,10 @@ class ServiceCatalog:
         # True while the objects come from this node's disk and no master has confirmed them. Their readiness
         # may be outdated, so subscribers then use a Service's unready endpoints if it has no ready one.
         self.offline = False
+        # `sites.py` sets these two in a cluster of several sites: the nodes of this node's site, whose
+        # endpoints are preferred, and a function that corrects the readiness in a Service's slices.
+        self.site_nodes = frozenset[str]()
+        self.correct_slices: Callable[[ServiceKey, _Slices], _Slices] | None = None
 
     def subscribe(self, on_change: Callable[[ServiceKey], object]) -> None:
         """Calls `on_change` now for each Service, and later after each change of a Service or its slices."""
@@ -55,7 +60,12 @@ class ServiceCatalog:
             yield from by_name.values()
 
     def slices(self, key: ServiceKey) -> Collection[discovery.EndpointSlice]:
-        """Returns the EndpointSlices of a Service."""
+        """Returns the EndpointSlices of a Service, as this node should use them."""
+        slices = self.received_slices(key)
+        return slices if self.correct_slices is None else self.correct_slices(key, slices)
+
+    def received_slices(self, key: ServiceKey) -> Collection[discovery.EndpointSlice]:
+        """Returns the EndpointSlices of a Service, as a master has sent them."""
         return self._slices.get(key, {}).values()
 
     def scales_to_zero(self, key: ServiceKey) -> bool:
@@ -71,7 +81,7 @@ class ServiceCatalog:
         """Adds or replaces a Service, and notifies the subscribers."""
         meta = service.metadata
         self._services.setdefault(meta.namespace, {})[meta.name] = service
-        self._notify((meta.namespace, meta.name))
+        self.notify((meta.namespace, meta.name))
 
     def remove_service(self, namespace: str, name: str) -> None:
         """Removes a Service, and notifies the subscribers."""
@@ -79,7 +89,7 @@ class ServiceCatalog:
         if names.pop(name, None) is not None:
             if not names:
                 del self._services[namespace]
-            self._notify((namespace, name))
+            self.notify((namespace, name))
 
     def set_slice(self, slice_: discovery.EndpointSlice) -> None:
         """Adds or replaces an EndpointSlice, and notifies the subscribers."""
@@ -91,7 +101,7 @@ class ServiceCatalog:
             self.remove_slice(*slice_key)
         self._service_of_slice[slice_key] = service_key
         self._slices.setdefault(service_key, {})[meta.name] = slice_
-        self._notify(service_key)
+        self.notify(service_key)
 
     def remove_slice(self, namespace: str, name: str) -> None:
         """Removes an EndpointSlice, and notifies the subscribers."""
@@ -100,7 +110,7 @@ class ServiceCatalog:
             del self._slices[key][name]
             if not self._slices[key]:
                 del self._slices[key]
-            self._notify(key)
+            self.notify(key)
 
     def keep_only(self, services: Collection[ServiceKey], slices: Collection[ServiceKey]) -> None:
         """Removes the objects that are not in a master's full list of keys, and clears `offline`."""
@@ -110,14 +120,14 @@ class ServiceCatalog:
                 self.remove_service(*key)
             elif was_offline:
                 # Subscribers must choose the Service's endpoints again, since that depends on `offline`.
-                self._notify(key)
+                self.notify(key)
         for key in [key for key in self._service_of_slice if key not in slices]:
             self.remove_slice(*key)
 
     def dump(self) -> bytes:
         """Encodes the Services and their slices, so that the agent can `load` them after a restart."""
         keys = sorted(self.service_keys())
-        slices = [slice_ for key in keys for slice_ in self.slices(key)]
+        slices = [slice_ for key in keys for slice_ in self.received_slices(key)]
         return encode_services([self._services[namespace][name] for namespace, name in keys], slices)
 
     def load(self, content: bytes) -> None:
@@ -132,6 +142,7 @@ class ServiceCatalog:
         for slice_ in slices:
             self.set_slice(slice_)
 
-    def _notify(self, key: ServiceKey) -> None:
+    def notify(self, key: ServiceKey) -> None:
+        """Tells the subscribers that a Service or its endpoints have changed."""
         for on_change in self._subscribers:
             on_change(key)

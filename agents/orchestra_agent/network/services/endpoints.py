@@ -8,15 +8,19 @@ Orchestra can scale an idle workload to zero. An annotation marks the EndpointSl
 Service, and `service_may_sleep` returns whether it is present. While that Service has no ready endpoint it is
 "asleep": the nodes accept new connections, and keep them waiting until a pod has started.
 
+In a cluster of several sites, a node prefers the endpoints at its own site. By default they only get a higher
+weight, because Kubernetes' conformance tests expect that a client reaches more than one endpoint.
+
 Source: Kubernetes, "Virtual IPs and Service Proxies".
 """
 
 from collections.abc import Collection, Iterable, Iterator
+from functools import partial
 from typing import NamedTuple
 
 from orchestra.base.records import dataclass
 from orchestra.objects.network.endpoint_conditions import is_last_resort, is_ready
-from orchestra.objects.network.endpoint_weights import weight_of
+from orchestra.objects.network.endpoint_weights import SHARES_MAX, weight_of
 from orchestra.objects.workloads.scale_to_zero import service_may_sleep
 from orchestra.pb import core, discovery
 
@@ -26,6 +30,9 @@ _UNPROXIED_LABELS = ("service.kubernetes.io/service-proxy-name", "service.kubern
 # Kubernetes' default for sessionAffinityConfig.clientIP.timeoutSeconds: three hours.
 _AFFINITY_SECONDS_DEFAULT = 10_800
 _TYPES_WITH_NODE_PORTS = ("NodePort", "LoadBalancer")
+# The weight of an endpoint at this node's site, where one at another site has the weight 1. Kubernetes'
+# networking tests give a client about 35 attempts to reach every endpoint, so it cannot be much higher.
+SITE_WEIGHT = 4
 # By the name and the protocol of a Service's port: each slice that has the port, with its number there.
 PortIndex = dict[tuple[str, str], list[tuple[discovery.EndpointSlice, int]]]
 
@@ -92,30 +99,38 @@ def routes_of(
     zone: str = "",
     offline: bool = False,
     external: bool = False,
+    site_nodes: Collection[str] = (),
 ) -> list[ProxyRoute]:
     """Returns the userspace proxy's route for each of `ports`, which default to the Service's node ports.
 
-    `node`, `zone` and `offline` have the same meaning as for `endpoints_of`. `external` means that all
-    `ports` are for clients outside the cluster, even those with a `host`.
+    `node`, `zone`, `offline` and `site_nodes` have the same meaning as for `endpoints_of`. `external` means
+    that all `ports` are for clients outside the cluster, even those with a `host`.
     """
     spec = service.spec
     key = (service.metadata.namespace, service.metadata.name)
     if ports is None:
         ports = node_ports(service)
     routes = []
-    index = index_ports(slices)
+    choose = partial(
+        endpoints_of,
+        slices=slices,
+        node=node,
+        zone=zone,
+        offline=offline,
+        index=index_ports(slices),
+        site_nodes=site_nodes,
+        site_only=stays_at_site(service),
+    )
     for proxy_port, port in ports:
         # `host` is empty for a node port. Otherwise it is a loopback address that stands in for the cluster
         # IP, on a node where cluster IPs are unreachable, for example because the agent does not run as root.
         replaces_cluster_ip = bool(proxy_port.host) and not external
         policy = spec.internalTrafficPolicy if replaces_cluster_ip else spec.externalTrafficPolicy
         is_local = policy == "Local"
-        addresses = endpoints_of(
-            port, slices, node, zone=zone, local_only=is_local, offline=offline, index=index
-        )
+        addresses = choose(port, local_only=is_local)
         if is_local and not addresses and service_may_sleep(slices):
             # A client may be waiting on this node for a pod that then starts on another, so ignore "Local".
-            addresses = endpoints_of(port, slices, node, zone=zone, offline=offline, index=index)
+            addresses = choose(port)
         routes.append(ProxyRoute(proxy_port, key, addresses, affinity_seconds(service)))
     return routes
 
@@ -125,6 +140,14 @@ def affinity_seconds(service: core.Service) -> int:
     if service.spec.sessionAffinity != "ClientIP":
         return 0
     return service.spec.sessionAffinityConfig.clientIP.timeoutSeconds or _AFFINITY_SECONDS_DEFAULT
+
+
+def stays_at_site(service: core.Service) -> bool:
+    """Whether a Service uses endpoints at other sites only if it has none at the client's site.
+
+    With session affinity, a client that was sent to another site once would stay there for hours.
+    """
+    return bool(service.spec.trafficDistribution or affinity_seconds(service))
 
 
 def index_ports(slices: Iterable[discovery.EndpointSlice]) -> PortIndex:
@@ -146,6 +169,8 @@ def endpoints_of(
     local_only: bool = False,
     offline: bool = False,
     index: PortIndex | None = None,
+    site_nodes: Collection[str] = (),
+    site_only: bool = False,
 ) -> frozenset[Address]:
     """Returns the endpoints to which a node sends new connections to a port of a Service.
 
@@ -156,6 +181,9 @@ def endpoints_of(
     `offline` means that the objects were loaded from this node's disk, and the control plane has not
     confirmed them yet. Readiness may have changed, so a port without a ready endpoint uses the unready ones.
     A caller that asks about many ports passes `index_ports(slices)` as `index`.
+
+    Endpoints on the `site_nodes`, the nodes of this node's site, have the weight SITE_WEIGHT. With
+    `site_only`, other endpoints are left out if there is one at this site.
     """
     if index is None:
         index = index_ports(slices)
@@ -180,6 +208,17 @@ def endpoints_of(
     elif not local_only:
         chosen = _apply_topology_hints(chosen, node, zone)
     addresses = frozenset(Address(endpoint.addresses[0], number) for endpoint, number in chosen)
+    # The weights that a user has given to a route's backends take precedence over the site.
+    if site_nodes and not any(weight_of(slice_) for slice_, _ in index.get(name_and_protocol, ())):
+        nearby = [
+            Address(each.addresses[0], number) for each, number in chosen if each.nodeName in site_nodes
+        ]
+        if not nearby or len(nearby) == len(chosen):
+            return addresses
+        if site_only:
+            return frozenset(nearby)
+        shares = range(1, min(SITE_WEIGHT, SHARES_MAX // len(nearby)))
+        return addresses.union(Address(each.host, each.port, share) for each in nearby for share in shares)
     return addresses.union(_further_shares(addresses, index.get(name_and_protocol, ())))
 
 

@@ -33,6 +33,7 @@ from orchestra_agent.network.services.endpoints import (
     has_ready_endpoints,
     index_ports,
     is_served_by_other_proxy,
+    stays_at_site,
 )
 
 # IANA's protocol numbers, by the names that a port's spec uses.
@@ -106,6 +107,7 @@ def frontends_of(
     published: Collection[NatFrontend] = (),
     offline: bool = False,
     unreachable_nodes: Collection[str] = (),
+    site_nodes: Collection[str] = (),
     host_namespaces: Mapping[str, str] | None = None,
 ) -> dict[NatFrontend, NatTarget]:
     """Returns the frontends of one Service on the node that `layout` describes, each with its target.
@@ -117,6 +119,8 @@ def frontends_of(
 
     Endpoints on the `unreachable_nodes` are left out if other endpoints remain. That does not apply to UDP
     or with session affinity, where it would move existing clients to other endpoints.
+
+    `site_nodes` are the nodes of this node's site if the cluster has several. Their endpoints are preferred.
 
     `host_namespaces` is for the nodes of a local cluster that run their hostNetwork pods in a network
     namespace. It maps such a node's address to the address that leads into its namespace.
@@ -140,6 +144,8 @@ def frontends_of(
             local_only=local_only,
             offline=offline,
             index=indexes[ip.version],
+            site_nodes=site_nodes,
+            site_only=stays_at_site(service),
         )
         # Orchestra can assign load balancer IPs from a pool, like MetalLB. One node then announces the IP by
         # ARP or NDP. With the traffic policy Local, that node is one that has a pod of the Service.

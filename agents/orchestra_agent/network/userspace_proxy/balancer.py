@@ -27,6 +27,11 @@ _WAITING_MAX = 1024
 _CLIENTS_MAX = 10_000
 
 
+def _weighted_addresses(route: ProxyRoute) -> list[Address]:
+    """Lists an endpoint of weight N as N equal addresses, so that a failed attempt rules all of them out."""
+    return sorted(Address(each.host, each.port) if each.share else each for each in route.addresses)
+
+
 class PortBalancer:
     """The endpoints of one port of the proxy, and the number of open connections to each."""
 
@@ -36,7 +41,7 @@ class PortBalancer:
         # The number of connections and UDP flows to each endpoint, including those still connecting. An
         # endpoint without any has no entry.
         self.active: dict[Address, int] = {}
-        self._addresses = sorted(route.addresses, key=lambda a: (a.host, a.port))
+        self._addresses = _weighted_addresses(route)
         # Session affinity: maps a client's IP address to its endpoint and the event loop time at which the
         # entry expires. The least recently used entry comes first.
         self._affinity: OrderedDict[str, tuple[Address, float]] = OrderedDict()
@@ -66,7 +71,7 @@ class PortBalancer:
     def set_route(self, route: ProxyRoute) -> None:
         """Changes the endpoints, also for connections that wait for one."""
         self.route = route
-        self._addresses = sorted(route.addresses, key=lambda a: (a.host, a.port))
+        self._addresses = _weighted_addresses(route)
         if self._changed is not None:
             self._changed.set_result(None)
             self._changed = None

@@ -215,7 +215,14 @@ class NodePortProxy:
         if service is None or not self._serves(service):
             return []
         slices = self.catalog.slices(key)
-        return routes_of(service, slices, self._node, zone=self.zone, offline=self.catalog.offline)
+        return routes_of(
+            service,
+            slices,
+            self._node,
+            zone=self.zone,
+            offline=self.catalog.offline,
+            site_nodes=self.catalog.site_nodes,
+        )
 
     def _published_routes(self, key: ServiceKey) -> list[ProxyRoute]:
         service = self.catalog.service(key) if key in self._published else None
@@ -227,7 +234,14 @@ class NodePortProxy:
         slices = self.catalog.slices(key)
         offline = self.catalog.offline
         return routes_of(
-            service, slices, self._node, ports=ports, zone=self.zone, offline=offline, external=True
+            service,
+            slices,
+            self._node,
+            ports=ports,
+            zone=self.zone,
+            offline=offline,
+            external=True,
+            site_nodes=self.catalog.site_nodes,
         )
 
     def _set_routes(self, key: ServiceKey, routes: list[ProxyRoute]) -> list[asyncio.Future[None]]:

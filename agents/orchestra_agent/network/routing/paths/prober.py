@@ -10,6 +10,7 @@ through which the packets leave. The kinds of probes are:
 - TUNNEL_PING goes to the gateway through the VXLAN tunnel, regardless of the routes.
 - NODE_ADDRESS_PING goes to the InternalIP, outside the pod network.
 - USE_TUNNEL asks the other node to route through the tunnel.
+- WITNESS_PING asks whether the other node reaches no master (see `masters/session/site_lease.py`).
 - AGENT_REPLY is the reply of the other node's agent (its daemon, like the kubelet) to a ping. A ping is an
   ICMP echo request, so that node's kernel may reply too, with a copy of the ping whose kind is unchanged.
 """
@@ -81,6 +82,8 @@ class PathProber:
         # Probes are numbered consecutively. The caller picks `first_token` at random.
         self._last_token = first_token
         self._on_tunnel_request = on_tunnel_request
+        # Returns whether to reply to a WITNESS_PING.
+        self.is_witness: Callable[[], bool] = lambda: False
         # The probes whose replies are still accepted, by token.
         self._pending: dict[int, SentProbe] = {}
         # Each path, under the packed address of its gateway and under that of its node.
@@ -98,7 +101,8 @@ class PathProber:
     def on_reply(self, sender: bytes, probe: PathProbe) -> None:
         """Handles a reply to one of this node's probes. `sender` is a packed IP address."""
         sent = self._pending.get(probe.token)
-        if sent is not None and sent.destination == sender:
+        # The kernel echoes a WITNESS_PING whether or not the agent has a session.
+        if sent is not None and sent.destination == sender and probe.kind is not ProbeKind.WITNESS_PING:
             sent.is_answered = True
             sent.is_answered_by_kernel |= probe.kind is not ProbeKind.AGENT_REPLY
 
@@ -113,7 +117,7 @@ class PathProber:
         self._probes_received[path.node] += 1
         if probe.kind is ProbeKind.USE_TUNNEL:
             self._on_tunnel_request(path)
-        else:
+        elif probe.kind is not ProbeKind.WITNESS_PING or self.is_witness():
             self.transport.send(path, PathProbe(ProbeKind.AGENT_REPLY, probe.token), in_reply_to=probe.kind)
 
     def send(self, path: PeerPath, kind: ProbeKind, size: int = 0) -> SentProbe:
@@ -159,6 +163,13 @@ class PathProber:
         timeout_seconds = _REPLY_TIMEOUT_SECONDS if is_far else _QUICK_TIMEOUT_SECONDS
         await self._wait_for_replies([sent for each in rounds for sent in each], timeout_seconds)
         return [any(sent.is_answered for sent in of_path) for of_path in zip(*rounds, strict=True)]
+
+    async def ask(self, nodes: Iterable[str], kind: ProbeKind) -> set[str]:
+        """Probes some nodes, and returns the names of those that have replied within a second."""
+        paths = {path.node: path for path in self._paths.values()}
+        sent = [(name, self.send(paths[name], kind)) for name in (*nodes,) * _REPEATS if name in paths]
+        await self._wait_for_replies([probe for _, probe in sent])
+        return {name for name, probe in sent if probe.is_answered}
 
     async def sample(self, path: PeerPath, mtu: int) -> PathSample:
         """Probes a path for about two seconds.

@@ -55,6 +55,9 @@ class ProbeKind(IntEnum):
     USE_TUNNEL = 4
     # An agent's reply. The kernel's reply is an exact echo, and so has the kind of the probe.
     AGENT_REPLY = 5
+    # Like AGENT_PING, but the agent replies only if it has no session with a master, and only its reply
+    # counts.
+    WITNESS_PING = 6
 
 
 class PathProbe(NamedTuple):

@@ -319,3 +319,14 @@ async def test_the_probes_of_an_earlier_run_are_forgotten(start):
     earlier = prober.send(path_to(2), ProbeKind.AGENT_PING)
     await asyncio.sleep(1)
     assert earlier.token not in prober._pending
+
+
+async def test_only_an_agent_without_a_session_answers_as_a_witness(start):
+    # n3 has no agent, but its kernel answers pings.
+    network = start(2, others=1)
+    await asyncio.sleep(1)
+    ask = network.nodes["n1"].checks.prober.ask
+    assert await ask(["n2", "n3", "unknown"], ProbeKind.AGENT_PING) == {"n2", "n3"}
+    assert await ask(["n2", "n3"], ProbeKind.WITNESS_PING) == set()
+    network.nodes["n2"].checks.prober.is_witness = lambda: True
+    assert await ask(["n2", "n3"], ProbeKind.WITNESS_PING) == {"n2"}
