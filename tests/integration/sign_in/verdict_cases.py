@@ -140,7 +140,7 @@ def configuration(provider):
             "uid": {"expression": "claims.sub"},
             "extra": [
                 {"key": "example.com/tenant", "valueExpression": "claims.?org.?tenant__dot__id.orValue('')"},
-                {"key": "example.com/parts", "valueExpression": "claims.email.split('@')"},
+                {"key": "example.com/parts", "valueExpression": "claims.email.split('@').map(part, part)"},
             ],
         },
         "userValidationRules": [

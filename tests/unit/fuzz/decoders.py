@@ -71,6 +71,7 @@ from tests.unit.fuzz import (
     image_formats,
     nginx_snippets,
     rest_requests,
+    sign_in,
 )
 from tests.unit.store import samples
 
@@ -281,6 +282,7 @@ _EXAMPLES = Path(__file__).parents[3] / "examples"
 TARGETS = {
     target.__name__: (target, seeds)
     for target, seeds in (
+        *sign_in.SEEDS,
         (join_strings, [JoinString(new_token(bytes(25)), PUBLIC_KEY, ("a:1", "[::1]:7070")).text().encode()]),
         (
             tokens,

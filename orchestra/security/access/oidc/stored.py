@@ -8,6 +8,7 @@ it.
 
 from typing import Final
 
+from orchestra.base.log import get_logger
 from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.security.access.oidc.settings import (
     ProviderSettings,
@@ -16,6 +17,8 @@ from orchestra.security.access.oidc.settings import (
     username_from_flags,
 )
 from orchestra.security.pki.encryption import seal, unseal
+
+log = get_logger("access")
 
 SOURCE: Final = "orchestra sign-in enable"
 
@@ -38,7 +41,12 @@ def client_secret_of(stored: pb.SignInSetting, keyring: pb.Keyring) -> str:
     if not 0 < stored.secret_key <= len(keyring.secret_keys):
         return ""
     key = keyring.secret_keys[stored.secret_key - 1]
-    return unseal(key, stored.sealed_client_secret, _location(stored)).decode()
+    try:
+        return unseal(key, stored.sealed_client_secret, _location(stored)).decode()
+    except ValueError as error:
+        # Tokens can be verified without the secret, so this must not stop authentication.
+        log.error("cannot decrypt the client secret: run `orchestra sign-in enable` again", why=error)
+        return ""
 
 
 def settings_of(stored: pb.SignInSetting, client_secret: str) -> ProviderSettings:
