@@ -112,7 +112,7 @@ async def test_enable_refuses_settings_that_cannot_work(master, provider, tmp_pa
         f"{good} --issuer http://127.0.0.1": '--issuer: Invalid value: "http://127.0.0.1": URL scheme must be https',
         f"{good} --issuer {provider.issuer}/": f"the provider calls itself '{provider.issuer}'",
         f"{good} --issuer {provider.issuer}/realm": f"/realm{DISCOVERY} answered with status 404",
-        f"{good} --ca-file=": "certificate signed by unknown authority",
+        f"{good} --ca-file=": "certificate signed by unknown authority (no CA file is configured",
         f"{good} --ca-file {tmp_path}/wrong": "--ca-file: Invalid value",
         f"{good} --client-secret-file {tmp_path}/wrong": "does not accept its secret: invalid_client",
         f"{good} --client-secret-file=": "does not accept it without a client secret",

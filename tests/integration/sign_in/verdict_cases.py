@@ -186,6 +186,8 @@ def tokens_for_configuration(provider):
         "good with ES256": _signed({"alg": "ES256", "kid": curve.kid}, provider.claims("ann"), curve),
         "good with PS384": _signed({"alg": "PS384", "kid": own.kid}, provider.claims("ann"), own),
         "good with a nested claim": ann(org={"tenant.id": "seven"}),
+        # The expressions for so many groups run in a thread.
+        "good with many groups": ann(groups=[f"g{number}" for number in range(3000)]),
         "good with one role": ann(roles="one"),
         "good with empty roles": ann(roles=["", "a"]),
         "good with null roles": ann(roles=None),

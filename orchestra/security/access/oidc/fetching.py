@@ -62,7 +62,9 @@ class Fetcher:
         except TimeoutError:
             raise ProviderError(f"{url:.300} did not answer within {REQUEST_SECONDS:.0f} s") from None
         except RemoteError as error:
-            raise ProviderError(f"{url:.300}: {error}") from None
+            # The client's message names the field that a webhook has for its CA certificates.
+            why = str(error).replace("there is no caBundle", "no CA file is configured")
+            raise ProviderError(f"{url:.300}: {why}") from None
 
     async def get(self, url: str, headers: Headers = ()) -> bytes:
         """Returns the body of a successful GET. Redirects are followed without `headers`.
