@@ -6,6 +6,7 @@ import socket
 from contextlib import closing
 from pathlib import Path
 
+from orchestra_agent.network.mesh import keys
 from scripts.site_network.capture import Capture
 from scripts.site_network.layout import Lan, PublicMachine
 from scripts.site_network.network import router_of
@@ -146,3 +147,11 @@ def test_a_running_cluster_on_one_lan_switches_to_encryption_and_back(tmp_path: 
                 outsider.sendto(b"afterwards", (pods["pi2"], DATAGRAM_PORT))
                 assert receiver.recv(100) == b"afterwards"
             assert is_visible_on_the_lan(connection)
+
+
+def test_keys_stay_in_a_private_folder_and_a_damaged_file_is_replaced(tmp_path: Path):
+    first = keys.load_or_create(tmp_path)
+    assert keys.load_or_create(tmp_path) == first
+    assert (tmp_path / "mesh").stat().st_mode & 0o077 == 0
+    (tmp_path / "mesh" / "keys.json").write_text('{"current": ["00"]')
+    assert keys.load_or_create(tmp_path).current != first.current

@@ -154,3 +154,34 @@ def test_masters_behind_nat_replicate_through_the_mesh_and_return_from_a_power_c
             cluster.start_master(machine)
         until(lambda: cluster.cli("create", "configmap", "after", at="vm"))
         wait_for_pods_to_connect(cluster, cluster.run_pods(*machines))
+
+
+@pytest.mark.exhaustive
+def test_the_mesh_works_with_strict_firewalls_a_small_mtu_and_dual_stack_pods(tmp_path: Path):
+    sites = [PublicMachine("vm"), Lan("home", ["pi"]), Lan("mobile", ["car"], "10.0.0.0/24", symmetric=True)]
+    machines = ("vm", "pi", "car")
+    with SitesCluster(tmp_path, sites) as cluster:
+        cluster.network.set_mtu("mobile", 1400)
+        for machine in machines:
+            # As with ufw, on a distribution that checks reverse paths strictly.
+            cluster.run(machine, "sysctl", "net.ipv4.conf.all.rp_filter=1")
+            for accepted in ("-i lo", "-m conntrack --ctstate RELATED,ESTABLISHED", "-p tcp --dport 7070"):
+                cluster.run(machine, "iptables", "-A", "INPUT", *accepted.split(), "-j", "ACCEPT")
+            for chain in ("INPUT", "FORWARD"):
+                cluster.run(machine, "iptables", "-P", chain, "DROP")
+        cluster.up(["vm"], machines, "--pod-cidr=10.244.0.0/16,fd00:10:244::/56")
+        pods = cluster.run_pods(*machines)
+        wait_for_kinds(cluster, {("vm", "pi"): "nat", ("pi", "car"): "relayed"})
+        wait_for_pods_to_connect(cluster, pods)
+        with connected(cluster, "pi", pods["car"]) as connection:
+            echo(connection, repeats=2000)
+        with cluster.in_pod("car"):
+            server = socket.create_server(("::", 4000), family=socket.AF_INET6)
+        ipv6 = cluster.read("pod", "car")["status"]["podIPs"][1]["ip"]
+        with server, cluster.in_pod("pi"):
+            socket.create_connection((ipv6, 4000), 30).close()
+        # A pod reaches the API, whose address is also the VM's WireGuard endpoint.
+        with cluster.in_pod("pi"):
+            socket.create_connection(("10.96.0.1", 443), 30).close()
+        for machine in machines:
+            assert "cannot" not in cluster.log_of(machine)

@@ -1,0 +1,131 @@
+"""The plan that a node derives from the list of members, and its rotation of keys."""
+
+import random
+from ipaddress import ip_address, ip_interface, ip_network
+
+import pytest
+
+from orchestra.linux.wireguard import DeviceState, PeerState
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra.pb import mesh_v1_pb2 as pb
+from orchestra_agent.network.addressing.topology import Topology
+from orchestra_agent.network.mesh import keys
+from orchestra_agent.network.mesh.members import MeshPlan, plan_mesh
+from orchestra_agent.network.mesh.paths import PathFinder
+
+SITES = wire.ClusterNetwork.ENCRYPTION_SITES
+ALL = wire.ClusterNetwork.ENCRYPTION_ALL
+CURRENT, NEXT = b"c" * 32, b"n" * 32
+
+
+def topology_of(machines: list[tuple[str, str, str]], encryption=SITES) -> Topology:
+    topology = Topology()
+    topology.cluster = wire.ClusterNetwork(
+        pod_cidrs=["10.244.0.0/16"], service_cidrs=["10.96.0.0/16"], encryption=encryption
+    )
+    for number, (name, site, address) in enumerate(machines):
+        cidrs = [f"10.244.{number}.0/24"]
+        topology.nodes[name] = wire.NodeNetwork(name=name, site=site, address=address, pod_cidrs=cidrs)
+    return topology
+
+
+def plan_of(*others: tuple[str, str, str], encryption=SITES, revoked: str = "") -> MeshPlan:
+    """Returns the plan of the node pi at home. Each other machine has a name, a site and an address."""
+    machines = [("pi", "home", "192.168.1.10"), *others]
+    mesh = pb.Mesh(cidr="10.95.0.0/16")
+    for number, (name, site, address) in enumerate(machines, 1):
+        if name != revoked:
+            member = mesh.members.add(name=name, site=site, address=f"10.95.0.{2 * number}")
+            member.local_address = address
+            member.keys.CopyFrom(pb.Keys(current=CURRENT, next=NEXT))
+    return plan_mesh(mesh, "pi", topology_of(machines, encryption), ip_interface("192.168.1.10/24"))
+
+
+def routed(plan: MeshPlan) -> list[set[str]]:
+    groups = (plan.private_addresses, plan.public_addresses, plan.same_site_addresses)
+    return [set(map(str, group)) for group in groups]
+
+
+@pytest.mark.parametrize(("encryption", "on_lan"), [(SITES, set()), (ALL, {"192.168.1.11"})])
+def test_the_setting_decides_whether_the_own_site_is_encrypted(encryption, on_lan):
+    others = [("pi2", "home", "192.168.1.11"), ("vm", "vm", "203.0.113.5"), ("pc", "office", "10.0.0.2")]
+    plan = plan_of(*others, encryption=encryption)
+    assert routed(plan) == [{"10.0.0.2"}, {"203.0.113.5"}, on_lan]
+    assert (ip_network("10.244.1.0/24") in plan.encrypted_cidrs) == bool(on_lan)
+
+
+@pytest.mark.parametrize(
+    "address",
+    [
+        "192.168.1.1",
+        "192.168.1.10",
+        "127.0.0.1",
+        "169.254.169.254",
+        "10.96.0.1",
+        "10.244.0.5",
+        "10.95.0.2",
+        "x",
+    ],
+)
+def test_another_site_cannot_claim_a_local_or_a_cluster_address(address):
+    plan = plan_of(("pc", "office", address))
+    assert routed(plan) == [set(), set(), set()]
+    assert set(map(str, plan.peers[0].networks)) == {"10.95.0.4/32", "10.244.1.0/24"}
+
+
+def test_an_address_that_two_members_claim_leads_to_neither():
+    assert routed(plan_of(("a", "a", "10.0.0.2"), ("b", "b", "10.0.0.2")))[0] == set()
+
+
+def test_the_addresses_of_a_revoked_node_stay_closed():
+    plan = plan_of(("vm", "vm", "203.0.113.5"), revoked="vm")
+    assert plan.peers == ()
+    assert plan.public_addresses == {ip_address("203.0.113.5")}
+    assert plan.encrypted_cidrs == {ip_network("10.244.1.0/24")}
+
+
+def test_a_peer_moves_to_its_next_key_with_the_first_handshake_and_loses_the_old_one():
+    finder = PathFinder(plan_of(("vm", "vm", "203.0.113.5")), 0, random.Random(0))
+    before = finder.wanted_peers(DeviceState(b"", 0, {}), 0)
+    assert before[CURRENT].allowed_ips
+    assert not before[NEXT].allowed_ips
+    after = finder.wanted_peers(DeviceState(b"", 0, {NEXT: PeerState(handshake_at=1)}), 1)
+    assert after.keys() == {NEXT}
+    assert after[NEXT].allowed_ips == before[CURRENT].allowed_ips
+
+
+def test_a_silent_peer_is_also_tried_with_its_next_key():
+    finder = PathFinder(plan_of(("vm", "vm", "203.0.113.5")), 0, random.Random(0))
+    for now in range(15):
+        finder.due_probes(now)
+    wanted = finder.wanted_peers(DeviceState(b"", 0, {}), 15)
+    assert wanted[NEXT].keepalive_seconds
+    assert str(wanted[NEXT].endpoint) == "203.0.113.5:7072"
+
+
+def snapshot(topology: Topology, site_of_other: str) -> None:
+    sent = topology_of([("pi", "home", "192.168.1.10"), ("other", site_of_other, "10.0.0.2")])
+    batch = wire.Orders.FromString(sent.dump())
+    batch.synced = True
+    topology.start_list()
+    topology.handle(batch)
+
+
+def test_a_snapshot_without_the_mesh_ends_it_only_if_the_nodes_need_none():
+    topology = Topology()
+    topology.mesh = b"members"
+    snapshot(topology, "office")
+    assert topology.mesh == b"members"
+    snapshot(topology, "home")
+    assert topology.mesh == b""
+
+
+@pytest.mark.parametrize(
+    ("days", "generation", "reaches_all", "is_due"),
+    [(29, 1, True, False), (31, 1, True, True), (31, 1, False, False), (61, 1, False, True), (0, 2, False, True),
+     (-31, 1, True, True)],
+)  # fmt: skip
+def test_keys_rotate_monthly_or_on_request_and_wait_for_absent_members(days, generation, reaches_all, is_due):
+    pair = keys.KeyPair(b"", b"")
+    own = keys.NodeKeys(pair, pair, since=0, generation=1)
+    assert keys.is_rotation_due(own, generation, days * 86400, reaches_all) == is_due
