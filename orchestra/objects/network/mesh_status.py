@@ -2,12 +2,9 @@
 
 from typing import Final, TypedDict
 
-from orchestra.objects.findings.finding import Finding
 from orchestra.pb import mesh_v1_pb2 as mesh
 from orchestra.pb import sites_v1_pb2 as pb
 
-# The reason of a finding about the broken paths to a node that is not connected to the masters either.
-MEMBER_OFFLINE: Final = "MemberOffline"
 _KINDS: Final = {
     mesh.Path.KIND_LAN: "lan",
     mesh.Path.KIND_DIRECT: "direct",
@@ -93,14 +90,6 @@ def mesh_data(status: pb.MeshStatus) -> MeshData:
             for each in status.findings
         ],
     )  # fmt: skip
-
-
-def doctor_findings(status: pb.MeshStatus) -> list[Finding]:
-    """Returns the problems for doctor and the dashboard's overview. An offline node is only a warning."""
-    return [
-        Finding(each.message, each.advice, is_fatal=each.is_failure and each.reason != MEMBER_OFFLINE)
-        for each in status.findings
-    ]
 
 
 def _member_data(found: pb.MemberStatus) -> MemberData:

@@ -18,10 +18,10 @@ from orchestra.control.agents.mesh.assigner import SiteAssigner
 from orchestra.control.agents.mesh.manager import MeshManager
 from orchestra.control.agents.requests.usage import UsageQueries
 from orchestra.objects.findings.finding import Finding
+from orchestra.objects.findings.mesh import doctor_findings
 from orchestra.objects.kinds import SERVICE_CIDR
 from orchestra.objects.names import dns_subdomain, label_value
 from orchestra.objects.network import sites
-from orchestra.objects.network.mesh_status import doctor_findings
 from orchestra.objects.network.ranges import ENCRYPTION, KUBERNETES
 from orchestra.pb import mesh_v1_pb2 as mesh
 from orchestra.pb import sites_v1_pb2 as pb

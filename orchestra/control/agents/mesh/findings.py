@@ -12,8 +12,8 @@ from typing import Final
 
 from orchestra.control.agents.mesh.members import is_on_master
 from orchestra.control.agents.mesh.placement import Location, valid_endpoint
+from orchestra.objects.findings.mesh import MEMBER_OFFLINE
 from orchestra.objects.network import sites
-from orchestra.objects.network.mesh_status import MEMBER_OFFLINE
 from orchestra.objects.nodes import AGENT_LABELS
 from orchestra.pb import core
 from orchestra.pb import mesh_v1_pb2 as mesh
