@@ -20,7 +20,7 @@ async def test_the_paths_are_shown_and_a_broken_one_names_the_port(browser):
         await expect(paths).to_contain_text("desk ↔ pi1Relayed by vm30 ms")
         break_path(vm, pi2)
         await expect(paths.get_by_role("row").nth(1)).to_contain_text("pi2 ↔ vmDown")
-        advice = "Allow incoming UDP port 7072 at 203.0.113.5 (vm)"
+        advice = "Allow packets from pi2 to UDP port 7072 at 203.0.113.5 (vm)"
         await expect(page.get_by_role("main")).to_contain_text(advice)
         await expect(page.get_by_role("main")).to_contain_text("no handshake <b>yet</b>")
         await page.set_viewport_size(NARROW)

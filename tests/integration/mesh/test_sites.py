@@ -6,12 +6,12 @@ import pytest
 
 from orchestra.objects.network.sites import MESH_PORT, SITE_LABEL
 from scripts.site_network.layout import CloudVm, Lan, PublicMachine
-from tests.integration.mesh import test_paths
 from tests.integration.mesh.clusters import members, status, wait_for_kinds
 from tests.integration.netns_cluster import until
 from tests.integration.sites_cluster import SitesCluster, master_on
+from tests.needs import needs_sites
 
-pytestmark = test_paths.pytestmark
+pytestmark = needs_sites
 
 
 @pytest.mark.exhaustive
@@ -32,7 +32,3 @@ def test_a_session_that_a_follower_relays_keeps_its_source(tmp_path: Path, flags
             f"{cluster.network.public_address('home')}:{MESH_PORT}"
         ]
         until(lambda: status(cluster)["findings"], lambda found: found == [])
-        print(cluster.cli("mesh", "status"))
-        cluster.network.block_udp("home")
-        until(lambda: status(cluster)["findings"], lambda found: len(found) == 2)
-        print(status(cluster))

@@ -110,65 +110,82 @@ def _member_findings(status: pb.MeshStatus, locations: Mapping[str, Location]) -
 def _path_findings(status: pb.MeshStatus, locations: Mapping[str, Location]) -> Iterator[pb.Finding]:
     """Reports the broken paths that carry pods, with one finding for each pair of sites."""
     # The paths to an invited machine cannot work yet, and one without WireGuard has a finding of its own.
-    members = {
-        each.member.name: each
+    usable = [
+        each
         for each in status.members
         if each.presence != pb.MemberStatus.INVITED and not each.state.error and each.member.HasField("keys")
-    }
-    offline = {name for name, each in members.items() if each.presence == pb.MemberStatus.DISCONNECTED}
+    ]
+    members = {each.member.name: each.member for each in usable}
+    offline = {each.member.name for each in usable if each.presence == pb.MemberStatus.DISCONNECTED}
     # By a sorted pair of sites, and whether one end is offline: the broken pairs of members, each with the
     # problem that an agent reports.
     broken: dict[tuple[str, str, bool], dict[tuple[str, str], str]] = {}
-    connected_sites: set[str] = set()
-    for name, each in members.items():
+    # The members with a direct path to another site, which shows that their UDP port works.
+    working: set[str] = set()
+    for each in usable:
+        name = each.member.name
         for path in each.state.paths:
             if path.member not in members:
                 continue
-            first_site, second_site = sorted((each.member.site, members[path.member].member.site))
-            if path.kind != mesh.Path.KIND_NONE:
-                if first_site != second_site:
-                    connected_sites |= {first_site, second_site}
-            elif path.carries_pods:
+            first_site, second_site = sorted((each.member.site, members[path.member].site))
+            if path.kind == mesh.Path.KIND_NONE and path.carries_pods:
                 pair = min(name, path.member), max(name, path.member)
                 problems = broken.setdefault((first_site, second_site, path.member in offline), {})
                 problems[pair] = problems.get(pair) or path.problem
+            elif path.kind in (mesh.Path.KIND_DIRECT, mesh.Path.KIND_NAT) and first_site != second_site:
+                working.add(name)
+    connected_sites = {members[name].site for name in working}
     for (first_site, second_site, is_offline), problems in sorted(broken.items()):
         pair = min(problems)
         names = {name for each in problems for name in each}
-        more = f" ({len(problems)} paths are down)" if len(problems) > 1 else ""
-        message = f"no path between {pair[0]} and {pair[1]}{more}"
-        is_cut_off = first_site != second_site and not {first_site, second_site} <= connected_sites
-        if is_cut_off:
+        reason = "PathDown"
+        message = f"no path between {pair[0]} and {pair[1]}"
+        if len(problems) > 1:
+            message += f" ({len(problems)} paths are down)"
+        if first_site != second_site and not {first_site, second_site} <= connected_sites:
+            reason = "SiteUnreachable"
             message = f'the sites "{first_site}" and "{second_site}" cannot reach each other: {message}'
-        advice = _port_advice([members[name].member for name in sorted(names)], locations) or problems[pair]
-        reason = "SiteUnreachable" if is_cut_off else "PathDown"
+        advice = _port_advice([members[name] for name in sorted(names)], locations, working)
         if is_offline:
             reason = MEMBER_OFFLINE
             message += f"; not connected to the masters either: {some(names & offline)}"
             advice = f"check that the machine and its agent run. If they do, {advice}"
-        elif problems[pair] and problems[pair] != advice:
+        elif problems[pair] and f"port {sites.MESH_PORT}" not in problems[pair]:
+            # An agent's advice about the port is left out, because the agent knows only its own end.
             message += f": {problems[pair]}"
         yield pb.Finding(reason=reason, message=message, advice=advice, is_failure=True, node=pair[0])
 
 
 def _fixed_endpoint(location: Location) -> str:
-    """Returns the IP:PORT at which a machine accepts packets from everywhere, or "" if it is behind NAT."""
+    """Returns the IP:PORT at which a machine can accept packets from everywhere, or "" if none is known."""
     address = location.address
-    if location.endpoint or address is None or sites.is_private(address):
+    if location.endpoint:
         return location.endpoint
-    return valid_endpoint(str(address))
+    if address is not None and not sites.is_private(address):
+        return valid_endpoint(str(address))
+    # A machine that has a master's public address, such as a cloud VM behind 1:1 NAT.
+    return valid_endpoint(location.public) if location.public == location.masters else ""
 
 
-def _port_advice(ends: Sequence[mesh.Member], locations: Mapping[str, Location]) -> str:
-    """Names the port to open, given the members at the ends of some broken paths."""
+def _port_advice(
+    ends: Sequence[mesh.Member], locations: Mapping[str, Location], working: Collection[str] = ()
+) -> str:
+    """Names the port to open, given the members at the ends of some broken paths.
+
+    `working` names the members that have a direct path to some other site.
+    """
     if len({each.site for each in ends}) == 1:
         return f"allow UDP port {sites.MESH_PORT} in the firewalls of {some(each.name for each in ends)}"
     for member in ends:
         if endpoint := _fixed_endpoint(locations[member.name]):
             host, _, port = endpoint.rpartition(":")
+            target = f"UDP port {port} at {host} ({member.name})"
+            others = some(each.name for each in ends if each.site != member.site)
+            if member.name in working:
+                return f"allow packets from {others} to {target}, which other nodes reach"
             return (
-                f"allow incoming UDP port {port} at {host} ({member.name}), also in its provider's "
-                "firewall or its router, and allow outgoing UDP at the other site"
+                f"allow incoming {target}, also in its provider's firewall or its router, and allow outgoing "
+                f"UDP from {others}"
             )
     # A machine on a master's site accepts TCP from outside, so it is the most likely to accept UDP too.
     member = next((each for each in ends if locations[each.name].masters), ends[0])

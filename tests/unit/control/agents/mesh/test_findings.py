@@ -25,13 +25,14 @@ async def test_a_broken_path_names_the_port_at_its_public_end():
         assert await findings(cluster) == {}
         set_path(vm, pi2, Path.KIND_NONE)
         assert (
-            f"pi2 and vm. allow incoming UDP port 7072 at {VM} (vm)" in (await findings(cluster))["PathDown"]
+            f"pi2 and vm. allow packets from pi2 to UDP port 7072 at {VM} (vm)"
+            in (await findings(cluster))["PathDown"]
         )
         set_path(vm, pi1, Path.KIND_NONE)
         ((reason, text),) = (await findings(cluster)).items()
         assert reason == "SiteUnreachable"
         assert 'the sites "pi1" and "vm" cannot reach each other' in text
-        assert "2 paths are down" in text
+        assert f"(2 paths are down). allow incoming UDP port 7072 at {VM} (vm)" in text
 
 
 async def test_nodes_that_do_not_answer_or_cannot_encrypt_are_shown_as_such():
