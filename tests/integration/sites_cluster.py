@@ -120,8 +120,11 @@ class SitesCluster(NetnsCluster):
 
     def wait_for_nodes(self, *nodes: str) -> None:
         """Waits until these nodes are ready."""
-        for node in nodes:
-            until(lambda node=node: self.read("node", node), is_ready, what=f"node {node}")
+        until(
+            lambda: {each["metadata"]["name"] for each in self.read("nodes")["items"] if is_ready(each)},
+            lambda ready: ready >= set(nodes),
+            what="the ready nodes",
+        )
 
     def pod(self, name: str, node: str, app: str = "echo") -> dict[str, Any]:
         """Returns the manifest of a pod with the label `app`, which serves `greeting` on POD_PORT."""
