@@ -16,7 +16,7 @@ from contextlib import AbstractContextManager
 from functools import partial
 from pathlib import Path
 
-from scripts.official import beyond, gateway, images, results, virtual_nodes
+from scripts.official import beyond, gateway, images, results, sites, virtual_nodes
 from scripts.official.cluster import NODES, POOL, NotStarted, Terminated, cluster, raise_on_sigterm
 from scripts.official.drivers import run as drivers
 from scripts.official.images import SUITE
@@ -55,6 +55,12 @@ def _options() -> argparse.Namespace:
         choices=range(1, 4),
         help="run the nodes (default: one) as virtual machines with cgroup v2, systemd and AppArmor; "
         "of the conformance specs, run those of sig-node and sig-storage",
+    )
+    parser.add_argument(
+        "--sites",
+        action="store_true",
+        help="put the two nodes at two sites, one of them behind NAT; "
+        "of the conformance specs, run those of sig-network",
     )
     parser.add_argument(
         "--resume", action="store_true", help="leave out the specs that have passed in --logs"
@@ -118,6 +124,12 @@ def _options() -> argparse.Namespace:
         parser.error("--vm does not go with --gateway")
     if options.drivers and (options.gateway or options.network_policies or options.labels != "Conformance"):
         parser.error(f"--{options.drivers} does not go with another choice of specs")
+    if options.sites and (
+        options.vm or options.gateway or options.drivers or options.labels != "Conformance"
+    ):
+        parser.error("--sites runs only the conformance specs or --network-policies, and not with --vm")
+    if options.sites and options.masters > 1:
+        parser.error("--sites has only one master")
     if options.resume and not options.logs:
         parser.error("--resume needs the --logs of the earlier run")
     return options
@@ -181,6 +193,8 @@ def _run_part(
 
 def _cluster_for(options: argparse.Namespace, work: Path, logs: Path) -> AbstractContextManager[Path]:
     start = partial(virtual_nodes.cluster, options.vm) if options.vm else cluster
+    if options.sites:
+        return sites.cluster(work, logs)
     if options.gateway:
         return cluster(work, logs, options.masters, gateway.provide, f"--load-balancer-pool={POOL}")
     if options.nfs:
@@ -224,6 +238,8 @@ def _run_suite(options: argparse.Namespace, logs: Path) -> int:
     labels = _policy_labels() if options.network_policies else options.labels
     if options.vm and labels == "Conformance":
         labels += " && (sig-node || sig-storage)"
+    if options.sites and labels == "Conformance":
+        labels += " && sig-network"
     # Some specs have no time-out of their own, and must not keep the serial ones from running.
     specs = _run_part("parallel", f"{labels} && !Serial", options.procs, options, logs)
     if labels != beyond.LABELS:

@@ -66,7 +66,8 @@ def _until(what: str, look: Callable[[], object]) -> object:
 
 
 @contextmanager
-def _running(log: Path, *words: object) -> Iterator[None]:
+def running(log: Path, *words: object) -> Iterator[None]:
+    """Runs a program during the `with` block."""
     with log.open("wb") as file:
         process = subprocess.Popen(
             list(map(str, words)), stdin=subprocess.DEVNULL, stdout=file, stderr=file, start_new_session=True
@@ -102,49 +103,63 @@ def cluster(
     with ExitStack() as stack:
 
         def start(name: str, *words: object) -> None:
-            stack.enter_context(_running(logs / f"{name}.log", *words))
+            stack.enter_context(running(logs / f"{name}.log", *words))
 
         _make_network(work, masters)
-        _start_registry(work, storage or images.STORAGE, start)
+        start_registry(work, storage or images.STORAGE, start, _REGISTRY)
         provide(_REGISTRY)
-        _start_masters(work, masters, start, flags)
-        join = _until("no master answers", lambda: _said(_ORCHESTRA, "token", "create"))
+        hosts = [f"{_LAN}.{number}" for number in range(1, masters + 1)]
+        join = start_masters(work, hosts, start, flags)
         for number in range(1, nodes + 1):
-            _start_node(work, number, str(join), start, node_flags)
-        _until("the nodes are not ready", lambda: _said(_ORCHESTRA, "get", "nodes").count(" Ready ") == nodes)
-        yield _kubeconfig(work)
+            _start_node(work, number, join, start, node_flags)
+        wait_for_nodes(nodes)
+        yield write_kubeconfig(work, hosts[0])
 
 
-def _make_network(work: Path, masters: int) -> None:
+def wait_for_nodes(count: int) -> None:
+    """Waits until so many nodes are ready. Raises: NotStarted."""
+    _until("the nodes are not ready", lambda: _said(_ORCHESTRA, "get", "nodes").count(" Ready ") == count)
+
+
+def hide_machine_network(work: Path) -> None:
+    """Covers this machine's named network namespaces and its DNS servers, in the caller's mount namespace."""
     subprocess.run(["mount", "--mkdir", "-t", "tmpfs", "netns", "/run/netns"], check=True)
     (work / "resolv.conf").write_text("nameserver 127.0.0.1\n")
     subprocess.run(["mount", "--bind", work / "resolv.conf", "/etc/resolv.conf"], check=True)
+
+
+def _make_network(work: Path, masters: int) -> None:
+    hide_machine_network(work)
     addresses = (f"address add {_LAN}.{number}/24 dev lan" for number in range(1, masters + 1))
     _ip("link set lo up", "link add lan address 02:00:00:00:77:01 up type bridge", *addresses)
 
 
-def _start_registry(work: Path, folder: Path, start: Callable[..., None]) -> None:
-    """Starts a registry that the nodes ask in place of every other."""
+def start_registry(work: Path, folder: Path, start: Callable[..., None], address: str) -> None:
+    """Starts a registry, at HOST:PORT, that the nodes ask in place of every other."""
     storage = {"filesystem": {"rootdirectory": str(folder)}}
-    settings = {"version": "0.1", "log": {"level": "error"}, "http": {"addr": _REGISTRY}, "storage": storage}
+    settings = {"version": "0.1", "log": {"level": "error"}, "http": {"addr": address}, "storage": storage}
     (work / "registry.yaml").write_text(json.dumps(settings))
     start("registry", "docker-registry", "serve", work / "registry.yaml")
-    _until("the registry does not answer", lambda: _said("curl", "-sf", f"http://{_REGISTRY}/v2/"))
+    _until("the registry does not answer", lambda: _said("curl", "-sf", f"http://{address}/v2/"))
     mirrors = {
-        "mirrors": {"*": {"endpoint": [f"http://{_REGISTRY}"]}},
+        "mirrors": {"*": {"endpoint": [f"http://{address}"]}},
         "disable-default-registry-endpoint": True,
     }
     (work / "registries.yaml").write_text(json.dumps(mirrors))
 
 
-def _start_masters(work: Path, count: int, start: Callable[..., None], further: Sequence[str]) -> None:
-    hosts = {f"m{number}": f"{_LAN}.{number}" for number in range(1, count + 1)}
+def start_masters(
+    work: Path, addresses: Sequence[str], start: Callable[..., None], further: Sequence[str]
+) -> str:
+    """Starts a master on each address of this thread's network namespace, and returns a join string."""
+    hosts = {f"m{number}": address for number, address in enumerate(addresses, 1)}
     peers = ",".join(f"{name}={host}:7071" for name, host in hosts.items())
-    together = ("--initial-cluster", peers, "--token", os.urandom(16).hex()) if count > 1 else ()
+    together = ("--initial-cluster", peers, "--token", os.urandom(16).hex()) if len(hosts) > 1 else ()
     for name, host in hosts.items():
         flags = ("--name", name, "--listen", f"{host}:7070", "--data-dir", work / name)
         start(name, _ORCHESTRA, "master", *flags, *together, *further)
     os.environ["ORCHESTRA_SERVER"] = ",".join(f"{host}:7070" for host in hosts.values())
+    return str(_until("no master answers", lambda: _said(_ORCHESTRA, "token", "create")))
 
 
 def _start_node(
@@ -158,7 +173,15 @@ def _start_node(
         f"route add default via {_LAN}.1",
     )
     _ip("link set lo up", *cable, inside=name)
-    network = ("nsenter", f"--net=/run/netns/{name}")
+    start_agent(work, number, f"/run/netns/{name}", join, start, further)
+
+
+def start_agent(
+    work: Path, number: int, namespace: str, join: str, start: Callable[..., None], further: Sequence[str]
+) -> None:
+    """Starts the agent of the node with this number, in the network namespace with this path."""
+    name = f"n{number}"
+    network = ("nsenter", f"--net={namespace}")
     machine = (sys.executable, "-m", "scripts.official.machine", name, work / f"{name}-disk")
     flags = (
         "--join",
@@ -176,11 +199,12 @@ def _start_node(
     start(name, *network, *machine, _ORCHESTRA, "agent", *flags, *further)
 
 
-def _kubeconfig(work: Path) -> Path:
+def write_kubeconfig(work: Path, master: str) -> Path:
+    """Creates an administrator, and returns a kubeconfig for the master with this IP address."""
     keys = work / "admin"
     path = work / "kubeconfig"
     _said(_ORCHESTRA, "user", "create", "admin", "--groups", "system:masters", "--certificate-dir", str(keys))
-    server = {"server": f"https://{_LAN}.1:7070", "certificate-authority": str(keys / "ca.crt")}
+    server = {"server": f"https://{master}:7070", "certificate-authority": str(keys / "ca.crt")}
     user = {"client-certificate": str(keys / "client.crt"), "client-key": str(keys / "client.key")}
     settings = {
         "apiVersion": "v1",

@@ -7,7 +7,6 @@ as the systemd unit that `orchestra service install` writes.
 
 import json
 import os
-import shlex
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
@@ -18,26 +17,13 @@ from pathlib import Path
 from scripts.official import cluster as local
 from scripts.official import images
 from scripts.tour import Failed
-from scripts.virtual import node_image
+from scripts.virtual import node_image, node_machine
 from scripts.virtual.image import run
 from scripts.virtual.machine import Machine, has_kvm
 
 _LAN = "192.168.77"
 # An emulated processor is some twenty times slower than a real one, and its agent answers pings late.
 _MASTER_FLAGS = ("--node-ping-timeout=2m",)
-_MEMORY = "4G"
-# This unit connects the second network device to the bridge, and mounts the code, at each boot.
-_NODE_UNIT = f"""[Unit]
-After=wired.service
-Before=network.target
-[Service]
-Type=oneshot
-RemainAfterExit=yes
-ExecStart=sh -ec 'ip link set eth1 up; ip address add {{address}}/24 dev eth1; ip route replace default via {_LAN}.1'
-ExecStart=mount -o ro /dev/vdb {node_image.CODE}
-[Install]
-WantedBy=multi-user.target
-"""
 # Most specs use these images. A first pull is slow, and must not count against the time-out of a spec.
 _COMMON_IMAGES = {
     "busybox": "registry.k8s.io/e2e-test-images/busybox:1.37.0-1",
@@ -83,7 +69,8 @@ def cluster(
             code = node_image.make_code_disk(system, work)
             machines = []
             for number in range(1, count + 1):
-                machines.append(stack.enter_context(closing(_new_machine(number, system, code, work))))
+                machine = node_machine.new_machine(work / f"n{number}", number, system, code)
+                machines.append(stack.enter_context(closing(machine)))
             for machine in machines:
                 stack.callback(_save_journal, machine, logs)
             with ThreadPoolExecutor(count) as threads:
@@ -103,46 +90,16 @@ def cluster(
         print((logs / "nodes.txt").read_text(), end="", flush=True)
 
 
-def _new_machine(number: int, system: Path, code: Path, work: Path) -> Machine:
-    name = f"n{number}"
-    run("ip", "tuntap", "add", name, "mode", "tap")
-    run("ip", "link", "set", name, "up", "master", "lan")
-    devices = [
-        "-drive", f"file={code},format=raw,if=virtio,readonly=on",
-        "-netdev", f"tap,id=lan,ifname={name},script=no,downscript=no",
-        "-device", f"virtio-net-pci,netdev=lan,romfile=,mac=52:54:00:77:00:{number:02x}",
-    ]  # fmt: skip
-    (work / name).mkdir()
-    return Machine(system, work / name, devices, memory=_MEMORY)
-
-
 def _start_node(machine: Machine, number: int, flags: Sequence[str]) -> str:
     """Boots a machine, waits until it runs pods, and returns a line that describes it."""
     name = machine.folder.name
     settings = {
-        "name": name,
-        "data-dir": "/var/lib/orchestra-agent",
         "join": run("orchestra", "token", "create").strip(),
         **dict(flag.removeprefix("--").split("=", 1) for flag in flags),
     }
-    files = {
-        "/etc/hostname": name,
-        "/etc/hosts": f"127.0.0.1 localhost\n127.0.1.1 {name}\n",
-        "/etc/resolv.conf": "nameserver 127.0.0.1\n",
-        "/etc/systemd/system/node.service": _NODE_UNIT.format(address=f"{_LAN}.{10 + number}"),
-        "/etc/orchestra/agent.yaml": json.dumps(settings),
-        "/etc/orchestra/registries.yaml": (machine.folder.parent / "registries.yaml").read_text(),
-    }
-    script = ["mkdir -p /etc/orchestra"]
-    script += [f"printf %s {shlex.quote(text)} >{path}" for path, text in files.items()]
-    script += [
-        "chmod 600 /etc/orchestra/agent.yaml",
-        f"hostname {name}",
-        "systemctl enable -q --no-reload node",
-    ]
-    script += ["systemctl start node", "orchestra service install agent", "orchestra service start agent"]
-    machine.power_on()
-    machine.run(" && ".join(script))
+    registries = (machine.folder.parent / "registries.yaml").read_text()
+    files = {"/etc/orchestra/registries.yaml": registries}
+    node_machine.start_agent(machine, f"{_LAN}.{10 + number}", f"{_LAN}.1", settings, files)
     return _describe(machine, _run_first_pod(name))
 
 

@@ -64,7 +64,7 @@ def all_stages() -> list[Stage]:
         return Stage(name, steps, summarize_pytest, needs_root, why_pytest_ran_nothing, for_tests)
 
     def official_stage(name: str, steps: Sequence[Step]) -> Stage:
-        groups = ("network", "images", "edge", "conformance-images")
+        groups = ("network", "images", "edge", "mesh", "conformance-images")
         return Stage(name, steps, summarize_specs, needs_root=True, debian_groups=groups)
 
     def vm_stage(name: str, command: str) -> Stage:
@@ -92,9 +92,14 @@ def all_stages() -> list[Stage]:
         official_stage("conformance-3-masters", split_specs("--masters 3", _CONFORMANCE_AREAS)),
         official_stage("beyond-conformance", [Step("all", "./scripts/conformance --beyond")]),
         official_stage("network-policies", split_specs("--network-policies --procs 3", ["egress"])),
+        official_stage("conformance-sites", [Step("all", "./scripts/conformance --sites")]),
+        official_stage(
+            "network-policies-sites", split_specs("--sites --network-policies --procs 3", ["egress"])
+        ),
         official_stage("gateway", [Step("all", "./scripts/conformance --gateway")]),
         vm_stage("vm", "./scripts/vm"),
         vm_stage("vm-install", "./scripts/vm install"),
+        vm_stage("vm-mesh", "./scripts/vm mesh"),
         vm_stage("vm-arm64", "./scripts/vm --arch arm64"),
     ]
 

@@ -1,6 +1,7 @@
 """Takes Debian 13 with systemd, in qemu, from `orchestra fleet up` to `fleet reset`, and checks each step.
 
 The scenario `install` takes two such machines from a wheel, by `orchestra install`, to `orchestra uninstall`.
+The scenario `mesh` runs a node with the kernel's WireGuard behind NAT, against nodes that use wireguard-go.
 With --arch arm64 it runs an agent on Debian's kernel with 16K pages instead, against a master on this machine.
 """
 
@@ -20,7 +21,7 @@ from orchestra.base.errors import OrchestraError
 from scripts.own_network import own_network
 from scripts.programs import ROOT
 from scripts.tour import Failed, expect
-from scripts.virtual import arm_image, arm_steps, install_steps, supplies
+from scripts.virtual import arm_image, arm_steps, install_steps, mesh_steps, node_image, supplies
 from scripts.virtual.arm_node import ArmNode
 from scripts.virtual.image import image
 from scripts.virtual.machine import HOST, Machine, has_kvm
@@ -37,7 +38,7 @@ def walk(machine: T, steps: Sequence[Callable[[T], str]], how: str) -> bool:
         try:
             output = step(machine)
             mark = "ok"
-        except (Failed, subprocess.SubprocessError) as failure:
+        except (Failed, subprocess.SubprocessError, OSError) as failure:
             output = str(failure)
             mark = "FAILED"
         print(f"{time.monotonic() - start:5.0f}s  {mark}  {step.__doc__}: {output}", flush=True)
@@ -67,6 +68,17 @@ def _install(folder: Path, hold: bool) -> bool:
     return is_right
 
 
+def _mesh(folder: Path, hold: bool) -> bool:
+    expect(os.geteuid() == 0, "only root can make the network of the sites")
+    with mesh_steps.sites(node_image.system_image(), folder) as sites:
+        is_right = walk(sites, mesh_steps.STEPS, "KVM" if has_kvm() else "emulated")
+        if hold and not is_right:
+            command = f"nsenter --net=/proc/{os.getpid()}/ns/net ssh -F {sites.machine.ssh_config} {HOST}"
+            print(f"The other nodes' logs are in {folder}. Look around with: {command}", flush=True)
+            signal.pause()
+    return is_right
+
+
 def _arm_node(folder: Path, hold: bool) -> bool:
     expect(os.geteuid() == 0, "only root can give the master and qemu a network of their own")
     built = arm_image.image()
@@ -86,13 +98,14 @@ _SCENARIOS = {
     ("fleet", "amd64"): (_fleet, "vm"),
     ("fleet", "arm64"): (_arm_node, "vm-arm64"),
     ("install", "amd64"): (_install, "vm-install"),
+    ("mesh", "amd64"): (_mesh, "vm-mesh"),
 }
 
 
 def main() -> int:
     """Returns the exit code."""
     parser = argparse.ArgumentParser(prog="./scripts/vm", description=__doc__)
-    parser.add_argument("scenario", nargs="?", choices=("fleet", "install"), default="fleet")
+    parser.add_argument("scenario", nargs="?", choices=("fleet", "install", "mesh"), default="fleet")
     parser.add_argument("--arch", choices=("amd64", "arm64"), default="amd64", help="the machine's processor")
     parser.add_argument("--hold", action="store_true", help="after a failure, keep the machine until Ctrl-C")
     options = parser.parse_args()

@@ -1,6 +1,6 @@
-"""Builds the disks of a node for `./scripts/conformance --vm`. `scripts/official/virtual_nodes.py` boots them.
+"""Builds the disks of a node for `./scripts/conformance --vm` and `./scripts/vm mesh`. `node_machine.py` boots them.
 
-The system's disk is the Debian of `image.py` with AppArmor, NFS and Orchestra's libraries, and is built once.
+The system's disk is the Debian of `image.py` with AppArmor, NFS, `wg` and Orchestra's libraries, and is built once.
 A second disk has the checkout's code, and is made for each run. All Python files are compiled here, by the
 guest's own interpreter in a chroot, because an emulated processor would take minutes for that.
 """
@@ -17,7 +17,7 @@ from scripts.virtual.supplies import DEBIAN_13
 # Where the guest mounts the disk with the code.
 CODE = "/opt/orchestra/code"
 _LIBRARIES = "/opt/orchestra/libraries"
-_PACKAGES = f"{image.PACKAGES},apparmor,e2fsprogs,nfs-common,nfs-kernel-server"
+_PACKAGES = f"{image.PACKAGES},apparmor,e2fsprogs,nfs-common,nfs-kernel-server,wireguard-tools"
 _HOOKS = (
     *image.HOOKS,
     # A command that needs the NFS server starts it. AppArmor is active without its unit, which only compiles
