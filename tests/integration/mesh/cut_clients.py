@@ -14,6 +14,7 @@ from typing import Any
 
 from orchestra.objects.network.sites import SITE_LABEL
 from tests.integration.sites_cluster import POD_PORT, SitesCluster
+from tests.waiting import DEADLINE_SECONDS
 
 # A request that takes longer has failed. The Ingress proxy needs 2 s to give up on an endpoint.
 REQUEST_SECONDS = 10.0
@@ -134,7 +135,8 @@ def resolve(server: str, service_name: str) -> str:
     """Returns the IPv4 addresses of a Service's name, separated by spaces. Raises: OSError."""
     labels = f"{service_name}.default.svc.cluster.local.".encode().split(b".")
     question = b"".join(bytes([len(label)]) + label for label in labels) + struct.pack("!HH", 1, 1)
-    answer = exchange(server, 53, struct.pack("!6H", 1, 0x100, 1, 0, 0, 0) + question)
+    # The agent is the DNS server, so a query waits in the socket while the agent restarts.
+    answer = exchange(server, 53, struct.pack("!6H", 1, 0x100, 1, 0, 0, 0) + question, DEADLINE_SECONDS)
     (count,) = struct.unpack_from("!H", answer, 6)
     if not count:
         raise OSError("the name has no address")

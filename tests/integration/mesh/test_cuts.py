@@ -114,6 +114,14 @@ def start_local_clients(cluster: SitesCluster, clients: Clients, ips: dict[str, 
         clients.start(f"{site} dns", node, partial(resolve, ips["kube-dns"], "headless"))
 
 
+def restart_agent(cluster: SitesCluster, node: str) -> None:
+    """Restarts an agent during a cut, and waits until it renews its lease again."""
+    renewals = cluster.log_of(node).count("the node does it")
+    cluster.stop(node)
+    cluster.start_agent(node, f"--labels={SITE_LABEL}={SITE_OF[node]}")
+    until(partial(cluster.log_of, node), lambda log: log.count("the node does it") > renewals)
+
+
 def check_default_service(cluster: SitesCluster, ips: dict[str, str], node: str) -> None:
     """Checks that a Service without `trafficDistribution`, and DNS, avoid the site that is cut off."""
     with cluster.in_pod(node):
@@ -125,14 +133,18 @@ def check_default_service(cluster: SitesCluster, ips: dict[str, str], node: str)
 
 
 @pytest.mark.parametrize(
-    ("masters", "seconds"),
+    ("masters", "seconds", "restarts_agents"),
     [
-        pytest.param(["vm"], SHORT_CUT_SECONDS, id="one master"),
-        pytest.param(list(SITE_OF), 60, id="three masters", marks=pytest.mark.exhaustive),
-        pytest.param(["vm"], 600, id="ten minutes", marks=[pytest.mark.exhaustive, pytest.mark.timeout(900)]),
+        pytest.param(["vm"], SHORT_CUT_SECONDS, False, id="one master"),
+        pytest.param(list(SITE_OF), 60, True, id="three masters", marks=pytest.mark.exhaustive),
+        pytest.param(
+            ["vm"], 600, True, id="ten minutes", marks=[pytest.mark.exhaustive, pytest.mark.timeout(1200)]
+        ),
     ],
 )
-def test_a_cut_loses_nothing_and_restarts_nothing(cluster: SitesCluster, masters: list[str], seconds: int):
+def test_a_cut_loses_nothing_and_restarts_nothing(
+    cluster: SitesCluster, masters: list[str], seconds: int, restarts_agents: bool
+):
     start(cluster, masters)
     quorum_at = masters[-1]
     cut_site = "cloud" if quorum_at != "vm" else "home"
@@ -152,9 +164,13 @@ def test_a_cut_loses_nothing_and_restarts_nothing(cluster: SitesCluster, masters
     clients = Clients(cluster)
     with clients.running():
         start_local_clients(cluster, clients, ips)
+        for site, node in CLIENT_AT.items():
+            # A fifth of these requests cross the link, and may fail until the node has noticed the cut.
+            clients.start(f"{site} spread tcp", node, partial(get, ips["web"]))
+            clients.start(f"{site} spread udp", node, lambda: exchange(ips["web"], seconds=1).decode())
         clients.start("objects", "", write_object, pause_seconds=2.0)
         cluster.network.cut_site("home")
-        ends_at = time.monotonic() + seconds
+        cut_at = time.monotonic()
 
         def has_temporary_replica(found: dict[str, tuple[str, str, int, bool]]) -> bool:
             return any(
@@ -166,20 +182,23 @@ def test_a_cut_loses_nothing_and_restarts_nothing(cluster: SitesCluster, masters
             partial(explain, cluster, quorum_at, f"pod/db-{cut_site}-0"),
             lambda text: f"site {cut_site} is cut off" in text.lower(),
         )
-        print(explain(cluster, quorum_at, f"pod/db-{cut_site}-0"))
+        noticed_at = time.monotonic()
         for node in CLIENT_AT.values():
             check_default_service(cluster, ips, node)
         # This restarts the agent of the StatefulSet's pod, and the clients' if that is another.
-        for node in {before[f"db-{cut_site}-0"][1], CLIENT_AT[cut_site]}:
-            cluster.stop(node)
-            cluster.start_agent(node, f"--labels={SITE_LABEL}={cut_site}")
-        time.sleep(max(ends_at - time.monotonic(), 10))
+        if restarts_agents:
+            for node in {before[f"db-{cut_site}-0"][1], CLIENT_AT[cut_site]}:
+                restart_agent(cluster, node)
+        time.sleep(max(cut_at + seconds - time.monotonic(), 0))
         check_default_service(cluster, ips, CLIENT_AT[cut_site])
         cluster.network.heal_site("home")
         until(partial(pod_states, cluster), lambda found: found == before)
 
-    print({name: sum(answers.values()) for name, answers in clients.answers.items()}, clients.failures)
-    assert [each for each in clients.failures if each[0] != "objects"] == []
+    print({name: sum(answers.values()) for name, answers in clients.answers.items()})
+    print("failures:", [(name, f"{at - cut_at:.1f} s", why) for name, at, why in clients.failures])
+    for name, at, why in clients.failures:
+        # A write that is not acknowledged may fail, as during an election.
+        assert name == "objects" or ("spread" in name and at < noticed_at), (name, why)
     assert all(clients.answers.values())
     stored = {each["metadata"]["name"] for each in cluster.read("configmaps")["items"]}
     assert clients.answers["objects"].keys() <= stored

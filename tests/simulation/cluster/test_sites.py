@@ -13,6 +13,7 @@ from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT
 from orchestra.objects.pods.fencing import AT_MOST_ONE, SITE_LEASE, site_lease_of
 from tests.seeds import seeds
 from tests.simulation.cluster import builders
+from tests.simulation.cluster.node import RESTART_SECONDS
 from tests.simulation.cluster.scenes import new_version, pods, ready, wants
 from tests.simulation.cluster.sites import Sites
 from tests.simulation.cluster.state import is_ready
@@ -308,3 +309,18 @@ def test_a_leader_that_ignores_site_leases_would_run_a_pod_twice(monkeypatch: py
     monkeypatch.setattr(LeaderSites, "self_renewal_ns", lambda self, name, lost_at_ns: 0)
     with pytest.raises(AssertionError, match="two pods of db run at the same time"):
         play(story)
+
+
+def test_an_agent_that_restarts_as_the_cut_begins_keeps_its_pods() -> None:
+    async def story(world: World, sites: Sites) -> None:
+        await deploy(world, "web", "home", replicas=2)
+        before = running(world)
+        await world.nodes["n2"].stop_agent()
+        sites.cut("home")
+        world.nodes["n2"].start_agent()
+        await world.sleep(RESTART_SECONDS + 20.0)
+        sites.repair()
+        await world.converge()
+        assert running(world) == before
+
+    play(story)

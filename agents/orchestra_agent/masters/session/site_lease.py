@@ -22,8 +22,11 @@ log = get_logger("agent.lease")
 
 # How often the need for a renewal is checked, per lease duration.
 _CHECKS_PER_LEASE: Final = 30
-# A renewal is due once this fraction of the lease has passed. Heartbeats renew it after a sixth.
-_DUE_FRACTION: Final = 1 / 5
+# The node begins to renew the lease after this fraction of it. Heartbeats normally renew it after a sixth.
+_OVERDUE_FRACTION: Final = 1 / 4
+# From then on it renews it after each such fraction, so that most of the lease is left for an agent's
+# restart.
+_RENEWAL_FRACTION: Final = 1 / 20
 
 
 class SiteLeaseRenewer:
@@ -62,8 +65,10 @@ class SiteLeaseRenewer:
             if registration.site_lease is None:
                 await registration.wait_for_change(registration.version)
                 continue
-            left_ns = registration.lease_until_ns - registration.now()
-            if left_ns < registration.lease_ns * (1 - _DUE_FRACTION):
+            now_ns = registration.now()
+            is_overdue = now_ns > registration.acknowledged_ns + registration.lease_ns * _OVERDUE_FRACTION
+            left_ns = registration.lease_until_ns - now_ns
+            if is_overdue and left_ns < registration.lease_ns * (1 - _RENEWAL_FRACTION):
                 await self._renew(registration.site_lease)
             await asyncio.sleep(registration.lease_ns / _CHECKS_PER_LEASE / NS_PER_SECOND)
 
@@ -71,16 +76,15 @@ class SiteLeaseRenewer:
         registration = self._registration
         # The new lease counts from before the question, because the witness may connect right after it.
         asked_ns = registration.now()
-        if asked_ns > registration.acknowledged_ns + terms.duration_ms * NS_PER_MS or self._is_too_late():
+        if asked_ns > registration.acknowledged_ns + terms.duration_ms * NS_PER_MS:
             return
-        if terms.witnesses and not await self._ask_witnesses(terms.witnesses):
-            return
-        if registration.site_lease is not terms or self._is_too_late():
+        if terms.witnesses and not await self._is_confirmed(terms):
             return
         if self._logged_for_ns != registration.acknowledged_ns:
             self._logged_for_ns = registration.acknowledged_ns
             log.warning(
-                "this site reaches no master: at-most-one pods keep running", for_s=terms.duration_ms // 1000
+                "no master renews the lease, so the node does it: at-most-one pods keep running",
+                for_s=terms.duration_ms // 1000,
             )
         until_ns = asked_ns + registration.lease_ns
         self._save(
@@ -93,6 +97,12 @@ class SiteLeaseRenewer:
         )
         registration.lease_until_ns = max(registration.lease_until_ns, until_ns)
         registration.notify()
+
+    async def _is_confirmed(self, terms: wire.SiteLease) -> bool:
+        """Whether a witness answers in time, and no master has replaced the terms meanwhile."""
+        if self._is_too_late() or not await self._ask_witnesses(terms.witnesses):
+            return False
+        return self._registration.site_lease is terms and not self._is_too_late()
 
     def _is_too_late(self) -> bool:
         """Whether the lease is in its last third. The leader relies on it not being renewed then."""

@@ -21,7 +21,7 @@ from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.framework.liveness import Liveness, NodeState
 from orchestra.control.controllers.framework.settings import ControllerSettings
-from orchestra.objects.network.sites import SITE_LABEL
+from orchestra.objects.network.sites import MESH_MEMBERS_MAX, SITE_LABEL
 from orchestra.objects.nodes.out_of_service import is_out_of_service
 from orchestra.objects.pods.fencing import site_lease_of, with_clock_drift_ns
 from orchestra.pb import core
@@ -75,8 +75,11 @@ class Sites:
 
     @property
     def are_several(self) -> bool:
-        """Whether the cluster spans several sites."""
-        return len(self._members) > 1
+        """Whether the cluster spans several sites. A cluster that is too large for a mesh counts as one.
+
+        The work for each heartbeat grows with the size of the node's site.
+        """
+        return len(self._members) > 1 and len(self._site_of) <= MESH_MEMBERS_MAX
 
     def neighbors(self, node: str) -> Collection[str]:
         """Returns the other nodes of a node's site."""
@@ -95,12 +98,13 @@ class Sites:
         name = node.metadata.name
         if not self.tolerates_cuts(name) or self.is_reported_silent(name) or is_out_of_service(node):
             return None
-        state = self._liveness.state(name)
-        # An agent that has said goodbye, or has not returned from a restart, had a working link.
-        if state is not None and (state.is_leaving or state.restarting_until_ns is not None):
+        neighbors = self.neighbors(name)
+        connected = self._connected(neighbors)
+        # A node that announced its absence had a working link then. Only its neighbors can show a later cut.
+        if self._has_left(name) and (connected or all(map(self._has_left, neighbors))):
             return None
         hold = Hold(lost_at_ns + self.settings.site_cut_timeout_ms * NS_PER_MS, self._site_of[name])
-        if connected := self._connected(self.neighbors(name)):
+        if connected:
             link_up_ns = max(lost_at_ns, min(each.since_ns for each in connected))
             hold = Hold(min(hold.until_ns, link_up_ns + RETURN_NS))
         return hold if hold.until_ns > self._clock.monotonic_ns() else None
@@ -124,7 +128,7 @@ class Sites:
 
         `confirmed_ns` is the heartbeat's echo of a time at which this leader wrote to the node's session.
         """
-        neighbors = self.neighbors(node)
+        neighbors = self.neighbors(node) if self.are_several else ()
         silent = frozenset(each for each in silent_neighbors if each in neighbors)
         changed = self._set_report(node, _Report(min(confirmed_ns, self._clock.monotonic_ns()), silent))
         for neighbor in self._disconnected(neighbors):
@@ -169,6 +173,11 @@ class Sites:
         self._last_renewal_ns[name] = renewal_ns
         return True
 
+    def _has_left(self, node: str) -> bool:
+        """Whether a node's agent has said goodbye, or is known to have crashed."""
+        state = self._liveness.state(node)
+        return state is not None and (state.is_leaving or state.restarting_until_ns is not None)
+
     def _connected(self, nodes: Iterable[str]) -> list[NodeState]:
         return [state for state in map(self._liveness.state, nodes) if state is not None and state.connected]
 
@@ -178,8 +187,12 @@ class Sites:
     def _connection_changed(self, node: str) -> None:
         self._last_renewal_ns.pop(node, None)
         self._set_report(node, _Report())
-        if self.are_several:
-            for neighbor in self._disconnected(self.neighbors(node)):
+        if not self.are_several:
+            return
+        # The holds of lost neighbors change when the site's first node returns, or its last one is lost.
+        neighbors = self.neighbors(node)
+        if not self._connected(neighbors):
+            for neighbor in sorted(neighbors):
                 self._liveness.notify(neighbor)
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
