@@ -1,11 +1,10 @@
 """Copies protobuf messages and single fields, for code that must not change a shared or cached object."""
 
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
-if TYPE_CHECKING:
-    from google.protobuf.message import Message
+from google.protobuf.message import Message
 
-MessageT = TypeVar("MessageT", bound="Message")
+MessageT = TypeVar("MessageT", bound=Message)
 
 
 def copy_of(obj: MessageT) -> MessageT:

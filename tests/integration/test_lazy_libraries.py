@@ -35,6 +35,40 @@ assert not hasattr(tokenize, "no_such_name")
 from textwrap import dedent
 assert dedent("  a") == "a"
 """
+SYNTAX_TREES = """
+from orchestra.base.startup.lazy_modules import defer_standard_modules
+defer_standard_modules()
+import ast, inspect, json
+
+class Names(ast.NodeVisitor):
+    found = []
+
+    def visit_Name(self, node):
+        self.found.append(node.id)
+        super().generic_visit(node)
+
+assert inspect.getsource(json.JSONDecoder).startswith("class JSONDecoder")
+Names().visit(ast.parse("a + f(b)"))
+assert Names.found == ["a", "f", "b"]
+"""
+WITHOUT_DOCSTRINGS = """
+import asyncio, importlib, pathlib, pkgutil, typing
+from orchestra.base.startup.docstrings import drop_docstrings
+
+docstring = asyncio.wait_for.__doc__
+drop_docstrings()
+assert asyncio.wait_for.__doc__ == asyncio.Queue.__doc__ == pathlib.Path.name.__doc__ == ""
+assert docstring not in asyncio.wait_for.__code__.co_consts
+assert asyncio.run(asyncio.wait_for(asyncio.sleep(0, "done"), None)) == "done"
+# This class has a slot with the name `__doc__`.
+assert type(typing.Final)(lambda self, parameters: None).__doc__ is None
+
+import email.policy, orchestra_agent, yaml
+for found in pkgutil.walk_packages(orchestra_agent.__path__, "orchestra_agent."):
+    importlib.import_module(found.name)
+from orchestra_agent.agent import Agent
+assert (Agent.run.__doc__, Agent.run.__annotations__) == ("", {})
+"""
 PARSES_A_NAME = r"""
 import re
 from orchestra.base.startup.lazy_x509 import import_x509
@@ -62,6 +96,14 @@ def test_aiohttps_client_loads_at_its_first_use() -> None:
 
 def test_a_standard_module_loads_at_its_first_use_also_after_a_failure() -> None:
     assert "tokenize" in loaded_by(STANDARD_MODULES)
+
+
+def test_a_visitor_of_syntax_trees_works_if_it_was_defined_before_ast_has_loaded() -> None:
+    assert "_ast" in loaded_by(SYNTAX_TREES)
+
+
+def test_every_module_of_the_agent_loads_without_docstrings() -> None:
+    assert "dnslib" in loaded_by(WITHOUT_DOCSTRINGS)
 
 
 def test_the_deferred_parser_of_x509_names_works() -> None:

@@ -8,23 +8,48 @@ The programs are the command-line client, the master (the control plane), and th
 import re
 import sys
 from _thread import RLock
+from collections.abc import Mapping
 from importlib import import_module
 from importlib.machinery import ModuleSpec
 from importlib.util import find_spec, module_from_spec
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from ast import AST, NodeVisitor
 
 # An agent's modules import these, mostly through asyncio and protobuf, but use them late or never.
-_STANDARD_MODULES = ("calendar", "hashlib", "locale", "shlex", "stringprep", "textwrap", "tokenize")
+_STANDARD_MODULES = ("ast", "calendar", "hashlib", "locale", "shlex", "stringprep", "textwrap", "tokenize")
+
+
+class _NodeVisitor:
+    """Stands for `ast.NodeVisitor` until `ast` is loaded, because `inspect` defines a subclass of it."""
+
+    def visit(self, node: "AST") -> object:
+        return _loaded_node_visitor().visit(self, node)  # type: ignore[arg-type]
+
+    def generic_visit(self, node: "AST") -> object:
+        return _loaded_node_visitor().generic_visit(self, node)  # type: ignore[arg-type]
+
+
+def _loaded_node_visitor() -> "type[NodeVisitor]":
+    # Importing any other name runs the module's code, which replaces `_NodeVisitor` with the real class.
+    from ast import AST, NodeVisitor  # noqa: F401
+
+    return NodeVisitor
+
+
+_PRESET_ATTRIBUTES = {"ast": {"NodeVisitor": _NodeVisitor}}
 
 
 def defer_standard_modules() -> None:
-    """Defers `_STANDARD_MODULES`, which shortens an agent's startup time by 3 %.
+    """Defers `_STANDARD_MODULES`, which shortens an agent's startup time and saves it memory.
 
     This affects the whole process, so only a program's entry point may call it.
     """
     for name in _STANDARD_MODULES:
         spec = None if name in sys.modules else find_spec(name)
         if spec is not None:
-            _defer(spec, preset_attributes={})
+            _defer(spec, _PRESET_ATTRIBUTES.get(name, {}))
 
 
 def defer_aiohttp_client() -> None:
@@ -44,7 +69,7 @@ def defer_aiohttp_client() -> None:
         _defer(spec, {"__version__": version[1].decode()})
 
 
-def _defer(spec: ModuleSpec, preset_attributes: dict[str, str]) -> None:
+def _defer(spec: ModuleSpec, preset_attributes: Mapping[str, object]) -> None:
     """Puts a placeholder into `sys.modules`, which has only the attributes in `preset_attributes`.
 
     The module's code runs at the first access to any other attribute, except to a submodule of a package.

@@ -11,6 +11,8 @@ import os
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from orchestra.base.system.portability import is_program
+
 # The files that list each user's subordinate user IDs and group IDs.
 _USERS = Path("/etc/subuid")
 _GROUPS = Path("/etc/subgid")
@@ -75,10 +77,9 @@ def subordinate_id_ranges() -> tuple[list[IdRange], list[IdRange]]:
 
 def find_program(name: str) -> str:
     """Returns the path of a system program, which an ordinary user's PATH may lack; "" if it is missing."""
-    # Importing `shutil` for its `which` would load the bzip2 and xz libraries, which costs memory.
     folders = (*os.environ.get("PATH", os.defpath).split(":"), "/usr/sbin", "/sbin")
     paths = (os.path.join(folder, name) for folder in folders)
-    return next((path for path in paths if os.path.isfile(path) and os.access(path, os.X_OK)), "")
+    return next((path for path in paths if is_program(path)), "")
 
 
 def why_no_namespaces() -> str:

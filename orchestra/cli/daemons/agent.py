@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from orchestra.base import log as logging
 from orchestra.base.errors import UsageError
+from orchestra.base.startup.docstrings import drop_docstrings
 from orchestra.cli.command import Command
 from orchestra.cli.daemons.agent_flags import (
     FLAGS,
@@ -69,6 +70,7 @@ def run_agent_command(session: Session) -> int:
         user_namespace.enter_for(_data_dir(options))
         asyncio.run(reset(_data_dir(options), session.print_line, _node_log_dir(options)))
         return 0
+    drop_docstrings()
     # `config.live` holds the current AgentSettings in its `value`. While the block `config.reloading()` runs,
     # SIGHUP reads the flags again and replaces that value.
     config = DaemonConfiguration(sources, settings_of, RELOADABLE)
