@@ -153,11 +153,10 @@ async def test_a_machine_without_a_screen_uses_the_device_flow(laptop, login_lin
     ("login", "error"),
     [
         ("unverified", "the provider has not verified the email address 'unverified@example.com'"),
-        pytest.param(
-            "", "error: the provider has not signed you in: cancelled", marks=pytest.mark.exhaustive
-        ),
+        ("", "error: the provider has not signed you in: cancelled"),
     ],
 )
+@pytest.mark.exhaustive
 async def test_a_refused_login_says_why_and_saves_nothing(laptop, login_line, login, error):
     said = await laptop.login(f"{login_line} --port 0", login)
     assert said.code == 1
@@ -192,6 +191,7 @@ async def test_mistakes_are_explained(master, provider, tmp_path, monkeypatch):
         await stranger.refresh_login("a-refresh-token-of-the-provider")
 
 
+@pytest.mark.exhaustive
 async def test_kubelogin_works_with_the_public_settings(master, provider, laptop):
     kubelogin = program("kubelogin")
     await master.good(

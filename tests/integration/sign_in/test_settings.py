@@ -201,9 +201,8 @@ async def test_the_file_is_reloaded_unless_it_is_invalid(tmp_path, provider, cap
         await until(lambda: verdict(master, token), lambda found: "is reserved" in found)
 
 
-@pytest.mark.parametrize(
-    "masters", [1, pytest.param(3, marks=pytest.mark.exhaustive)], ids=lambda count: f"{count} masters"
-)
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("masters", [1, 3])
 async def test_every_process_of_every_master_follows_the_settings(tmp_path, provider, masters):
     file = tmp_path / "authentication.yaml"
     file.write_text(json.dumps(HEADER))

@@ -41,7 +41,7 @@ async def verdicts(admin: Kubectl, provider, tokens):
                 return (await response.json())["status"]["userInfo"] if response.ok else response.status
 
         # kube-apiserver refuses an issuer's tokens until it has contacted that issuer in the background.
-        for name in tokens.keys() & {"good", "good from the other issuer"}:
+        for name in tokens.keys() & {"good", "good from the other issuer", "good with distributed groups"}:
             await until(lambda name=name: verdict(tokens[name]), lambda found: found != 401, what=name)
         found = dict(zip(tokens, await asyncio.gather(*map(verdict, tokens.values())), strict=True))
         old_keys = provider.keys
