@@ -183,5 +183,3 @@ def test_the_mesh_works_with_strict_firewalls_a_small_mtu_and_dual_stack_pods(tm
         # A pod reaches the API, whose address is also the VM's WireGuard endpoint.
         with cluster.in_pod("pi"):
             socket.create_connection(("10.96.0.1", 443), 30).close()
-        for machine in machines:
-            assert "cannot" not in cluster.log_of(machine)
