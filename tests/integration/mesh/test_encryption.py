@@ -44,6 +44,29 @@ def kill_wireguard_go(cluster: SitesCluster, machine: str) -> None:
     until(lambda: pid not in cluster.network.processes(machine))
 
 
+def lan_can_forge_packets_into_the_mesh(cluster: SitesCluster, pods: dict[str, str]) -> bool:
+    """Makes the router at home send a datagram through pi to the VM's pod, with the address of pi's pod."""
+    router = router_of("home")
+    cluster.run(router, "ip", "route", "add", pods["vm"], "via", cluster.network.address("pi"))
+    with cluster.network.entered(router):
+        outsider = socket.socket(type=socket.SOCK_DGRAM)
+    with cluster.in_pod("pi"):
+        insider = socket.socket(type=socket.SOCK_DGRAM)
+    with cluster.in_pod("vm"):
+        receiver = socket.socket(type=socket.SOCK_DGRAM)
+    with outsider, insider, receiver:
+        receiver.bind(("", 0))
+        receiver.settimeout(30)
+        target = (pods["vm"], receiver.getsockname()[1])
+        outsider.setsockopt(socket.IPPROTO_IP, socket.IP_TRANSPARENT, 1)
+        outsider.bind((pods["pi"], 0))
+        outsider.sendto(b"forged", target)
+        insider.sendto(b"genuine", target)
+        first = receiver.recv(100)
+    cluster.run(router, "ip", "route", "delete", pods["vm"])
+    return first == b"forged"
+
+
 def test_the_link_between_sites_shows_nothing_of_the_pods_whatever_happens(tmp_path: Path):
     with (
         SitesCluster(tmp_path, [PublicMachine("vm"), Lan("home", ["pi"])]) as cluster,
@@ -62,6 +85,7 @@ def test_the_link_between_sites_shows_nothing_of_the_pods_whatever_happens(tmp_p
             connected(cluster, "pi", pods["vm"]) as connection,
         ):
             echo(connection)
+            assert not lan_can_forge_packets_into_the_mesh(cluster, pods)
 
             old_keys = {node: wireguard(cluster, node, "public-key").strip() for node in pods}
             cluster.cli("mesh", "rotate-keys")

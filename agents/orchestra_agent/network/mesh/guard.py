@@ -51,9 +51,17 @@ def guard_commands(names: KernelNames, plan: MeshPlan) -> list[str]:
     chain forwarded {{
         type filter hook forward priority 0;
         # Other nodes must not use this one as a router into its LAN or to the internet.
-        iifname {device} oifname != "orch*" ct state new ct status & dnat == 0 drop
+        iifname {device} oifname != "orch*" goto only_translated
+        # Nor must the machines of this LAN use it as a router into the mesh, except through Services.
+        oifname {device} iifname != "orch*" goto only_translated
         # Only agents exchange probes.
         ip daddr {plan.cidr} udp dport {PROBE_PORT} drop
+    }}
+    # Accepts the connections of Services, and replies.
+    chain only_translated {{
+        ct status & dnat != 0 return
+        ct state established,related return
+        drop
     }}
     chain {CHAIN} {{
         type filter hook postrouting priority 0;
