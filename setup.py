@@ -78,6 +78,8 @@ def dependencies() -> list[str]:
         "pathspec>=1,<2",
         "watchfiles>=1.1,<2",
         "cronsim>=2.6,<3",
+        # It draws the QR code of `orchestra vpn add`, and is pure Python under the BSD licence.
+        "segno>=1.6,<2",
         "tzdata>=2025.2",
         "backports.zstd>=1,<2; python_version < '3.14'",
         *expression_libraries(),

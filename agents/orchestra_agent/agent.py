@@ -169,6 +169,7 @@ class Agent:
                 parts.ingress.start(
                     stored.ingress, parts.supervisor, parts.updates.start_static, parts.reporter.record
                 )
+                parts.vpn.start()
                 await parts.published_ports.start(parts.supervisor, stored.taken_ports)
                 parts.supervisor.start("address", partial(self._follow_address, stored.address))
                 parts.supervisor.start("address-change", parts.address_change.run)

@@ -35,6 +35,7 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import autoscaling, meta
 
 if TYPE_CHECKING:
+    from orchestra.client.calls.vpn import VpnCalls
     from orchestra.pb import insight_v1_pb2 as insight_pb
 
 # Page size when list() reads all pages.
@@ -100,6 +101,13 @@ class Client(
     def target(self) -> str:
         """The masters' addresses, separated by commas."""
         return self._connection.target
+
+    @property
+    def vpn(self) -> "VpnCalls":
+        """The calls that manage the VPN for laptops and phones."""
+        from orchestra.client.calls.vpn import VpnCalls
+
+        return VpnCalls(self._connection)
 
     async def __aenter__(self) -> Self:
         return self

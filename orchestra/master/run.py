@@ -285,6 +285,7 @@ async def assemble(
 
         server.add(services["SignIn"], SignInLoader(gate, addresses))
         server.add(services["Access"], AccessService(gate, objects, secrets, addresses, backend.members))
+        server.add_vpn(gate)
         # This task sends the records of `changes` ("marks") to the leader, for the dashboard's history.
         send_to_leader = server.insight.report_marks
         supervisor.start("changes", partial(changes.run, send_to_leader))

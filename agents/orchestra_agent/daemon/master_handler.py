@@ -48,6 +48,7 @@ class MasterHandler:
         parts.scale_to_zero.start_session()
         # `instance` identifies this run of the agent, and `reports()` has the current status of each pod.
         register = parts.status.register(parts.instance, parts.registry.reports())
+        register.has_vpn_config = parts.vpn.has_config
         register.volumes_in_use.CopyFrom(parts.csi.start_session())
         # Even an empty list tells the master that this agent mounts CSI volumes.
         register.volumes_in_use.SetInParent()
@@ -89,6 +90,7 @@ class MasterHandler:
                 # which its volumes are created. The node reports the free space of these directories.
                 parts.disks.set_folders(order.object.node_resources.folders)
         services_caught_up = await parts.updates.handle(orders)
+        parts.vpn.handle(orders)
         # `synced` marks the last batch of a session's initial snapshot.
         if orders.synced:
             # `store` is the on-disk copy of the node's objects. Delete the pods that have no worker from it.

@@ -36,6 +36,7 @@ from orchestra_agent.network.published_ports.loader import PublishedPortsLoader
 from orchestra_agent.network.published_ports.sources import PublisherSources
 from orchestra_agent.network.scale_to_zero.loader import ScaleToZeroLoader
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
+from orchestra_agent.network.vpn.loader import VpnLoader
 from orchestra_agent.node import facts, memory
 from orchestra_agent.node.address import LOOPBACK, NodeAddress
 from orchestra_agent.node.kubelet_root import KubeletRoot
@@ -191,6 +192,8 @@ class AgentParts:
         self.network = NodeNetwork(
             settings, runtime, self.address, self.node_port_proxy, self.fallback, listener
         )
+        # Makes this node the gateway of the VPN for laptops and phones, if the leading master chooses it.
+        self.vpn = VpnLoader(settings, self.network, self.supervisor, self.session.synced)
         self.ports.on_host_ports_changed = self._yield_host_ports
         # The packet holder delays the packets to a Service that is scaled to zero until it has a pod again.
         # `network.pods.rules` writes the nftables rules of Services, and triggers the packets' release.
@@ -360,4 +363,5 @@ class AgentParts:
 
     async def _pod_cidrs_changed(self) -> None:
         """Fails the pods whose IP addresses are no longer valid after a change of the node's pod CIDRs."""
+        self.vpn.network_changed()
         await self.updates.fail_unroutable_pods()

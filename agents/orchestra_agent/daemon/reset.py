@@ -16,7 +16,7 @@ from orchestra.objects.volumes import VOLUMES_FOLDER
 from orchestra_agent.daemon.cleanup import stop_leftovers
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import KernelNames
-from orchestra_agent.node.data_dir import MESH_FOLDER, NETWORK_FILE, locked
+from orchestra_agent.node.data_dir import MESH_FOLDER, NETWORK_FILE, VPN_FOLDER, locked
 from orchestra_agent.node.kubelet_root import FOLDER_NAME, KubeletRoot
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
 from orchestra_agent.plugins.device_loader import CLAIMS_FILE, DEVICES_FILE
@@ -49,6 +49,8 @@ _FOLDERS: Final = (
     "identity.damaged",
     # The node's WireGuard keys.
     MESH_FOLDER,
+    # The key and the clients of the gateway of the VPN for laptops and phones.
+    VPN_FOLDER,
 )
 _FILES: Final = (
     "spawner.sock",

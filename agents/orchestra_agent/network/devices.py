@@ -254,6 +254,7 @@ def remove(names: KernelNames) -> None:
     """Removes a node's pod network. Forwarding stays on, as other programs may need it."""
     if not exists(names):
         return
+    remove_vpn(names)
     with Rtnetlink() as kernel:
         for link in kernel.links():
             # The tunnel device is the VXLAN device for traffic to other nodes.
@@ -312,6 +313,15 @@ def remove_mesh_routes(kernel: Rtnetlink, names: KernelNames) -> None:
     # All agents of a machine share the rules.
     if not others_remain:
         set_rules(kernel, ())
+
+
+@netns.in_pod_network
+def remove_vpn(names: KernelNames) -> None:
+    """Removes the device of the VPN for laptops and phones, and only then the table that restricts them."""
+    with Rtnetlink() as kernel:
+        kernel.delete_link(names.vpn_device)
+    if nftables.has_table(0, names.vpn_table):
+        nftables.commit([f"delete table inet {names.vpn_table}"])
 
 
 @netns.in_pod_network

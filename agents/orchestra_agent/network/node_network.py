@@ -161,6 +161,9 @@ class NodeNetwork:
             on_peer_silent=self._routes.probe_now,
             docker_pods=self.pods.docker_pods,
         )
+        # For the gateway of the VPN for laptops and phones.
+        self.names = self._names
+        self.serve_vpn_dns = self._servers.serve_vpn_dns
         # Serves the metrics of the Service rules and the DNS server, once a monitoring stack asks for them.
         self.component_metrics = ComponentMetricsLoader(self.catalog, self._rules, self._servers)
         # Warns when a Service's node port hides a program that listens on the same port of the machine.

@@ -14,6 +14,7 @@ import asyncio
 import contextlib
 import socket
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from ipaddress import IPv4Network
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.supervisor import Supervisor
@@ -86,6 +87,8 @@ class NetworkServers:
         self._dns_ports: dict[int, int] = {}
         # Only for a rootless agent: the file descriptors of the DNS sockets, by their bound address.
         self._rootless_dns_sockets: dict[str, list[int]] = {}
+        # On the gateway of the VPN for laptops and phones: the IPv4 range of its clients.
+        self._vpn_cidr: IPv4Network | None = None
         self._announcer: Announcer | None = None
         self._has_load_balancer = asyncio.Event()
         catalog.subscribe(self._service_changed)
@@ -153,7 +156,21 @@ class NetworkServers:
 
     def _dns_frontends(self, layout: NetworkLayout) -> dict[NatFrontend, NatTarget]:
         """Returns the addresses and ports that the nftables rules translate to the DNS server."""
-        return dns_frontends(layout, self._dns_ports, self._catalog.service(DNS_SERVICE))
+        vpn_addresses = {}
+        if self._vpn_cidr is not None:
+            from orchestra.objects.network import vpn
+
+            version = layout.families[0].version
+            address = vpn.gateway_address(self._vpn_cidr, version)
+            vpn_addresses[address] = (vpn.client_range(self._vpn_cidr, version),)
+        return dns_frontends(layout, self._dns_ports, self._catalog.service(DNS_SERVICE), vpn_addresses)
+
+    def serve_vpn_dns(self, cidr: IPv4Network | None) -> None:
+        """Makes the DNS server answer the VPN's clients, which have this IPv4 range. None stops that."""
+        if cidr != self._vpn_cidr:
+            self._vpn_cidr = cidr
+            if self._dns_ports:
+                self._update_dns_frontends()
 
     def observe_dns(self, observer: "QueryObserver | None") -> None:
         """Sets the function that counts the DNS server's queries for its metrics. None stops the counting."""

@@ -25,6 +25,9 @@ NETWORK_FILE = "network"
 MESH_FOLDER = "mesh"
 MESH_INVITATION_FILE = "invitation"
 MESH_ADDRESS_FILE = "node-address"
+# The folder of the gateway of the VPN for laptops and phones, and its file with the clients.
+VPN_FOLDER = "vpn"
+VPN_CONFIG_FILE = "config"
 
 
 @contextlib.contextmanager

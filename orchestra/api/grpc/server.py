@@ -30,6 +30,7 @@ from orchestra.api.grpc.members import Members
 from orchestra.api.grpc.objects import ObjectsService
 from orchestra.api.grpc.sites import SITES, SitesService
 from orchestra.api.grpc.streams import StreamsService
+from orchestra.api.grpc.vpn import VPN, VpnService
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.api.requests.insight import INSIGHT, Insight
 from orchestra.api.requests.message_limits import with_value_limit
@@ -51,6 +52,7 @@ from orchestra.store.objects.guarded_store import api_error
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
     from orchestra.control.agents.hub import AgentHub
+    from orchestra.security.access.filters.gate import Gate
 
 # Chooses the handler for a call: the method's own, or one that forwards the call to another process.
 Route = Callable[[Method, Context], Callable[[Any, Context], Awaitable[Any]]]
@@ -157,6 +159,11 @@ class ApiServer:
     def hub(self) -> "AgentHub | None":
         """The agents' hub while this master leads, else None."""
         return self._agents.hub
+
+    def add_vpn(self, gate: "Gate") -> None:
+        """Adds the service of the VPN for laptops and phones. `gate` is the master's access control."""
+        service = VpnService(gate, self._store, lambda: self.hub, self._forwarding)
+        self.add(VPN, service, around=self._with_routing)
 
     @property
     def rpc(self) -> RpcServer:

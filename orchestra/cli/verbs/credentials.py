@@ -192,6 +192,9 @@ async def _revoke(subject_type: Any, session: Session) -> int:
                 session.print_line(f"token/{each.id} revoked")
             elif each.type == Credential.NODE and subject_type == "master":
                 session.print_line(f"node/{each.name} revoked")
+            elif each.type == Credential.VPN_CLIENT:
+                # The ID is vpn-client/NAME/OWNER.
+                session.print_line(f"vpnclient/{each.id.split('/')[1]} removed")
     if subject_type == "master":
         # The revoked master knew the certificate authority's private key, and the key that encrypts the
         # stored Secrets. So the cluster replaces both.

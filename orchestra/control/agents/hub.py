@@ -52,6 +52,7 @@ from orchestra.control.agents.feeds.loads import LoadFeed
 from orchestra.control.agents.feeds.receipts import KEEPS_PODS, Receipts
 from orchestra.control.agents.feeds.resources import ResourceFeed
 from orchestra.control.agents.feeds.routes import RouteFeed
+from orchestra.control.agents.feeds.vpn import VpnFeed
 from orchestra.control.agents.health.crash_detection import CrashDetector
 from orchestra.control.agents.health.lease_extension import LeaseExtension
 from orchestra.control.agents.health.leases import LeaseRenewer
@@ -189,6 +190,8 @@ class AgentHub:
         self.tags = TagFeed(objects.store, self.rounds)
         # The HTTP routes of Ingresses and Gateways, for the nodes' proxies.
         self.routes = RouteFeed(self._sessions)
+        # The clients of the VPN for laptops and phones, for the node that is its gateway.
+        self.vpn = VpnFeed(self._sessions)
         self._loads = LoadFeed(loads or PodLoads(objects.clock), self._sessions, self.usage_queries)
         # Sends each agent its node's extended resources, and the directories whose free space it must report.
         self.resources = ResourceFeed(informers, self._sessions, space or CapacityTracker())
@@ -488,6 +491,7 @@ class AgentHub:
         keeps_pods = self._receipts.is_valid(register)
         self.resources.session_opened(session, register)
         self._csi.session_opened(session)
+        self.vpn.update_agent(session)
         routes = self.routes.snapshot(node)
         # Queues the NetworkPolicies that the node's pods need.
         self._feed.policies.send_all(node)

@@ -69,6 +69,9 @@ class AgentSession:
         self.follows_resources = register.HasField("disk_free_bytes")
         # A slower "pace": large clusters use longer intervals between heartbeats and between keepalive pings.
         self.follows_pace = register.follows_pace
+        # Whether the agent has, or has been sent, a configuration as the gateway of the VPN for laptops and
+        # phones. It is None if the agent does not support the VPN.
+        self.has_vpn_config = register.has_vpn_config if register.HasField("has_vpn_config") else None
         # The attachable CSI volumes that the agent has last reported as in use. It is None if the agent does
         # not support CSI.
         self.volumes_in_use: agent.VolumesInUse | None = None

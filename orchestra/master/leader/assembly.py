@@ -65,6 +65,8 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
     def start_maintenance_and_insight(plane: ControlPlane, tasks: Supervisor) -> None:
         # Maintenance means node reboots, the rebalancing of pods, and the node autoscaler.
         start_maintenance(backend, lambda: parts.live.value.maintenance, plane, tasks)
+        # Sends the gateway of the VPN for laptops and phones its clients.
+        tasks.start("vpn", lambda: plane.hub.vpn.run(backend.gate.credential_cache, backend.gate.authorizer))
         masters = _insight_masters(backend, settings)
 
         async def run_insight() -> None:

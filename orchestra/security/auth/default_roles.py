@@ -152,6 +152,8 @@ def default_roles() -> list[rbac.ClusterRole]:
         # These two are Orchestra's own. They give access to the cluster's built-in image registry.
         _role("image-puller", _rule("get list", ORCHESTRA_API_GROUP, "images")),
         _role("image-pusher", _rule("create delete get list", ORCHESTRA_API_GROUP, "images")),
+        # This one lets users connect their laptops and phones to Orchestra's VPN.
+        _role("vpn-user", _rule("create", ORCHESTRA_API_GROUP, "vpnclients")),
         # These are Orchestra's own too, because Kubernetes does not have the Gateway API built in.
         _role(
             "orchestra:gateway-api-view",

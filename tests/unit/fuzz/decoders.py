@@ -72,6 +72,7 @@ from tests.unit.fuzz import (
     nginx_snippets,
     rest_requests,
     sign_in,
+    vpn_settings,
 )
 from tests.unit.store import samples
 
@@ -359,6 +360,7 @@ TARGETS = {
         (nginx_snippets.nginx_snippets, nginx_snippets.SNIPPETS),
         (rest_requests.rest_heads, rest_requests.HEADS),
         (rest_requests.rest_bodies, rest_requests.BODIES),
+        (vpn_settings.vpn_settings, vpn_settings.SEEDS),
         (wal_files, [WAL]),
         (image_formats.image_documents, image_formats.DOCUMENTS),
         (image_formats.registries_files, image_formats.REGISTRIES),

@@ -27,6 +27,7 @@ GATEWAY_DEVICE_PREFIX = "orchg"
 POD_DEVICE_PREFIX = "orchp"
 TUNNEL_DEVICE_PREFIX = "orchv"
 MESH_DEVICE_PREFIX = "orchw"
+VPN_DEVICE_PREFIX = "orchc"
 # The name of a pod's end of its veth pair.
 POD_INTERFACE: Final = "eth0"
 # The pod number that stands for the host namespace, in which a node of a local cluster may run its
@@ -89,6 +90,16 @@ class KernelNames:
     def mesh_table(self) -> str:
         """The name of the nftables table that guards the mesh."""
         return f"orchestra-mesh-{self._id}"
+
+    @property
+    def vpn_device(self) -> str:
+        """The name of the WireGuard device to which laptops and phones connect, on the VPN's gateway."""
+        return VPN_DEVICE_PREFIX + self._id
+
+    @property
+    def vpn_table(self) -> str:
+        """The name of the nftables table that filters the packets of that device."""
+        return f"orchestra-vpn-{self._id}"
 
     @property
     def pod_device_prefix(self) -> str:

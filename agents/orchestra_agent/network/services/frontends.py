@@ -226,17 +226,21 @@ def _master_frontends(targets: Iterable[NatTarget]) -> dict[NatFrontend, NatTarg
 
 
 def dns_frontends(
-    layout: NetworkLayout, ports: Mapping[int, int], kube_dns: core.Service | None
+    layout: NetworkLayout,
+    ports: Mapping[int, int],
+    kube_dns: core.Service | None,
+    further: Mapping[Ip, tuple[IpNetwork, ...]] | None = None,
 ) -> dict[NatFrontend, NatTarget]:
     """Returns the frontends that forward port 53 to the cluster DNS server, which runs on every node.
 
     `ports` maps each protocol number to the port on which that server listens. The frontends are at the
     node's gateway address, at DOCKER_DNS, and at the cluster IP of the Service kube-dns. The cluster IP is
     left out if a user has pointed that Service at other servers, which makes `is_served_by_nodes` false.
+    `further` has additional addresses, each with the ranges of the clients that may use it.
     """
     family = layout.families[0]
     frontends = {}
-    allowed_sources: dict[Ip, tuple[IpNetwork, ...] | None] = {family.gateway: None}
+    allowed_sources: dict[Ip, tuple[IpNetwork, ...] | None] = {family.gateway: None, **(further or {})}
     if family.version == 4:
         allowed_sources[DOCKER_DNS] = None
     if kube_dns is not None and is_served_by_nodes(kube_dns):

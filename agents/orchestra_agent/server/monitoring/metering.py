@@ -149,6 +149,8 @@ class PodMeter:
                 from orchestra_agent.server.monitoring.listening_sockets import sockets_of
 
                 report.sockets.extend(await sockets_of(parts.registry, request.sockets_of))
+            elif request.vpn:
+                report.vpn = await parts.vpn.state()
             elif request.volumes:
                 report.volumes.extend(await self.volumes.usage_of(request.volumes))
             elif request.mesh:

@@ -116,8 +116,9 @@ class AccessService:
 
     async def ListCredentials(self, request: pb.ListCredentialsRequest, context: Context) -> pb.Credentials:
         await self._credential_cache.wait_ready()
-        # Browsers' dashboard sessions are stored as credentials too, but are not listed.
-        credentials = (each for each in self._credential_cache.by_id.values() if not each.HasField("session"))
+        # Dashboard sessions and the VPN's records are stored as credentials too, but are not listed.
+        stored = self._credential_cache.by_id.values()
+        credentials = (each for each in stored if not each.HasField("session") and not each.vpn)
         items, token = page_of([_without_token_hash(each) for each in credentials], request)
         return pb.Credentials(items=items, continue_token=token)
 
@@ -139,8 +140,8 @@ class AccessService:
         if target_type == "token":
             revoked = await revoke(lambda each: each.type in JOIN_TOKENS and each.id == name)
         else:
-            type_ = Credential.USER if target_type == "user" else Credential.NODE
-            revoked = await revoke(lambda each: (each.type, each.name) == (type_, name))
+            types = (Credential.USER, Credential.VPN_CLIENT) if target_type == "user" else (Credential.NODE,)
+            revoked = await revoke(lambda each: each.type in types and each.name == name)
         if not revoked:
             listing = "get nodes" if target_type == "node" else f"{target_type} list"
             raise NotFound(

@@ -166,6 +166,17 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "Invite": _admin_rule("create", "meshinvitations", "name"),
         "RevokeInvitation": _admin_rule("delete", "meshinvitations", "name"),
     },
+    "vpn.v1.Vpn": {
+        # The handlers require further rights for the clients of other users.
+        **dict.fromkeys(
+            ("AddClient", "RenewClient"),
+            _named_rule(Attributes("create", ORCHESTRA_API_GROUP, "vpnclients"), "name"),
+        ),
+        **dict.fromkeys(("RemoveClient", "ListClients"), any_user),
+        "GetGateway": requires_orchestra_right("list", "vpnclients"),
+        "SetGateway": _admin_rule("update", "vpngateways", "node"),
+        "QueryGateway": _admin_rule("get", "vpngateways", "node"),
+    },
     "backups.v1.Backups": {
         "Read": _read_backup_rule,
         # HasVolume asks whether a volume's data is still on its node. PutVolume uploads it from a backup.

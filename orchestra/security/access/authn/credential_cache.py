@@ -21,7 +21,7 @@ from google.protobuf.message import DecodeError
 
 from orchestra.aio.backoff import Backoff
 from orchestra.base.clock import Clock
-from orchestra.base.errors import BadRequest, Conflict, OrchestraError, Unavailable
+from orchestra.base.errors import ApiError, BadRequest, Conflict, OrchestraError, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
@@ -191,6 +191,27 @@ class CredentialCache:
         revision = 0 if last is None else last.mod_revision
         await self._wait_for_revision(revision)
         return revision
+
+    async def wait_until_current(self) -> None:
+        """Like `catch_up`, but retries until the store answers."""
+        backoff = Backoff(*_RETRY_MS)
+        while True:
+            try:
+                await self.catch_up()
+            except ApiError as error:
+                log.debug("cannot tell yet whether the cached credentials are current", why=error)
+                await asyncio.sleep(backoff.next_ms() / 1000)
+            else:
+                return
+
+    @property
+    def revision(self) -> int:
+        """The store revision that the cache reflects."""
+        return self._revision
+
+    async def wait_for_change(self, revision: int) -> None:
+        """Waits until the cache is newer than `revision`."""
+        await self._wait_for_revision(revision + 1)
 
     async def wait_ready(self) -> None:
         """Waits until this master has the newest keyring, and so can issue credentials. Raises: ApiError."""

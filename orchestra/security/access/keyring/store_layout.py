@@ -13,6 +13,8 @@ PREFIX: Final = b"/orchestra/"
 TRUST: Final = PREFIX + b"trust"
 # The prefix of the credentials of users and nodes, and of join tokens. The credential's ID follows.
 CREDENTIALS: Final = PREFIX + b"credentials/"
+# The ID of the credential that holds the settings of the VPN's gateway.
+VPN_GATEWAY_ID: Final = "vpn-gateway"
 # This entry has an empty value, and is rewritten with every change of TRUST or of a credential. A master
 # checks this entry's revision to find out whether its cache of all those values is current.
 CHANGES: Final = PREFIX + b"changes"

@@ -1,0 +1,177 @@
+"""Generates the nftables table that limits each client of the VPN to its destinations. It does no I/O.
+
+WireGuard guarantees that a packet from the VPN's device has its client's address as the source. The table
+checks every packet, and not only the first of a connection, so a change also stops open connections. It sees
+a client's packets before DNAT, and the replies after the reverse translation. So both have the Service's
+address. The node's table for Services does that translation, as for any other client.
+
+The map `clients4` gives the number of the client's access, and the set `allowed4` has the destinations of
+each access. nftables has no variables, so the packet's priority carries the number to the second look-up.
+An element of the map times out when its client expires, even if the agent is not running.
+
+Source: nft(8).
+"""
+
+from collections.abc import Iterator, Mapping
+from ipaddress import IPv4Network
+from typing import Final, NamedTuple
+
+from orchestra.objects.network import vpn
+from orchestra_agent.network.addressing.layout import (
+    DNS_PORT,
+    POD_DEVICE_PREFIX,
+    FamilyRanges,
+    KernelNames,
+)
+from orchestra_agent.network.netfilter.base_rules import WITH_PORTS, family_keyword
+from orchestra_agent.network.vpn.destinations import Destination
+
+# This chain always has rules, unless another program has flushed the table.
+MAIN_CHAIN: Final = "received"
+_VERSIONS: Final = (4, 6)
+_ICMP_ERROR: Final = "meta l4proto { 1, 58 } ct state related"
+_PING: Final = {4: "icmp type echo-request", 6: "icmpv6 type echo-request"}
+_PONG: Final = {4: "icmp type echo-reply", 6: "icmpv6 type echo-reply"}
+
+
+class Client(NamedTuple):
+    """A client's entry in the table."""
+
+    # An index into `TableContent.accesses`.
+    access: int
+    # Unix time; 0 for never.
+    expires_seconds: int
+
+
+class TableContent(NamedTuple):
+    """Everything that the table depends on, apart from the time."""
+
+    names: KernelNames
+    # The node's ranges, the primary IP family first.
+    families: tuple[FamilyRanges, ...]
+    # The clients' IPv4 range.
+    cidr: IPv4Network
+    # By IPv4 address.
+    clients: Mapping[str, Client]
+    accesses: tuple[frozenset[Destination], ...]
+
+
+def replace_commands(content: TableContent, now_seconds: int) -> Iterator[str]:
+    """Yields the commands of a transaction that creates the table, or replaces its rules and elements.
+
+    It keeps the base chains. If it replaced them, a packet could pass the new ones just before the commit,
+    and the old ones just after it, and so meet no rule.
+    """
+    table = f"inet {content.names.vpn_table}"
+    yield f"table {table} {{{_declarations()}}}"
+    yield f"flush table {table}"
+    for version in _VERSIONS:
+        yield f"flush map {table} clients{version}"
+        yield f"flush set {table} allowed{version}"
+    for chain, rule in _rules(content):
+        yield f"add rule {table} {chain} {rule}"
+    for family in content.families:
+        version = family.version
+        elements = {
+            f"clients{version}": _client_elements(content, version, now_seconds),
+            f"allowed{version}": [
+                f"{_priority(access)} . {ip} . {protocol} . {port}"
+                for access, destinations in enumerate(content.accesses)
+                for ip, protocol, port in destinations
+                if ip.version == version
+            ],
+        }
+        for name, texts in elements.items():
+            if texts:
+                yield f"add element {table} {name} {{ {', '.join(texts)} }}"
+
+
+def _priority(access: int) -> str:
+    return f"0:{access + 1:x}"
+
+
+def _client_elements(content: TableContent, version: int, now_seconds: int) -> list[str]:
+    elements = []
+    for address, client in content.clients.items():
+        timeout = ""
+        if client.expires_seconds:
+            days, seconds = divmod(max(1, client.expires_seconds - now_seconds), 86400)
+            timeout = f" timeout {days}d{seconds}s"
+        ip = vpn.client_address(content.cidr, address, version)
+        elements.append(f"{ip}{timeout} : {_priority(client.access)}")
+    return elements
+
+
+def _declarations() -> str:
+    sets = "".join(
+        f"""
+        map clients{version} {{ type ipv{version}_addr : classid; flags timeout; }}
+        set allowed{version} {{ type classid . ipv{version}_addr . inet_proto . inet_service; }}"""
+        for version in _VERSIONS
+    )
+    return f"""{sets}
+        # After connection tracking (-200), and before the chains of Services (-150 and -100).
+        chain {MAIN_CHAIN} {{ type filter hook prerouting priority -160; }}
+        chain to_machine {{ type filter hook input priority -10; }}
+        # After NetworkPolicies (0), which so see the client's address, and before the SNAT of Services (100).
+        chain leaving {{ type nat hook postrouting priority 90; }}
+        chain sent {{ type filter hook postrouting priority 110; }}
+        chain from_client {{ }}
+        chain to_client {{ }}
+        chain passed {{ }}
+    """
+
+
+def _rules(content: TableContent) -> Iterator[tuple[str, str]]:
+    """Yields each rule with its chain, in order."""
+    device = f'"{content.names.vpn_device}"'
+    yield "passed", "meta priority set none accept"
+    for family in content.families:
+        yield from _family_rules(content, family, device)
+    yield MAIN_CHAIN, f"iifname {device} drop"
+    yield "sent", f"oifname {device} drop"
+
+    yield "from_client", f"{_ICMP_ERROR} goto passed"
+    # A refusal spares the user a timeout. Packets of open connections are only dropped: a look-up can miss
+    # while the set is being replaced, and that must not reset a permitted connection.
+    yield "from_client", "tcp flags & (syn | ack) == syn reject with tcp reset"
+    yield "from_client", "meta l4proto 17 ct state new reject"
+    yield "from_client", "drop"
+
+    yield "to_client", f"{_ICMP_ERROR} goto passed"
+    # The refusals of this machine.
+    yield "to_client", "meta iif 0 tcp flags & rst == rst goto passed"
+    yield "to_client", "drop"
+
+    # A client reaches this machine only by DNAT: to the DNS server, or to an endpoint of a permitted Service.
+    yield "to_machine", f"iifname {device} meta l4proto != {{ 1, 58 }} ct status & dnat == 0 drop"
+
+
+def _family_rules(content: TableContent, family: FamilyRanges, device: str) -> Iterator[tuple[str, str]]:
+    version = family.version
+    ip = family_keyword(version)
+    gateway = vpn.gateway_address(content.cidr, version)
+    clients = f"map @clients{version}"
+    allowed = f"@allowed{version}"
+    yield MAIN_CHAIN, f"iifname {device} meta priority set {ip} saddr {clients} goto from_client"
+    # NetworkPolicies and the machine's firewall may trust the clients' addresses.
+    yield MAIN_CHAIN, f'iifname != "lo" {ip} saddr {vpn.client_range(content.cidr, version)} drop'
+    yield "sent", f"oifname {device} meta priority set {ip} daddr {clients} goto to_client"
+
+    # Clients only get replies. Nothing in the cluster can open a connection to them.
+    reply = "ct direction reply"
+    to_destination = f"meta priority . {ip} daddr . meta l4proto . th dport {allowed}"
+    from_destination = f"meta priority . {ip} saddr . meta l4proto . th sport {allowed}"
+    yield "from_client", f"{WITH_PORTS} {to_destination} goto passed"
+    yield "to_client", f"{WITH_PORTS} {reply} {from_destination} goto passed"
+    if family is content.families[0]:
+        dns = "meta l4proto { 6, 17 }"
+        yield "from_client", f"{ip} daddr {gateway} {dns} th dport {DNS_PORT} goto passed"
+        yield "to_client", f"{ip} saddr {gateway} {dns} th sport {DNS_PORT} {reply} goto passed"
+    yield "from_client", f"{ip} daddr {gateway} {_PING[version]} goto passed"
+    yield "to_client", f"{ip} saddr {gateway} {_PONG[version]} goto passed"
+
+    # Other nodes have no route to the clients. The pods of this machine see the client's own address.
+    to_remote_pod = f'{ip} daddr {family.cluster_cidr} oifname != "{POD_DEVICE_PREFIX}*"'
+    source = vpn.source_address(family.node_cidr)
+    yield "leaving", f"iifname {device} {to_remote_pod} snat {ip} to {source} fully-random"

@@ -1,0 +1,145 @@
+"""Chooses and validates the VPN's gateway: its node, the endpoint that clients dial, and the clients' range.
+
+`handlers.py` calls this module, which does no I/O.
+"""
+
+from collections.abc import Iterable, Sequence
+from ipaddress import IPv4Network, ip_address, ip_network
+from typing import Final
+
+from orchestra.base.errors import BadRequest, PreconditionFailed
+from orchestra.linux.ip import Ip, IpNetwork
+from orchestra.objects import names
+from orchestra.objects.network import vpn
+from orchestra.objects.network.ranges import ClusterRanges
+from orchestra.objects.network.sites import is_private
+from orchestra.objects.pods.isolation import IDS_LABEL
+from orchestra.objects.pods.network import gives_pods_addresses
+from orchestra.objects.validation.addresses import ip_problem
+from orchestra.pb import core
+from orchestra.pb import vpn_v1_pb2 as pb
+
+# The ranges for the clients, of which the first one is used that the cluster leaves free.
+_DEFAULT_CIDRS: Final = ("10.94.0.0/22", "172.31.252.0/22", "100.127.252.0/22")
+_PREFIX_LENGTHS: Final = range(20, 30)
+# The default range of the mesh between sites, which a cluster may begin to use at any time.
+DEFAULT_MESH_CIDR: Final = ip_network("10.95.0.0/16")
+
+
+def _addresses(node: core.Node) -> list[Ip]:
+    """Returns a node's IP addresses, with IPv4 first because more clients have it."""
+    texts = (each.address for each in node.status.addresses if each.type in ("ExternalIP", "InternalIP"))
+    return sorted((ip_address(each) for each in texts if not ip_problem(each)), key=lambda ip: ip.version)
+
+
+def public_address(node: core.Node) -> str:
+    """Returns an address of the node that the internet routes, or ""."""
+    return next((str(ip) for ip in _addresses(node) if not is_private(ip)), "")
+
+
+def default_node(nodes: Iterable[core.Node]) -> str:
+    """Returns the ready node that suits best as the gateway. Raises: PreconditionFailed."""
+    suitable = [
+        node
+        for node in nodes
+        if any((each.type, each.status) == ("Ready", "True") for each in node.status.conditions)
+        and gives_pods_addresses(node)
+        # Only an agent that does not run as root sets this label.
+        and IDS_LABEL not in node.metadata.labels
+    ]
+    if not suitable:
+        raise PreconditionFailed(
+            "the VPN needs a ready node that has a pod network and whose agent runs as root: "
+            "see `orchestra get nodes`"
+        )
+    return min(suitable, key=lambda node: (not public_address(node), node.metadata.name)).metadata.name
+
+
+def join_endpoint(host: str, port: int) -> str:
+    """Returns HOST:PORT, with an IPv6 address in brackets."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def parse_endpoint(text: str) -> str:
+    """Turns HOST or HOST:PORT into HOST:PORT. Raises: BadRequest."""
+    host = text
+    port = str(vpn.VPN_PORT)
+    if ip_problem(text) and ":" in text and not text.endswith("]"):
+        host, _, port = text.rpartition(":")
+    if host.startswith("[") and host.endswith("]"):
+        host = host[1:-1]
+    host = host.lower()
+    # A name whose last label is a number is a mistyped IP address.
+    is_name = not names.dns_subdomain(host) and not host.rpartition(".")[2].isdecimal()
+    is_port = port.isascii() and port.isdecimal() and len(port) <= 5 and not names.port_number(int(port))
+    if not is_port or not (is_name or not ip_problem(host)):
+        raise BadRequest(f"the endpoint must be HOST or HOST:PORT, with a name or an IP address: {text!r}")
+    return join_endpoint(host, int(port))
+
+
+def _conflict(cidr: IPv4Network, cluster: Sequence[IpNetwork], nodes: Iterable[core.Node]) -> str:
+    for each in cluster:
+        if each.version == 4 and cidr.overlaps(each):
+            return f"the cluster's range {each}"
+    for node in nodes:
+        if any(ip in cidr for ip in _addresses(node)):
+            return f"the address of the node {node.metadata.name}"
+    return ""
+
+
+def choose_cidr(wanted: str, cluster: Sequence[IpNetwork], nodes: Sequence[core.Node]) -> str:
+    """Validates the clients' range, or with "" chooses one. `cluster` has the cluster's other ranges.
+
+    Raises: BadRequest, PreconditionFailed.
+    """
+    if not wanted:
+        for each in _DEFAULT_CIDRS:
+            if not _conflict(IPv4Network(each), cluster, nodes):
+                return each
+        raise PreconditionFailed("the VPN needs a free range: set one with `orchestra vpn gateway --cidr`")
+    try:
+        cidr = IPv4Network(wanted)
+    except ValueError:
+        raise BadRequest(f"the range must be an IPv4 CIDR, such as {_DEFAULT_CIDRS[0]}: {wanted!r}") from None
+    if cidr.prefixlen not in _PREFIX_LENGTHS:
+        raise BadRequest(f"the range must have a size from /{_PREFIX_LENGTHS[0]} to /{_PREFIX_LENGTHS[-1]}")
+    if not is_private(cidr[0]) or cidr.is_loopback or cidr.is_link_local:
+        raise BadRequest(f"the range {cidr} is not a private range")
+    conflict = _conflict(cidr, cluster, nodes)
+    if conflict:
+        raise BadRequest(f"the range {cidr} overlaps {conflict}")
+    return str(cidr)
+
+
+def gateway_status(
+    gateway: pb.Gateway,
+    node: core.Node,
+    state: pb.GatewayState,
+    ranges: ClusterRanges,
+    service_cidrs: Sequence[IpNetwork],
+) -> pb.GatewayStatus:
+    """Returns the values that the clients' configurations share. `node` is empty if it does not exist."""
+    cidr = IPv4Network(gateway.cidr)
+    versions = [each.version for each in ranges.pods]
+    dns_server = vpn.gateway_address(cidr, versions[0])
+    status = pb.GatewayStatus(
+        gateway=gateway,
+        public_key=state.public_key,
+        problem=state.problem,
+        dns_server=str(dns_server),
+        domain=ranges.domain,
+    )
+    # The agent's address becomes a part of users' configuration files, so it must be only an address.
+    reported = "" if ip_problem(state.address) else state.address
+    # A node whose InternalIP is its address in the mesh between sites has its LAN address as an ExternalIP.
+    external = (each.address for each in node.status.addresses if each.type == "ExternalIP")
+    host = public_address(node) or next((each for each in external if not ip_problem(each)), reported)
+    if host and not gateway.endpoint:
+        status.gateway.endpoint = join_endpoint(host, vpn.VPN_PORT)
+    # The pods' ranges are needed for headless Services.
+    status.routes.extend(str(each) for each in (ip_network(dns_server), *service_cidrs, *ranges.pods))
+    status.source_cidrs.extend(str(vpn.client_range(cidr, version)) for version in versions)
+    status.source_cidrs.extend(
+        str(ip_network(vpn.source_address(ip_network(each, strict=False)))) for each in node.spec.podCIDRs
+    )
+    return status

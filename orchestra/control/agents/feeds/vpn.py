@@ -1,0 +1,61 @@
+"""Sends the gateway of the VPN for laptops and phones its clients, and what each of them may reach.
+
+This module runs on the leader, and handles the configuration only as bytes. `vpn_config.py` computes it, and
+is imported once the cluster has a VPN.
+
+The configuration is not part of a session's initial snapshot. An agent keeps the one that it has, also across
+sessions, until it is sent another one or a removal. So a new leader can take its time to compute it.
+"""
+
+from typing import TYPE_CHECKING, Final
+
+from orchestra.aio.loading import import_in_thread
+from orchestra.control.agents.session import AgentSession
+from orchestra.control.agents.sessions import SessionTable
+from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.security.access.keyring.store_layout import VPN_GATEWAY_ID
+
+if TYPE_CHECKING:
+    from orchestra.security.access.authn.credential_cache import CredentialCache
+    from orchestra.security.access.authz.authorizer import CachingAuthorizer
+
+# The key of the update in an agent's outbox.
+_KEY: Final = "vpn"
+
+
+class VpnFeed:
+    """Keeps the gateway's agent up to date, and tells a former gateway to stop."""
+
+    def __init__(self, sessions: SessionTable) -> None:
+        self._sessions = sessions
+        # The gateway's node and its encoded GatewayConfig. Both are empty while there are no clients. It is
+        # None until this leader has read the store.
+        self._current: tuple[str, bytes] | None = None
+
+    async def run(self, credentials: "CredentialCache", authorizer: "CachingAuthorizer") -> None:
+        """Follows the VPN's clients and the roles of their owners, until it is cancelled."""
+        await credentials.wait_until_current()
+        while VPN_GATEWAY_ID not in credentials.by_id:
+            self.publish("", b"")
+            await credentials.wait_for_change(credentials.revision)
+        module = await import_in_thread("orchestra.control.agents.feeds.vpn_config")
+        await module.ConfigWatcher(credentials, authorizer, self.publish).run()
+
+    def publish(self, node: str, config: bytes) -> None:
+        """Sets the gateway's node and its encoded GatewayConfig, and sends them if they have changed."""
+        if (node, config) != self._current:
+            self._current = node, config
+            for session in self._sessions:
+                self.update_agent(session)
+
+    def update_agent(self, session: AgentSession) -> None:
+        """Queues the configuration if the session is the gateway's, or a removal if its agent has one."""
+        if self._current is None or session.has_vpn_config is None:
+            return
+        node, config = self._current
+        is_gateway = session.node == node
+        if is_gateway or session.has_vpn_config:
+            session.has_vpn_config = is_gateway
+            obj = agent.OrderedObject(vpn=config if is_gateway else b"")
+            order = agent.Order(object=obj, removed=not is_gateway)
+            session.outbox.push(_KEY, agent.Orders(orders=[order]).SerializeToString())

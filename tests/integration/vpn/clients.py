@@ -1,0 +1,215 @@
+"""Runs the real wg-quick with the configurations that `orchestra vpn add` prints, on machines of a test network."""
+
+import asyncio
+import contextlib
+import io
+import os
+import socket
+import subprocess
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import yaml
+from dnslib import DNSRecord
+
+from orchestra.cli.invocation import Invocation
+from orchestra.cli.main import parse_command_line
+from scripts.site_network.layout import Lan
+from tests.integration.clusters import PATIENT_COMMAND
+from tests.integration.netns_cluster import until
+from tests.integration.sites_cluster import POD_PORT, SitesCluster, is_ready
+from tests.waiting import DEADLINE_SECONDS
+
+SERVICE_PORT = 80
+CAFE = Lan("cafe", ["laptop", "phone"], "192.168.7.0/24")
+# How long a packet that must be dropped is waited for.
+SILENCE_SECONDS = 0.3
+
+
+class Result(NamedTuple):
+    code: int
+    out: str
+    err: str
+
+
+def command(cluster: SitesCluster, *words: str, token: str = "") -> Result:
+    """Runs an `orchestra` command as the administrator, or as the user with this token."""
+    out = io.StringIO()
+    err = io.StringIO()
+    flags = [PATIENT_COMMAND, f"--server={cluster.network.address(cluster.first_master)}:7070"]
+    if token:
+        authority = cluster.directory / "authority.pem"
+        authority.write_text(cluster.cli("cluster", "authority"))
+        flags += [f"--token={token}", f"--certificate-authority={authority}"]
+
+    def on_machine() -> int:
+        with cluster.network.entered(cluster.first_master):
+            line = parse_command_line([*flags, *words], out=out, err=err)
+            return asyncio.run(line.run()) if isinstance(line, Invocation) else line
+
+    with ThreadPoolExecutor(1) as thread:
+        return Result(thread.submit(on_machine).result(), out.getvalue(), err.getvalue())
+
+
+def create_user(cluster: SitesCluster, name: str, *flags: str) -> str:
+    """Creates a user who may add VPN clients, and returns the user's token."""
+    printed = yaml.safe_load(cluster.cli("user", "create", name, *flags))
+    cluster.cli("create", "clusterrolebinding", f"vpn-{name}", "--clusterrole=vpn-user", f"--user={name}")
+    return str(printed["contexts"][name]["token"])
+
+
+def service(name: str, app: str, **spec: Any) -> dict[str, Any]:
+    ports = [{"name": "main", "port": SERVICE_PORT, "targetPort": POD_PORT}]
+    spec = {"selector": {"app": app}, "ports": ports, **spec}
+    return {"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec}
+
+
+def grant(user: str, *services: str) -> list[dict[str, Any]]:
+    """Returns a Role and its binding, with which a user may connect to these Services."""
+    head = {"apiVersion": "rbac.authorization.k8s.io/v1", "metadata": {"name": user}}
+    rule = {
+        "apiGroups": [""],
+        "resources": ["services/proxy"],
+        "verbs": ["create"],
+        "resourceNames": services,
+    }
+    reference = {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": user}
+    return [
+        {**head, "kind": "Role", "rules": [rule]},
+        {**head, "kind": "RoleBinding", "roleRef": reference, "subjects": [{"kind": "User", "name": user}]},
+    ]
+
+
+class Laptop:
+    """A machine whose tunnel is up."""
+
+    def __init__(self, cluster: SitesCluster, machine: str, path: Path, resolver_lines: list[str]) -> None:
+        self._run = cluster.run
+        self.device = path.stem
+        self._network = cluster.network
+        self._machine = machine
+        self.fields = dict(line.split(" = ") for line in path.read_text().splitlines() if " = " in line)
+        self.address = self.fields["Address"].partition("/")[0]
+        # The lines for resolv.conf that wg-quick has passed to resolvconf.
+        self.resolver_lines = resolver_lines
+        self.dns_server = resolver_lines[0].removeprefix("nameserver ")
+
+    def shake_hands_again(self) -> None:
+        """Drops the session with a gateway that has rebooted. WireGuard would do that after 15 seconds."""
+        for state in ("down", "up"):
+            self._run(self._machine, "ip", "link", "set", self.device, state)
+        for cidr in self.fields["AllowedIPs"].split(", "):
+            self._run(self._machine, "ip", "route", "replace", cidr, "dev", self.device)
+
+    def connect(self, host: str, port: int = SERVICE_PORT, seconds: float = 1.0) -> socket.socket:
+        with self._network.entered(self._machine):
+            return socket.create_connection((host, port), seconds)
+
+    def greeting(self, host: str, port: int = SERVICE_PORT, seconds: float = 1.0) -> list[str]:
+        """Returns [answering pod, source address that it sees], or [] on a failure."""
+        try:
+            with self.connect(host, port, seconds) as connection:
+                return connection.recv(100).decode().split()
+        except OSError:
+            return []
+
+    def is_refused(self, host: str, port: int = SERVICE_PORT) -> bool:
+        """Returns whether the gateway refuses a connection. Unlike silence, that proves that the tunnel works."""
+        try:
+            self.connect(host, port, DEADLINE_SECONDS).close()
+        except ConnectionRefusedError:
+            return True
+        return False
+
+    def open(self, host: str, port: int = SERVICE_PORT) -> socket.socket:
+        """Waits until a pod answers, and returns a connection to it."""
+        until(lambda: self.greeting(host, port))
+        connection = self.connect(host, port, DEADLINE_SECONDS)
+        connection.recv(100)
+        return connection
+
+    def resolve(self, name: str, record_type: str = "A", *, tcp: bool = False) -> list[str]:
+        with self._network.entered(self._machine):
+            reply = DNSRecord.question(name, record_type).send(
+                self.dns_server, tcp=tcp, timeout=DEADLINE_SECONDS, ipv6=":" in self.dns_server
+            )
+        return [str(record.rdata) for record in DNSRecord.parse(reply).rr]
+
+
+def echoes(connection: socket.socket, seconds: float = DEADLINE_SECONDS) -> bool:
+    """Returns whether an open connection to a pod still carries data."""
+    connection.settimeout(seconds)
+    try:
+        connection.sendall(b"x")
+        return bool(connection.recv(100))
+    except OSError:
+        return False
+
+
+@contextlib.contextmanager
+def connected(cluster: SitesCluster, machine: str, config: str) -> Iterator[Laptop]:
+    """Runs `wg-quick up` with an unchanged configuration, and `wg-quick down` at the end."""
+    folder = cluster.directory / f"{machine}-wg"
+    folder.mkdir(exist_ok=True)
+    # The file's name becomes that of the device, and of wireguard-go's socket, which all machines share.
+    path = folder / f"{machine[:6]}{os.urandom(4).hex()}.conf"
+    path.touch(0o600)
+    path.write_text(config)
+    # The real resolvconf would change the DNS settings of the machine that runs the tests.
+    resolvconf = folder / "resolvconf"
+    resolvconf.write_text(f'#!/bin/sh\n[ "$1" != -a ] || cat > {folder}/resolv.conf\n')
+    resolvconf.chmod(0o755)
+
+    def wg_quick(verb: str) -> None:
+        environment = {"PATH": f"{folder}:{os.environ['PATH']}"}
+        with (folder / "log").open("a") as log:
+            words = cluster.within(machine, "wg-quick", verb, str(path))
+            code = subprocess.run(words, env=environment, stdout=log, stderr=log, check=False).returncode
+        assert code == 0, (folder / "log").read_text()
+
+    wg_quick("up")
+    try:
+        yield Laptop(cluster, machine, path, (folder / "resolv.conf").read_text().splitlines())
+    finally:
+        wg_quick("down")
+
+
+def cluster_ip(cluster: SitesCluster, name: str) -> str:
+    return str(cluster.read("service", name)["spec"]["clusterIP"])
+
+
+def run_app(cluster: SitesCluster, app: str, node: str) -> str:
+    """Runs a pod and a Service with the name `app`, and returns the pod's address."""
+    cluster.apply(cluster.pod(app, node, app), service(app, app))
+    pod = until(lambda: cluster.read("pod", app), is_ready)
+    until(lambda: cluster.greeting(app, cluster_ip(cluster, app), 80))
+    return str(pod["status"]["podIP"])
+
+
+@contextlib.contextmanager
+def new_client(cluster: SitesCluster, machine: str, *flags: str, token: str = "") -> Iterator[Laptop]:
+    added = command(cluster, "vpn", "add", machine, *flags, token=token)
+    assert added.code == 0, added.err
+    with connected(cluster, machine, added.out) as laptop:
+        yield laptop
+
+
+def ingress_policy(*cidrs: str) -> dict[str, object]:
+    rules = [{"from": [{"ipBlock": {"cidr": each}}]} for each in cidrs]
+    return {
+        "apiVersion": "networking.k8s.io/v1",
+        "kind": "NetworkPolicy",
+        "metadata": {"name": "ingress"},
+        "spec": {"podSelector": {}, "policyTypes": ["Ingress"], "ingress": rules},
+    }
+
+
+def source_ranges(cluster: SitesCluster) -> list[str]:
+    return cluster.cli("vpn", "gateway").partition("Source ranges:")[2].replace(",", "").split()
+
+
+def vpn_leftovers(cluster: SitesCluster, machine: str) -> list[str]:
+    listed = cluster.run(machine, "ip", "-br", "link") + cluster.run(machine, "nft", "list", "tables")
+    return [line for line in listed.splitlines() if "orchc" in line or "orchestra-vpn" in line]
