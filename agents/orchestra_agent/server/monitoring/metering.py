@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from orchestra_agent.masters.identity.node_identity import NodeIdentity
     from orchestra_agent.network.ingress.loader import IngressLoader
     from orchestra_agent.network.node_network import NodeNetwork
+    from orchestra_agent.network.vpn.loader import VpnLoader
     from orchestra_agent.pods.context import WorkerContext
     from orchestra_agent.pods.managers.evictions import EvictionManager
     from orchestra_agent.pods.registry import PodRegistry
@@ -58,6 +59,7 @@ class MeteredParts(Protocol):
     network: "NodeNetwork"
     pod_meter: "PodMeter"
     registry: "PodRegistry"
+    vpn: "VpnLoader"
 
 
 class PodMeter:
