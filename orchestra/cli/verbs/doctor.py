@@ -14,6 +14,7 @@ from dataclasses import field, replace
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.records import dataclass
 from orchestra.base.system.portability import IS_LINUX, SYSTEM_NAME, linux_only_error
+from orchestra.base.system.wireguard import find_wireguard_go
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.printing.mesh import one_per_pair, paths_table
@@ -31,6 +32,7 @@ from orchestra.hosts.doctor.local_machine import (
     route_findings,
 )
 from orchestra.hosts.doctor.purpose import MachinePurpose
+from orchestra.hosts.doctor.wireguard import implementation_findings, mesh_firewall_findings
 from orchestra.hosts.services.layout import MASTER, ROLES
 from orchestra.objects.findings.finding import Finding, worst_first
 from orchestra.objects.network.mesh_status import PathData
@@ -68,6 +70,9 @@ def _machine_findings(purpose: MachinePurpose, cluster: ClusterChecks) -> list[F
     found += route_findings(facts, purpose, has_routes=cluster.has_routes)
     if cluster.has_scrapers and purpose.kubelet_port.role in purpose.roles:
         found += kubelet_port_findings(facts.firewalls, purpose.kubelet_port)
+    if facts.is_in_mesh and purpose.has_pod_network:
+        found += implementation_findings(facts, has_wireguard_go=bool(find_wireguard_go()))
+        found += mesh_firewall_findings(facts)
     # `cluster.clock` is the offset of a master's clock from this machine's, or None if that is unknown.
     if cluster.clock is not None:
         found += clock_skew_findings(

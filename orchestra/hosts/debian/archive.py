@@ -1,7 +1,7 @@
 """Downloads packages from Debian 13's archive, and verifies them against Debian's signature.
 
 Debian signs the file InRelease, which has the hash of each package index, which has the hash of each package.
-So a mirror need not be trusted. `haproxy.py` uses this module to get HAProxy for machines that lack it.
+So a mirror need not be trusted. `programs.py` uses this module to get programs that machines lack.
 
 The parameter `workspace` provides a download cache (`cache_path`, `add_to_cache`), paths for temporary files
 (`new_path`), and a way to show a message to the user (`report`).
@@ -75,7 +75,7 @@ class DebianArchive:
         now = datetime.now(UTC)
         if valid_until and parsedate_to_datetime(valid_until) < now:
             workspace.report(
-                f"warning: {_redacted(release_url)} has expired, so HAProxy may lack security fixes"
+                f"warning: {_redacted(release_url)} has expired, so its programs may lack security fixes"
             )
         index_entry = re.search(rf"^ ([0-9a-f]{{64}}) +(\d+) {folder}/Packages\.xz$", release, re.MULTILINE)
         if index_entry is None:

@@ -15,7 +15,9 @@ from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
+from orchestra.base.system.wireguard import PROGRAM_NAMES
 from orchestra.hosts.doctor.firewalls import FirewallChain, find_dropping_chains
+from orchestra.objects.network.sites import is_private
 
 # Maps the two bytes of the field e_machine in an ELF header, in hex and in file order, to the architecture.
 _ARCHITECTURES: Final = {"0300": "i686", "2800": "armv7l", "3e00": "x86_64", "b700": "aarch64"}
@@ -69,17 +71,26 @@ class MachineFacts:
     addresses: frozenset[str] = frozenset()
     # The networks that the machine reaches without a router.
     networks: tuple[IPv4Network, ...] = ()
+    # The MAC address of the default router. It tells apart two networks with the same range.
+    router_mac: str = ""
+    # The address from which the SSH connection has come, as the machine sees it.
+    ssh_client: str = ""
     # The ports in use, by protocol and number. Each value names the listening program, or is "" if unknown.
     ports: Mapping[tuple[str, int], str] = field(default_factory=dict)
     # The firewall chains that drop packets by default.
     firewalls: tuple[FirewallChain, ...] = ()
-    # Which of nft, apt-get, dnf and apk are installed.
+    # Which of nft, apt-get, dnf, apk, wireguard-go and wireguard are installed.
     programs: frozenset[str] = frozenset()
     # The available cgroup controllers, such as "memory". With cgroup v1 they are read from the mount options
     # of the cgroup file systems, so the set also has other options, such as "rw".
     controllers: frozenset[str] = frozenset()
     # The kernel modules that pod networking needs, and that cannot be loaded.
     missing_modules: tuple[str, ...] = ()
+    has_kernel_wireguard: bool = False
+    # Whether /dev/net/tun exists, which wireguard-go needs.
+    has_tun: bool = False
+    # Whether the machine's agent has keys for the mesh, the WireGuard network between a cluster's sites.
+    is_in_mesh: bool = False
     # The running kernel's command line.
     kernel_cmdline: str = ""
     # The path of a Raspberry Pi's cmdline.txt, and the kernel command line that it sets for the next boot.
@@ -94,6 +105,11 @@ class MachineFacts:
     # The lines of `timedatectl show`, such as "NTP=yes".
     time_settings: frozenset[str] = frozenset()
 
+    @property
+    def has_wireguard_go(self) -> bool:
+        """Whether wireguard-go is installed on the system. A copy from `orchestra fleet` does not count."""
+        return not self.programs.isdisjoint(PROGRAM_NAMES)
+
     def lacks_address(self, address: str) -> bool:
         """Whether an address is certainly not one of the machine's, so that others cannot reach it there.
 
@@ -107,7 +123,9 @@ class MachineFacts:
             return False
         if not own or wanted in own or wanted.is_loopback:
             return False
-        return not wanted.is_global or any(each.is_global and each.version == wanted.version for each in own)
+        return is_private(wanted) or any(
+            not is_private(each) and each.version == wanted.version for each in own
+        )
 
 
 def parse_facts(output: str, started_at: float, finished_at: float) -> MachineFacts:
@@ -162,11 +180,16 @@ def _build_facts(lines: Mapping[str, list[str]], started_at: float, finished_at:
         addresses=frozenset((*lines["own"], *lines["address"])),
         # The first line of /proc/net/route is a heading.
         networks=tuple(_networks(lines["route"][1:])),
+        router_mac="".join(lines["router_mac"][:1]),
+        ssh_client=joined("ssh").partition(" ")[0],
         ports=_ports(lines["port"], lines["socket"]),
         firewalls=find_dropping_chains(lines["nft"], lines["iptables"]),
         programs=frozenset(lines["program"]),
         controllers=frozenset(joined("controllers").replace(",", " ").split()),
         missing_modules=tuple(lines["no_module"]),
+        has_kernel_wireguard="kernel" in lines["wireguard"],
+        has_tun="tun" in lines["wireguard"],
+        is_in_mesh=bool(lines["mesh"]),
         kernel_cmdline=joined("cmdline"),
         boot_file=joined("boot_file"),
         # The firmware reads only the first line.

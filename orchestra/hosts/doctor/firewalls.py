@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from orchestra.base.addresses import KUBELET_PORT
-from orchestra.hosts.doctor.purpose import WEB_PORTS, RolePort
+from orchestra.hosts.doctor.purpose import WEB_PORTS, WIREGUARD_PORT, RolePort
 from orchestra.objects.findings.finding import Finding
 
 # A table whose text contains one of these substrings is taken to be managed by the corresponding tool.
@@ -43,6 +43,8 @@ class FirewallChain(NamedTuple):
     web_ports: frozenset[int] = frozenset()
     # Whether the table has a rule for the kubelet's usual port.
     has_kubelet_rule: bool = False
+    # Whether the table has a rule for the port of the WireGuard mesh.
+    has_mesh_rule: bool = False
 
 
 def find_dropping_chains(nft: Iterable[str], iptables: Sequence[str]) -> tuple[FirewallChain, ...]:
@@ -82,7 +84,9 @@ def _firewall(table: str, tool: str, hook: str, chain: str) -> FirewallChain:
         port.number for port in WEB_PORTS if any(low <= port.number <= high for low, high in ranges)
     )
     has_kubelet_rule = any(low <= KUBELET_PORT <= high for low, high in ranges)
-    return FirewallChain(owner, hook, chain, bool(_POD_RULE.search(table)), web, has_kubelet_rule)
+    has_mesh_rule = any(low <= WIREGUARD_PORT.number <= high for low, high in ranges)
+    has_pod_rule = bool(_POD_RULE.search(table))
+    return FirewallChain(owner, hook, chain, has_pod_rule, web, has_kubelet_rule, has_mesh_rule)
 
 
 def accept_pods_commands(firewall: FirewallChain) -> list[str]:

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from orchestra.base.addresses import API_PORT, KUBELET_PORT, PEER_PORT
 from orchestra.base.records import dataclass
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS, INSTALL_DIR, MASTER
+from orchestra.objects.network.sites import MESH_PORT
 
 
 class RolePort(NamedTuple):
@@ -28,6 +29,7 @@ class RolePort(NamedTuple):
 
 
 VXLAN_PORT: Final = RolePort("udp", 4789, AGENT, "the pods' VXLAN tunnel")
+WIREGUARD_PORT: Final = RolePort("udp", MESH_PORT, AGENT, "the mesh between sites")
 # The ports of a node's HAProxy, which serves Ingresses and Gateways. Messages call it "the proxy of routes".
 WEB_PORTS: Final = (
     RolePort("tcp", 80, AGENT, "the proxy of routes"),

@@ -10,6 +10,7 @@ Some keys are not obvious:
 - `written` is the modification time of /etc/passwd. If `clock` is earlier, the machine's clock is wrong.
 - `address` lists the candidates for the machine's main IP address, the best first.
 - `own` lists all its addresses of global scope, so that it can be recognized by any of them.
+- `mesh` is an agent's data directory that has the keys for the WireGuard mesh between sites.
 
 The script's first argument is the value of SSH_CONNECTION, which sudo does not pass on. The other arguments
 are the folders whose file systems are to be measured.
@@ -39,7 +40,7 @@ for name in /usr/bin/python3 python3 python3.15 python3.14 python3.13 python3.12
 print("python %d.%d.%d " % sys.version_info[:3] + sys.executable)
 sys.exit(sys.version_info < (3, 11))' && break
 done
-for name in nft apt-get dnf apk; do has "$name" && say program "$name"; done
+for name in nft apt-get dnf apk wireguard-go wireguard; do has "$name" && say program "$name"; done
 
 # The network. "address" lists the addresses of the default route's device first, and "own" lists all.
 for family in -4 -6; do
@@ -50,6 +51,9 @@ for address in $(hostname -I); do say address "$address"; done
 ip -o address show scope global | sed -n 's/.* inet6* \([^ /]*\).*/own \1/p' | head -n 1000
 # The routes to pods, whose devices are named orch*, are omitted.
 grep -v '^orch' /proc/net/route | head -n 1000 | each route
+# The MAC address of the default router, if the machine has talked to it.
+router=$(ip -4 route show default | sed -n '1s/.* via \([^ ]*\).*/\1/p')
+awk -v router="$router" '$1 == router && $4 != "00:00:00:00:00:00" { print "router_mac", $4 }' /proc/net/arp
 # In /proc/net, state 0A is a listening TCP socket, and 07 is an unconnected UDP socket.
 awk 'FILENAME ~ /tcp/ && $4 == "0A" { print "port tcp", $2 }
     FILENAME ~ /udp/ && $4 == "07" { print "port udp", $2 }' /proc/net/tcp* /proc/net/udp /proc/net/udp?
@@ -75,6 +79,8 @@ if has modprobe && [ -e "/lib/modules/$(uname -r)/modules.dep" ]; then
     done
     module nft_queue || { module nft_compat && module xt_NFQUEUE; } || say no_module nft_queue
 fi
+{ [ -d /sys/module/wireguard ] || modprobe -n wireguard >/dev/null; } && say wireguard kernel
+[ -c /dev/net/tun ] && say wireguard tun
 
 # The clock. "written" is a time at which the system is known to have existed.
 say written "$(date -r /etc/passwd +%s)"
@@ -82,6 +88,7 @@ say written "$(date -r /etc/passwd +%s)"
 
 # The file system of each folder, or of its nearest parent that exists.
 for folder; do
+    [ -d "$folder/mesh" ] && say mesh "$folder"
     existing=$folder
     until [ -d "$existing" ] || [ "$existing" = . ]; do existing=$(dirname -- "$existing"); done
     point=$(df -P -- "$existing" | sed -n '2{s/^[^%]*% *//; s/\\/\\134/g; s/ /\\040/g; p;}')

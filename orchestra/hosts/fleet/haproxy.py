@@ -8,6 +8,7 @@ and `show_note` prints a line that stays.
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.haproxy import why_unusable
+from orchestra.hosts.debian.haproxy import HAPROXY
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.remote import RemoteHost
@@ -40,10 +41,10 @@ async def ensure_haproxy(bundles: BundleBuilder, remote: RemoteHost, *, dry_run:
         # The CPU architecture of the host's programs, which may be 32-bit on a 64-bit kernel.
         architecture = remote.facts.user_arch
         # For a first installation, an older archive from this computer's cache is used if the download fails.
-        archive = await bundles.haproxy(architecture, may_be_old=not installed)
+        archive = await bundles.program(HAPROXY, architecture, may_be_old=not installed)
         if archive.name != installed:
             remote.show_step("copying HAProxy")
-            await releases.add_haproxy(remote.shell, archive)
+            await releases.add_program(remote.shell, HAPROXY, archive)
             # Replace "copying HAProxy", which would otherwise stay on screen until this host's next step.
             remote.show_step("has HAProxy")
             if installed:

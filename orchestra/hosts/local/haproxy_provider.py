@@ -122,7 +122,8 @@ class HAProxyProvider:
     async def _install(self) -> None:
         """Unpacks the newest HAProxy into the cache, points BUNDLE_LINK at it, and removes unused ones."""
         from orchestra.hosts.debian.archive import DebianArchive
-        from orchestra.hosts.debian.haproxy import HAPROXY_NAME_PREFIX, newest_haproxy, unpack
+        from orchestra.hosts.debian.haproxy import HAPROXY
+        from orchestra.hosts.debian.programs import newest_program, unpack
 
         folder = Path(download_folder())
         try:
@@ -130,7 +131,9 @@ class HAProxyProvider:
             with open_workspace(self._say) as workspace:
                 # `packed` describes a .tar.gz file. Its `name` is the folder to unpack it into, and contains
                 # a hash of the content. So if that folder exists, this version is already unpacked.
-                packed = await newest_haproxy(cpu_architecture(), workspace, self._archive or DebianArchive())
+                packed = await newest_program(
+                    HAPROXY, cpu_architecture(), workspace, self._archive or DebianArchive()
+                )
                 if not (folder / packed.name).is_dir():
                     unpacked = workspace.new_path()
                     await in_thread(unpack, packed, unpacked)
@@ -142,7 +145,7 @@ class HAProxyProvider:
                 link.symlink_to(packed.name)
                 # BUNDLE_LINK is the symbolic link through which the agents find the current version.
                 link.replace(folder / BUNDLE_LINK)
-                for old in folder.glob(f"{HAPROXY_NAME_PREFIX}*"):
+                for old in folder.glob(f"{HAPROXY.link}-*"):
                     if old.name != packed.name and not _is_in_use(old.name):
                         # Moving it into the temporary folder deletes it at the end of the `with` block.
                         old.rename(workspace.new_path())

@@ -1,4 +1,4 @@
-"""A mirror of Debian's archive in a folder, whose packages have this machine's HAProxy and its libraries."""
+"""A mirror of Debian's archive in a folder, whose packages have this machine's HAProxy and wireguard-go."""
 
 import hashlib
 import io
@@ -10,8 +10,9 @@ from pathlib import Path
 
 from orchestra.base.system.haproxy import find_haproxy
 from orchestra.base.system.portability import cpu_architecture
+from orchestra.base.system.wireguard import find_wireguard_go
 from orchestra.hosts.debian.archive import DebianArchive
-from orchestra.hosts.debian.haproxy import ARCHITECTURES
+from orchestra.hosts.debian.programs import ARCHITECTURES
 from tests.unit.hosts.debian.signing import clear_signed, key
 
 _LIBRARIES = "usr/lib/any-linux-gnu"
@@ -45,6 +46,9 @@ class Mirror:
             libraries[f"{_LIBRARIES}/{path.name}.0"] = path.read_bytes()
             libraries[f"{_LIBRARIES}/{path.name}"] = f"{path.name}.0"
         base = self._package("", "base-files", "1", {"usr/share/common-licenses/GPL-2": b"GPL"})
+        if find_wireguard_go():
+            program = Path(find_wireguard_go()).read_bytes()
+            base += self._package("", "wireguard-go", "1", {"usr/bin/wireguard": program})
         self._publish("", base + self._package("", "libs", "1", libraries) + self._haproxy("", "1"))
         self._publish("-security", "")
 

@@ -13,6 +13,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.system import haproxy as finding
 from orchestra.base.system.portability import cpu_architecture
 from orchestra.hosts.debian.archive import DebianArchive
+from orchestra.hosts.debian.haproxy import HAPROXY
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.haproxy import ensure_haproxy
@@ -39,7 +40,7 @@ def mirror(tmp_path):
 
 
 def let_a_day_pass(cache):
-    for path in cache.glob("haproxies/*/*"):
+    for path in cache.glob("programs/*/*"):
         os.utime(path, (1, 1))
 
 
@@ -98,8 +99,8 @@ async def test_a_mirror_is_asked_once_a_day_and_only_what_debian_has_signed_is_t
             await response.write(bytes(1 << 20))
 
     async def haproxy(archive, *, may_be_old=False):
-        return await BundleBuilder(cache=cache, debian=archive).haproxy(
-            cpu_architecture(), may_be_old=may_be_old
+        return await BundleBuilder(cache=cache, debian=archive).program(
+            HAPROXY, cpu_architecture(), may_be_old=may_be_old
         )
 
     app, cache = web.Application(), tmp_path / "cache"
@@ -125,7 +126,7 @@ async def test_a_mirror_is_asked_once_a_day_and_only_what_debian_has_signed_is_t
         shutil.rmtree(mirror.folder)
         assert await haproxy(served, may_be_old=True) == first
     with pytest.raises(OrchestraError, match="brings none for armv6l"):
-        await BundleBuilder(cache=cache).haproxy("armv6l", may_be_old=True)
+        await BundleBuilder(cache=cache).program(HAPROXY, "armv6l", may_be_old=True)
 
 
 async def test_up_downloads_haproxy_for_its_user_or_says_what_to_install(mirror, tmp_path, monkeypatch):

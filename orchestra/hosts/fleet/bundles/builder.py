@@ -4,7 +4,7 @@ The command `orchestra fleet`, which sets up a cluster on several hosts, sends t
 "release" is one build of Orchestra's own code. A "bundle" is a release with the libraries for one platform,
 and with a Python if the host has no suitable one, so that the host needs no network, pip or venv. The code,
 the libraries and the Python are each a "part": a .tar.gz file whose name identifies its content. HAProxy,
-with which nodes serve Ingresses and Gateways, is supplied as a part too.
+with which nodes serve Ingresses and Gateways, and wireguard-go are supplied as parts too.
 """
 
 import asyncio
@@ -15,7 +15,7 @@ from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.debian.archive import DebianArchive
-from orchestra.hosts.debian.haproxy import cached_haproxy, newest_haproxy
+from orchestra.hosts.debian.programs import DebianProgram, cached_program, newest_program
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.fleet.bundles import pythons, wheels
 from orchestra.hosts.fleet.bundles.archives import CACHED_ARCHIVES_MAX, BundlePart, pack
@@ -30,7 +30,7 @@ class BundleBuilder:
 
     `source` names a wheel or a checkout; if it is empty, the running Orchestra is packed. `cache` replaces
     the default cache folder. `say` prints a progress message for the user. `debian` is the Debian package
-    repository that HAProxy comes from. All methods raise OrchestraError.
+    repository that these programs come from. All methods raise OrchestraError.
     """
 
     def __init__(
@@ -41,9 +41,9 @@ class BundleBuilder:
         debian: DebianArchive | None = None,
     ) -> None:
         self._debian = debian or DebianArchive()
-        # The newest HAProxy by architecture, or the error of its download.
-        self._haproxies: dict[str, BundlePart | OrchestraError] = {}
-        self._haproxy_lock = asyncio.Lock()
+        # The newest version of each program by architecture, or the error of its download.
+        self._programs: dict[tuple[DebianProgram, str], BundlePart | OrchestraError] = {}
+        self._programs_lock = asyncio.Lock()
         self._source_path = source
         self._cache = cache
         self._say = say
@@ -77,24 +77,24 @@ class BundleBuilder:
         # A bundle's `python` is either the path of the host's own Python or the part with a downloaded one.
         return replace(built, python=facts.python) if has_python else built
 
-    async def haproxy(self, arch: str, *, may_be_old: bool) -> BundlePart:
-        """Returns the newest HAProxy for an architecture.
+    async def program(self, program: DebianProgram, arch: str, *, may_be_old: bool) -> BundlePart:
+        """Returns the newest version of one of Debian's programs for an architecture.
 
         If the download fails, `may_be_old` allows an older one from the cache instead of the error.
         """
-        async with self._haproxy_lock:
-            if arch not in self._haproxies:
+        async with self._programs_lock:
+            if (program, arch) not in self._programs:
                 try:
                     with self._workspace() as workspace:
-                        name, archive = await newest_haproxy(arch, workspace, self._debian)
-                        self._haproxies[arch] = BundlePart(name, archive)
+                        name, archive = await newest_program(program, arch, workspace, self._debian)
+                        self._programs[program, arch] = BundlePart(name, archive)
                 except OrchestraError as error:
-                    self._haproxies[arch] = error
-        part_or_error = self._haproxies[arch]
+                    self._programs[program, arch] = error
+        part_or_error = self._programs[program, arch]
         if isinstance(part_or_error, BundlePart):
             return part_or_error
         with self._workspace() as workspace:
-            cached = cached_haproxy(arch, workspace, self._debian) if may_be_old else None
+            cached = cached_program(program, arch, workspace, self._debian) if may_be_old else None
             if cached:
                 return BundlePart(*cached)
         raise part_or_error

@@ -5,9 +5,10 @@ OrchestraError. HAProxy is the proxy with which a node serves Ingresses. A host 
 /opt/orchestra (ROOT):
 
     releases/NAME       a "release": one build of Orchestra's own code, as a virtual environment
-    parts/NAME          a "part" that releases share: "libraries" (third-party packages), a Python, an HAProxy
+    parts/NAME          a "part" that releases share: "libraries" (third-party packages), a Python, a program
     current, previous   links to the release in use, and to the one before it
     haproxy             a link to the newest HAProxy part; absent if the host's own HAProxy is suitable
+    wireguard           a link to the newest wireguard-go part; absent unless the host needs one
 
 A `BundlePart` has the .tar.gz `archive` of one release or part, and its `name`, which is NAME above.
 
@@ -24,6 +25,8 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 from orchestra.base.system.haproxy import BUNDLE_EXECUTABLE_PATH as HAPROXY
 from orchestra.base.system.haproxy import BUNDLE_LINK, SYSTEM_FOLDERS
+from orchestra.base.system.wireguard import BUNDLE_LINK as WIREGUARD_LINK
+from orchestra.hosts.debian.programs import DebianProgram
 from orchestra.hosts.fleet.bundles.archives import BundlePart
 from orchestra.hosts.fleet.bundles.platform import HostPlatform, format_version
 from orchestra.hosts.fleet.ssh.shell import RemoteShell
@@ -42,6 +45,7 @@ _SCRIPT_SECONDS: Final = 1200.0
 _PRELUDE: Final = (
     f"""set -eu
 root={ROOT} program={PROGRAM} command=/usr/local/bin/orchestra haproxy={BUNDLE_LINK} haproxy_program={HAPROXY}
+wireguard={WIREGUARD_LINK}
 """
     + r"""
 umask 022
@@ -65,9 +69,9 @@ publish() {
 link() { ln -s "$1" .new; mv -fT .new "$2"; }
 # Prints the arguments of all processes. Errors are ignored, because a process may exit meanwhile.
 running() { printf '%s\n' /proc/[0-9]*/cmdline | xargs cat 2>/dev/null | tr '\0' '\n'; }
-# Removes the parts whose names begin with $1, unless a release, the link to HAProxy or a process needs them.
+# Removes the parts whose names begin with $1, unless a release, a program's link or a process needs them.
 prune_parts() {
-    needed="$(running) /$(readlink "$haproxy" || :)/"
+    needed="$(running) /$(readlink "$haproxy" || :)/ /$(readlink "$wireguard" || :)/"
     for part in "parts/$1"*; do
         case $needed in *"/$part/"*) continue ;; esac
         [ ! -d "$part" ] || grep -qsxF "${part#parts/}" releases/*/parts || discard "$part"
@@ -164,18 +168,18 @@ for folder; do
 done
 """
 
-# Unpacks the archive on standard input as the HAProxy part $1, and prunes older HAProxy parts. The names of
-# these parts begin with "haproxy-", so `${1%%-*}` is "haproxy".
-_ADD_HAPROXY: Final = r"""
+# Unpacks the archive on standard input as the part $1, tests it by running its file $3 with the argument $4,
+# and points the link $2 to it. It prunes the program's older parts, whose names also begin with "$2-".
+_ADD_PROGRAM: Final = r"""
 mkdir -p "$root/parts"
 enter
 mkdir .new
 tar -xzf - -C .new
-"$root/.new/$haproxy_program" -v >/dev/null
+"$root/.new/$3" "$4" >/dev/null
 publish .new "parts/$1"
-link "parts/$1" "$haproxy"
+link "parts/$1" "$2"
 sync "$root"
-prune_parts "${1%%-*}"
+prune_parts "$2-"
 """
 
 _PRUNE: Final = r"""
@@ -200,7 +204,7 @@ fi
 [ -d "$root" ] || exit 0
 enter
 rm -f current previous
-[ ! -L "$haproxy" ] || rm "$haproxy"
+for each in "$haproxy" "$wireguard"; do [ ! -L "$each" ] || rm "$each"; done
 for folder in releases parts; do [ ! -d "$folder" ] || discard "$folder"; done
 cd /
 [ -n "$(ls -A "$root")" ] || [ -L "$root" ] || grep -qF " $root " /proc/mounts || rmdir "$root"
@@ -258,9 +262,16 @@ async def find_haproxies(shell: RemoteShell) -> tuple[str, list[str]]:
     return part_name.strip(), reports
 
 
-async def add_haproxy(shell: RemoteShell, part: BundlePart) -> None:
-    """Installs a part as the host's HAProxy, if it runs there. An older part stays while it is in use."""
-    await _run(shell, "install HAProxy", _ADD_HAPROXY, part.name, stdin=part.archive)
+async def find_program_part(shell: RemoteShell, program: DebianProgram) -> str:
+    """Returns the name of the part with a program that a host has got, or "" if it has none."""
+    target = await _run(shell, f"look for {program.title}", 'readlink "$root/$1" || :', program.link)
+    return target.strip().rpartition("/")[2]
+
+
+async def add_program(shell: RemoteShell, program: DebianProgram, part: BundlePart) -> None:
+    """Installs a part with a program, if it runs on the host. An older part stays while it is in use."""
+    arguments = part.name, program.link, program.launcher_path, program.version_flag
+    await _run(shell, f"install {program.title}", _ADD_PROGRAM, *arguments, stdin=part.archive)
 
 
 async def switch(shell: RemoteShell, release: str) -> None:
@@ -272,7 +283,7 @@ async def prune(shell: RemoteShell) -> None:
     """Removes the releases and parts that a host does not need.
 
     It keeps `current`, `previous`, every release that a process runs from, and the parts of all these.
-    It also keeps the newest HAProxy, and any that still runs.
+    It also keeps the newest HAProxy and wireguard-go, and any that still runs.
     """
     await _run(shell, "remove old releases", _PRUNE)
 
