@@ -23,6 +23,7 @@ import time
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
+from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
 from orchestra.aio.supervisor import Supervisor
@@ -424,6 +425,8 @@ class NodeNetwork:
         except ValueError as error:
             self._why_no_pod_network = str(error)
             return None
+        if self._address.mesh_address:
+            layout = replace(layout, local_address=ip_address(self._address.local))
         if obstacle := prerequisites.check_address(layout):
             self._why_no_pod_network = obstacle
             return None
@@ -480,6 +483,7 @@ class NodeNetwork:
         encrypted = self.mesh.encrypted_nodes()
         plain_nodes = (node for node in self.topology.nodes.values() if node.name not in encrypted)
         node_addresses = [ip for ip in map(address_of, plain_nodes) if ip is not None]
+        self._servers.set_nodes(self.topology.nodes)
         await self._servers.configure(layout, self.topology.cluster)
         await self._rules.set_layout(layout, node_addresses)
         self._rules.set_host_namespaces(self.topology.host_namespaces())

@@ -72,8 +72,9 @@ class NetworkServers:
         self._rules = rules
         self._record_event = record_event
         self._on_peer_silent = on_peer_silent
-        # The last values for the announcer's `set_can_serve` and `set_pool`, kept for when it is created.
+        # The last values for the announcer's setters, kept for when it is created.
         self._can_serve = True
+        self._nodes: Mapping[str, wire.NodeNetwork] = {}
         self._load_balancer_pool: str | None = None
         # The gateway address of the primary IP family; None while the node has no pod network.
         self._gateway: Ip | None = None
@@ -182,6 +183,12 @@ class NetworkServers:
         """Returns the replies in the DNS server's cache, each without its message id."""
         return () if self._dns is None else self._dns.replies.by_query.values()
 
+    def set_nodes(self, nodes: Mapping[str, wire.NodeNetwork]) -> None:
+        """Tells the announcer the cluster's nodes, by name."""
+        self._nodes = nodes
+        if self._announcer is not None:
+            self._announcer.set_nodes(nodes)
+
     def set_can_serve(self, can_serve: bool) -> None:
         """Sets whether this node can forward packets to pods. If not, it leaves announcing to other nodes."""
         self._can_serve = can_serve
@@ -240,4 +247,5 @@ class NetworkServers:
             )
             self._announcer.set_can_serve(self._can_serve)
             self._announcer.set_pool(self._load_balancer_pool)
+            self._announcer.set_nodes(self._nodes)
         await self._announcer.run()

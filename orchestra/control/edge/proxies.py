@@ -22,6 +22,7 @@ from google.protobuf.message import DecodeError
 from orchestra.base.versions import orchestra_version_of
 from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.objects.names import PROXY_LABEL
+from orchestra.objects.network.sites import SITE_LABEL, is_public
 from orchestra.objects.pods.network import HOST, NETWORK_LABEL
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.validation.addresses import ip_problem
@@ -41,7 +42,8 @@ class ProxyNode(NamedTuple):
     name: str
     # Its InternalIPs, the primary one first.
     addresses: tuple[str, ...]
-    # The addresses to publish in a status: its ExternalIPs, or else its InternalIPs.
+    # The addresses to publish in a status: its ExternalIPs, or else its InternalIPs. If the front
+    # `is_public`, these are only the ones that the internet routes, and so may be none.
     public_addresses: tuple[str, ...]
     # The port on the node's address that serves the front. It may differ from the port in the front's name.
     port: int
@@ -58,6 +60,8 @@ class FrontStatus(NamedTuple):
     # False while a ready node's report on this front is missing but not yet overdue (REPORT_SECONDS). `nodes`
     # may then be incomplete, so callers must not remove an address from a status, or call the front unserved.
     is_known: bool
+    # Whether the nodes are at several sites, and some of them have an address that works from outside.
+    is_public: bool = False
 
 
 class _NodeSummary(NamedTuple):
@@ -76,6 +80,8 @@ class _NodeSummary(NamedTuple):
     # As in ProxyNode.
     addresses: tuple[str, ...]
     public_addresses: tuple[str, ...]
+    # The value of SITE_LABEL.
+    site: str
 
 
 def _summarize(node: core.Node) -> _NodeSummary:
@@ -97,7 +103,14 @@ def _summarize(node: core.Node) -> _NodeSummary:
     has_pod_network = node.metadata.labels.get(NETWORK_LABEL, HOST) != HOST
     created = node.metadata.creationTimestamp.seconds
     return _NodeSummary(
-        created, label, supports_proxy, is_ready(node), has_pod_network, internal, external or internal
+        created,
+        label,
+        supports_proxy,
+        is_ready(node),
+        has_pod_network,
+        internal,
+        external or internal,
+        node.metadata.labels.get(SITE_LABEL, ""),
     )
 
 
@@ -115,6 +128,19 @@ def _select_nodes(nodes: Mapping[str, _NodeSummary]) -> list[str]:
         if node.supports_proxy and node.proxy_label != "false"
     ]
     return sorted(name for _, name in sorted(eligible)[:NODES_MAX])
+
+
+def _with_only_public_addresses(status: FrontStatus) -> FrontStatus:
+    """Leaves out the private addresses if there is a public one, which works for the clients of all sites."""
+    nodes = tuple(
+        node._replace(public_addresses=tuple(filter(is_public, node.public_addresses)))
+        for node in status.nodes
+    )
+    return (
+        status._replace(nodes=nodes, is_public=True)
+        if any(node.public_addresses for node in nodes)
+        else status
+    )
 
 
 def _changed_keys(one: Mapping[str, object], other: Mapping[str, object]) -> list[str]:
@@ -262,7 +288,9 @@ class Proxies:
             why_unserved = min(problems)[1]
         else:
             why_unserved = self._why_no_node_is_selected()
-        return FrontStatus(tuple(nodes), why_unserved, is_known)
+        status = FrontStatus(tuple(nodes), why_unserved, is_known)
+        has_several_sites = len({self._nodes[name].site for name in self.selected_nodes} - {""}) > 1
+        return _with_only_public_addresses(status) if has_several_sites else status
 
     def forget_front(self, front: str) -> None:
         """Resets the report deadlines of a removed front, so that they start again if the front returns."""

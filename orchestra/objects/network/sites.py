@@ -37,6 +37,14 @@ def is_private(ip: IPv4Address | IPv6Address) -> bool:
     return any(ip in each for each in _private_networks())
 
 
+def is_public(host: str) -> bool:
+    """Returns whether a text is an IP address that the internet routes. A host name is not."""
+    try:
+        return not is_private(ip_address(host))
+    except ValueError:
+        return False
+
+
 @cache
 def _private_networks() -> list[IPv4Network | IPv6Network]:
     return [ip_network(each) for each in _PRIVATE_RANGES]

@@ -39,6 +39,9 @@ class Requester(NamedTuple):
     source: str
     # Whether a master or an administrator has marked the Node as being on a master's machine.
     is_marked: bool
+    # In a cluster with several sites: the hosts of the master that has the node's name. The source address
+    # says nothing there, because the node may connect through NAT or through the mesh.
+    own_master: Collection[str] = ()
 
 
 def canonical(host: str) -> str:
@@ -96,7 +99,7 @@ def _master_host_refusal(host: str, node: Requester, known: KnownHosts) -> str:
         return "clients verify the cluster's API by it"
     if not node.is_marked:
         return "it belongs to a master, and the node lacks the label node-role.kubernetes.io/control-plane"
-    if not is_near_master(node.source, known.masters):
+    if host not in node.own_master and not is_near_master(node.source, known.masters):
         return f"it belongs to a master, and the node connects from {node.source}"
     return ""
 

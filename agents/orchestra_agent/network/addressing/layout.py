@@ -177,6 +177,9 @@ class NetworkLayout:
     # The addresses that Orchestra itself assigns to LoadBalancer Services, as comma-separated CIDRs and
     # ranges FIRST-LAST. None if the control plane is too old to send the pool (up to version 0.5.0).
     load_balancer_pool: str | None = None
+    # The machine's own address, if `address` is its address in the mesh between sites. The clients on its LAN
+    # reach the node ports there.
+    local_address: Ip | None = None
 
     def family(self, version: int) -> FamilyRanges | None:
         """Returns the ranges of an IP version, or None if pods have no addresses of that version."""

@@ -11,7 +11,7 @@ and a `ServiceKey` is a Service's namespace and name. The *masters* are the cont
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from ipaddress import ip_address
 from typing import Final
 
@@ -24,11 +24,13 @@ from orchestra.linux.rtnetlink import (
     Link,
     is_about_virtual_ip,
 )
+from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.network.load_balancer.blocks import addresses_in, difference
 from orchestra_agent.network.load_balancer.candidates import announced_addresses, is_candidate
 from orchestra_agent.network.load_balancer.interfaces import Interfaces
 from orchestra_agent.network.load_balancer.service_health import HealthChecks
+from orchestra_agent.network.load_balancer.sites import OtherSites, other_sites
 from orchestra_agent.network.load_balancer.speaker import Speaker, SpeakerStatus
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
@@ -73,6 +75,7 @@ class Announcer:
         self._alarm = alarm
         self._can_serve = True
         self._pool: str | None = None
+        self._other_sites = OtherSites()
         self._is_healthy = is_healthy
         # Set when `run` has work to do.
         self._wake = asyncio.Event()
@@ -122,6 +125,14 @@ class Announcer:
         """Sets whether this node can forward clients' packets to pods. If not, it holds no address."""
         if can_serve != self._can_serve:
             self._can_serve = can_serve
+            self._changed.update(self._addresses)
+            self._wake.set()
+
+    def set_nodes(self, nodes: Mapping[str, wire.NodeNetwork]) -> None:
+        """Sets the cluster's nodes by name. Their sites decide which addresses this node may announce."""
+        found = other_sites(nodes.values(), nodes.get(self._node) or wire.NodeNetwork())
+        if found != self._other_sites:
+            self._other_sites = found
             self._changed.update(self._addresses)
             self._wake.set()
 
@@ -214,6 +225,12 @@ class Announcer:
             self._speakers[before].set(address, known=False, wanted=False)
         if address not in self._services_of:
             return
+        ip = ip_address(address)
+        network = next((each for each, _ in self._interfaces.networks if ip in each), None)
+        sites = self._other_sites
+        if sites.may_have(ip) if network is None else not sites.may_announce(network):
+            # The address is for other nodes, and that is no fault.
+            return
         link_or_reason = self._interfaces.link_for(address)
         if isinstance(link_or_reason, Link):
             failure = self._ensure_speaker(link_or_reason)
@@ -225,7 +242,7 @@ class Announcer:
                 address, known=True, wanted=all(self._services_of[address].values())
             )
         elif link_or_reason != before:
-            message = f"node {self._node} cannot announce {ip_address(address)}: {link_or_reason}"
+            message = f"node {self._node} cannot announce {ip}: {link_or_reason}"
             self._record_for_address(address, "Warning", "CannotAnnounce", message)
 
     def _ensure_speaker(self, link: Link) -> str:

@@ -290,6 +290,8 @@ def _service_addresses(
         return
     if spec.type in ("NodePort", "LoadBalancer") and kernel_serves_node_ports(service, slices, layout):
         yield Rank.NODE, layout.address
+        if layout.local_address is not None and layout.local_address.version == layout.address.version:
+            yield Rank.NODE, layout.local_address
     ingress = service.status.loadBalancer.ingress if spec.type == "LoadBalancer" else ()
     for rank, texts in (
         (Rank.CLUSTER_IP, spec.clusterIPs or [spec.clusterIP]),

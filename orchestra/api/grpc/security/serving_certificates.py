@@ -11,6 +11,7 @@ from orchestra.api.grpc.security.master_nodes import hosts_of_masters, source_of
 from orchestra.base.errors import Forbidden, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE
+from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.objects.nodes import is_marked_as_master
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.security.access.calls import CALLER
@@ -69,7 +70,11 @@ async def issue(
             each.address for other in others for each in other.status.addresses if each.type != "Hostname"
         ),
     )
-    requester = Requester(source_of(peer), is_marked_as_master(node))
+    own_master = set[str]()
+    masters = gate.keys.trust.masters
+    if name in masters and len({each.metadata.labels.get(SITE_LABEL) for each in nodes.list()} - {None}) > 1:
+        own_master = canonical_set((name, *masters[name].hosts))
+    requester = Requester(source_of(peer), is_marked_as_master(node), own_master)
     address = canonical(address)
     refusals = {
         name: name_refusal(name, requester, known),

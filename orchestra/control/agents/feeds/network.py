@@ -19,7 +19,7 @@ from orchestra.control.agents.mesh.placement import site_of
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
-from orchestra.objects.network.sites import ALL, SITES
+from orchestra.objects.network.sites import ALL, SITES, is_public
 from orchestra.objects.pods.isolation import IDS_LABEL
 from orchestra.objects.pods.network import (
     NETWORK_LABEL,
@@ -36,6 +36,7 @@ from orchestra.store.informer import Informers, latest
 _CLUSTER: Final = "cluster network"
 # Kubernetes' cluster autoscaler puts this taint on a node that it removes.
 _SCALED_DOWN_TAINT: Final = "ToBeDeletedByClusterAutoscaler"
+_EXCLUDED_LABEL: Final = "node.kubernetes.io/exclude-from-external-load-balancers"
 _ENCRYPTIONS: Final = {SITES: agent.ClusterNetwork.ENCRYPTION_SITES, ALL: agent.ClusterNetwork.ENCRYPTION_ALL}
 
 
@@ -79,7 +80,12 @@ def _network_of(node: core.Node, why_no_cidrs: str = "") -> agent.OrderedObject:
         or any(taint.key == _SCALED_DOWN_TAINT for taint in node.spec.taints),
         has_host_namespace=has_host_namespace(node),
         site=site_of(node),
+        is_excluded_from_load_balancers=_EXCLUDED_LABEL in labels,
     )
+    for each in node.status.addresses:
+        if each.type == "ExternalIP" and not is_public(each.address):
+            network.own_address = each.address
+            network.created_seconds = node.metadata.creationTimestamp.seconds
     return agent.OrderedObject(node_network=network)
 
 

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 
 from orchestra.objects.copying import copy_of
 from orchestra.objects.network.published_ports import HOST_IP, PORTS_PUBLISHED, host_ip_of
+from orchestra.objects.network.sites import is_public
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core
 
@@ -46,6 +47,8 @@ def plan(service: core.Service, nodes: Sequence[NodeObserved], wall_ns: int) -> 
     status = copy_of(service.status)
     status.ClearField("loadBalancer")
     serving = [node for node in nodes if node.outcome == Outcome()]
+    # Commands print the first few addresses. A public one works for the clients of all sites.
+    serving.sort(key=lambda node: not is_public(node.address))
     host_ip = host_ip_of(service)
     is_one_address = bool(host_ip) and not ip_address(host_ip).is_unspecified
     addresses = (host_ip if is_one_address else node.address for node in serving[:ADDRESSES_MAX])

@@ -92,7 +92,9 @@ class PublishedPortsReconciler:
         if new is None:
             self._reports.pop(name, None)
         elif is_ready(new):
-            addresses = (each.address for each in new.status.addresses if each.type == "InternalIP")
+            # An InternalIP may be an address in the mesh between sites, which no client reaches.
+            kinds = ("ExternalIP", "InternalIP")
+            addresses = (each.address for kind in kinds for each in new.status.addresses if each.type == kind)
             self._ready_nodes[name] = next(addresses, "")
         if self._ready_nodes.get(name) != before:
             for key in self._ids:

@@ -47,6 +47,7 @@ from orchestra.control.edge.route_table import (
 from orchestra.control.edge.route_table.explanations import explain_overlap, path_for_message
 from orchestra.objects.kinds import INGRESS, SERVICE
 from orchestra.objects.network.https import ACME_CHALLENGE_PATH
+from orchestra.objects.network.sites import is_public
 from orchestra.pb import core, networking
 from orchestra.store.informer import latest
 
@@ -85,7 +86,8 @@ def common_report(http: FrontStatus, https: FrontStatus, service: core.Service |
     """Returns the status and the warnings that are common to all Ingresses.
 
     The status has the addresses of the load-balancer Service if it has any, and otherwise those of the nodes
-    that serve both ports. If no node serves both, it has the nodes that serve one.
+    that serve both ports. If no node serves both, it has the nodes that serve one. In a cluster with several
+    sites, the public address of a node takes the place of all private addresses.
     """
     status = networking.IngressStatus()
     if not http.nodes and not https.nodes:
@@ -95,15 +97,18 @@ def common_report(http: FrontStatus, https: FrontStatus, service: core.Service |
         for name, each in (("HTTP", http), ("HTTPS", https))
         if not each.nodes
     )
+    is_across_sites = http.is_public or https.is_public
     # The ports on which each node serves HTTP and HTTPS, by the node's ExternalIPs or else its InternalIPs.
     node_ports: dict[tuple[str, ...], list[int]] = {}
     for node in (*http.nodes, *https.nodes):
-        node_ports.setdefault(node.public_addresses, []).append(node.port)
+        if node.public_addresses or not is_across_sites:
+            node_ports.setdefault(node.public_addresses, []).append(node.port)
     # Nodes have loopback addresses only in a local cluster, which runs entirely on one machine.
     has_reachable_node = any(not ip_address(ip).is_loopback for addresses in node_ports for ip in addresses)
     if service is not None and has_reachable_node:
         for each in service.status.loadBalancer.ingress:
-            status.loadBalancer.ingress.add(ip=each.ip or None, hostname=each.hostname or None)
+            if not is_across_sites or not each.ip or is_public(each.ip):
+                status.loadBalancer.ingress.add(ip=each.ip or None, hostname=each.hostname or None)
     if not status.loadBalancer.ingress:
         # List the nodes with both ports, or if there are none, the nodes with one.
         required_count = min(max(map(len, node_ports.values())), 2)

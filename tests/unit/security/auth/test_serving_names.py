@@ -44,6 +44,13 @@ def test_addresses(address, source, is_marked, refusal):
     assert refusal in why if refusal else not why
 
 
+def test_the_node_of_a_master_behind_nat_gets_only_that_masters_hosts():
+    behind_nat = Requester("203.0.113.9", is_marked=True, own_master={"10.0.0.1"})
+    assert address_refusal("10.0.0.1", behind_nat, KNOWN) == ""
+    assert "connects from" in address_refusal("fd00::1", behind_nat, KNOWN)
+    assert "lacks the label" in address_refusal("10.0.0.1", behind_nat._replace(is_marked=False), KNOWN)
+
+
 @pytest.mark.parametrize("address", ["10.96.0.1", "10.0.0.100", "127.0.0.1", "::1", "127.77.255.1"])
 def test_no_node_gets_an_address_by_which_pods_or_kubeconfigs_verify_the_api(address):
     for source in (address, "127.0.0.1"):
