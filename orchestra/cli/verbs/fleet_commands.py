@@ -41,6 +41,8 @@ from orchestra.hosts.fleet.plans import ListedMaster, is_older, target_and_port
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.rolling_changes import RollingChanges, copy_release
 from orchestra.hosts.fleet.saved import SavedFleet
+from orchestra.hosts.fleet.sites.status import path_problems, read_status
+from orchestra.hosts.fleet.sites.wireguard import ensure_wireguard
 from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
 from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.pods.readiness import is_ready
@@ -167,12 +169,26 @@ async def status(session: Session) -> int:
         await _inspect_hosts(fleet)
         members = {}
         nodes = {}
+        # Why nodes are not connected to the other sites, by name.
+        problems = {}
         try:
             members = await fleet.cluster.get_members()
             nodes = await fleet.cluster.get_nodes()
+            if any(each.facts.is_in_mesh for each in fleet.remotes):
+                ready = [
+                    each.name
+                    for each in fleet.working
+                    if each.is_member and each.name in nodes and is_ready(nodes[each.name])
+                ]
+                problems = path_problems(await read_status(fleet.cluster), ready)
         except OrchestraError as error:
             session.warn(f"error: {error}")
-    rows = [_status_row(each, members.get(each.name), nodes.get(each.name)) for each in fleet.remotes]
+    for name, problem in problems.items():
+        session.warn(f"error: {name}: {problem}")
+    rows = [
+        _status_row(each, members.get(each.name), nodes.get(each.name), has_paths=each.name not in problems)
+        for each in fleet.remotes
+    ]
     for name in sorted({*members, *nodes} - {each.name for each in fleet.remotes}):
         master, agent, is_healthy = _health_cells(members.get(name), nodes.get(name), ())
         rows.append(
@@ -202,7 +218,9 @@ def _health_cells(
     return master, agent, is_healthy
 
 
-def _status_row(remote: RemoteHost, member: ListedMaster | None, node: "core.Node | None") -> list[str]:
+def _status_row(
+    remote: RemoteHost, member: ListedMaster | None, node: "core.Node | None", *, has_paths: bool
+) -> list[str]:
     master, agent, is_healthy = _health_cells(member, node, remote.host.roles)
     # The first fault that applies is shown. An upgrade records the previous release as `fallback`, and clears
     # that once the host is healthy. So a leftover `fallback` shows that a change did not finish.
@@ -212,6 +230,7 @@ def _status_row(remote: RemoteHost, member: ListedMaster | None, node: "core.Nod
         "address changed": remote.has_moved,
         "change interrupted": remote.installed.fallback,
         "unhealthy": not is_healthy,
+        "no path": not has_paths,
     }
     state = next((name for name, applies in faults.items() if applies), "ok")
     return [remote.display_name, remote.name, remote.installed.release or "<none>", master, agent, state]
@@ -232,6 +251,8 @@ async def upgrade(session: Session) -> int:
             )
         # A node needs HAProxy to serve Ingresses and Gateways.
         await ensure_haproxy(bundles, remote, dry_run=options.dry_run)
+        if remote.facts.is_in_mesh:
+            await ensure_wireguard(bundles, remote, dry_run=options.dry_run)
         if remote.installed.release == release and not remote.installed.fallback:
             remote.show_step(f"runs {release} already")
         elif options.dry_run:

@@ -12,6 +12,7 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.invocation import FAILED, OK
 from orchestra.cli.session import Session
+from orchestra.cli.verbs import mesh_invitations
 from orchestra.objects.network import sites
 
 _MEANINGS: Final = {
@@ -99,6 +100,7 @@ COMMANDS = (
         orchestra mesh encrypt all
         """,
         commands=(
+            mesh_invitations.ACCEPT,
             Command("mesh encrypt",
                     "Choose which traffic between nodes is encrypted: none, that between sites, or all. Pods "
                     "keep running.",
@@ -106,6 +108,8 @@ COMMANDS = (
                     (Flag("force", "Change the setting even if nodes would lose their connections.",
                           type="bool"),),
                     "orchestra mesh encrypt sites", _encrypt),
+            mesh_invitations.INVITE,
+            mesh_invitations.REQUEST,
             Command("mesh revoke-invitation", "Remove an invited machine that has not joined.", "NAME", (),
                     "orchestra mesh revoke-invitation vm", _revoke_invitation),
             Command("mesh rotate-keys",

@@ -5,11 +5,20 @@ from typing import Final
 from orchestra.base.system.wireguard import BUNDLE_EXECUTABLE_PATH, BUNDLE_LINK
 from orchestra.hosts.debian.programs import DebianProgram
 
-# Runs the real program through the packed loader. It works only in the foreground (-f): to become a daemon,
-# wireguard-go would execute /proc/self/exe, which is the loader.
+# Runs the real program through the packed loader. To become a daemon, wireguard-go would execute
+# /proc/self/exe, which is the loader. So the script starts it in the background, and waits for its control
+# socket. If it exits instead, it runs once more, in the foreground, to print the reason.
 _LAUNCHER_SCRIPT: Final = b"""#!/bin/sh
 own=$(cd -P "${0%/*}/.." && pwd) || exit
-exec "$own/lib/wireguard-go" --inhibit-cache --library-path "$own/lib" "$own/libexec/wireguard-go" "$@"
+run() {
+    exec "$own/lib/wireguard-go" --inhibit-cache --library-path "$own/lib" "$own/libexec/wireguard-go" "$@"
+}
+case ${1:--} in -*) run "$@" ;; esac
+run -f "$1" </dev/null >/dev/null 2>&1 &
+until grep -q "/wireguard/$1.sock$" /proc/net/unix; do
+    kill -0 $! 2>/dev/null || run -f "$1"
+    sleep 0.05
+done
 """
 
 WIREGUARD_GO: Final = DebianProgram(

@@ -33,6 +33,10 @@ class ExaminedHost(NamedTuple):
     facts: MachineFacts
     # The roles that it is meant to have, and the command-line flags of their daemons.
     purpose: MachinePurpose
+    # Hosts with the same number reach each other without NAT. The others are connected by a WireGuard mesh.
+    site: int = 0
+    # The public address at which other sites reach its master without the mesh, or "".
+    master_address: str = ""
 
 
 class ProbePath(NamedTuple):
@@ -42,6 +46,11 @@ class ProbePath(NamedTuple):
     target: int
     # A port on which the target will listen. Its `use` is a phrase for messages, such as "the master's API".
     port: RolePort
+
+    def address(self, hosts: Sequence[ExaminedHost]) -> str:
+        """Returns the address to dial, or "" if the source reaches the target only through the mesh."""
+        target = hosts[self.target]
+        return target.address if hosts[self.source].site == target.site else target.master_address
 
 
 def between_hosts_findings(hosts: Sequence[ExaminedHost]) -> Iterator[tuple[int, Finding]]:
@@ -53,7 +62,9 @@ def between_hosts_findings(hosts: Sequence[ExaminedHost]) -> Iterator[tuple[int,
         problem = f'the name "{first.name}" is also that of the host at {first.address}'
         remedy = "give it a `name` in the inventory, or rename it: `hostnamectl set-hostname NAME`"
         yield index, Finding(problem, remedy, is_fatal=True)
-    for index, first in _duplicates(hosts, (host.address for host in hosts)):
+    for index, first in _duplicates(
+        hosts, (host.address and f"{host.address} {host.site}" for host in hosts)
+    ):
         problem = f"the address {first.address} is also that of {first.name}"
         remedy = "list each machine once, or give it an `address` in the inventory"
         yield index, Finding(problem, remedy, is_fatal=True)
@@ -101,9 +112,13 @@ def paths_to_probe(hosts: Sequence[ExaminedHost]) -> list[ProbePath]:
     # Masters replicate the cluster's state to each other, on their `peer_port`.
     for target in masters:
         paths += [ProbePath(source, target, hosts[target].purpose.peer_port) for source in masters]
-    # The VXLAN tunnel is tested in a ring, so that each node sends once and receives once.
-    paths += [ProbePath(nodes[position - 1], target, VXLAN_PORT) for position, target in enumerate(nodes)]
-    return [path for path in paths if path.source != path.target]
+    # The VXLAN tunnel is tested in a ring at each site, so that each node sends once and receives once.
+    rings = defaultdict(list)
+    for index in nodes:
+        rings[hosts[index].site].append(index)
+    for ring in rings.values():
+        paths += [ProbePath(ring[position - 1], target, VXLAN_PORT) for position, target in enumerate(ring)]
+    return [path for path in paths if path.source != path.target and path.address(hosts)]
 
 
 def blocked_port_findings(
@@ -112,12 +127,12 @@ def blocked_port_findings(
     """Yields one finding for each blocked port, with the index of the host that the port belongs to."""
     sources = defaultdict(list)
     for path in blocked:
-        sources[path.target, path.port].append(hosts[path.source])
-    for (index, port), callers in sources.items():
+        sources[path.target, path.port, path.address(hosts)].append(hosts[path.source])
+    for (index, port, address), callers in sources.items():
         host = hosts[index]
         # A long list is shortened, as in "a, b, c, d and 3 more".
         names = abbreviate_names([each.name for each in callers])
-        problem = f"{names} cannot reach {port} at {host.address}, which {port.use} needs"
+        problem = f"{names} cannot reach {port} at {address}, which {port.use} needs"
         is_fatal = port != VXLAN_PORT or any(_needs_tunnel(host, each) for each in callers)
         if not is_fatal:
             problem += " once nodes are on different networks"

@@ -105,7 +105,7 @@ def kubelet_port_findings(firewalls: Iterable[FirewallChain], port: RolePort) ->
         yield Finding(problem, open_port_remedy(closed, port), is_fatal=False)
 
 
-def open_port_remedy(firewalls: Iterable[FirewallChain], port: RolePort) -> str:
+def open_port_remedy(firewalls: Iterable[FirewallChain], port: RolePort, host: str = "this host") -> str:
     """Returns advice for the user on how to open a port, with a command if the host's firewall is known."""
     input_chain = next((each for each in firewalls if each.hook == "input"), None)
     if input_chain is None:
@@ -118,4 +118,4 @@ def open_port_remedy(firewalls: Iterable[FirewallChain], port: RolePort) -> str:
         "nftables": f"nft insert rule {input_chain.chain} {protocol} dport {number} accept",
         "iptables": f"iptables -I INPUT -p {protocol} --dport {number} -j ACCEPT",
     }[input_chain.owner]
-    return f"open it on this host: `{command}`"
+    return f"open it on {host}: `{command}`"

@@ -2,7 +2,7 @@
 
 `orchestra fleet up`, which launches a cluster on remote hosts, sends this file to each host over SSH. So the
 file imports nothing of Orchestra, and must run on Python 3.6. It is run in three steps: "listen" on the
-target hosts, "dial" on the source hosts, and "stop" on the targets.
+target hosts, "dial" or "identify" on the source hosts, and "stop" on the targets.
 
 Its arguments are the step, a token that identifies the host's listener, and the step's input as JSON. It
 prints the step's result as JSON. A UDP probe contains its target's token, and a listener ignores any other
@@ -22,6 +22,8 @@ from concurrent.futures import ThreadPoolExecutor
 _LISTENER_SECONDS_MAX = 120
 # How long to try one target. That is long enough for a lost SYN to be retransmitted twice.
 _DIAL_SECONDS = 5
+# Many targets of the step "identify" are expected to be silent, so it waits less.
+_IDENTIFY_SECONDS = 3
 # How many datagrams are sent to a UDP target within that time.
 _DATAGRAMS = 10
 _SOCKET_TYPES = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
@@ -65,11 +67,11 @@ def listen(token: str, ports: "list[tuple[str, int]]") -> "list[bool]":
 def _serve(token: str, control: socket.socket, sockets: "list[socket.socket]") -> None:
     """Answers UDP probes until the step "stop" connects, and then tells it whether a probe has arrived.
 
-    TCP sockets need no handling: the kernel completes their handshakes without an `accept` call.
+    Each answer, over TCP too, has the token and the address from which the probe has come.
     """
     has_received = False
     deadline = time.monotonic() + _LISTENER_SECONDS_MAX
-    watched = [each for each in sockets if each.type == socket.SOCK_DGRAM] + [control]
+    watched = [*sockets, control]
     while time.monotonic() < deadline:
         for ready in select.select(watched, [], [], 1)[0]:
             if ready is control:
@@ -77,13 +79,25 @@ def _serve(token: str, control: socket.socket, sockets: "list[socket.socket]") -
                     each.close()
                 control.accept()[0].sendall(b"1" if has_received else b"0")
                 return
+            if ready.type == socket.SOCK_STREAM:
+                with contextlib.suppress(OSError):
+                    connection, sender = ready.accept()
+                    with connection:
+                        connection.sendall(_answer(token, sender[0]))
+                continue
             data, sender = ready.recvfrom(256)
             if data == token.encode():
                 has_received = True
                 # The reply stops the sender's retries. If it is lost, the step "stop" still reports that the
                 # probe has arrived.
                 with contextlib.suppress(OSError):
-                    ready.sendto(b"!", sender)
+                    ready.sendto(_answer(token, sender[0]), sender)
+
+
+def _answer(token: str, source: str) -> bytes:
+    # A socket for both IP versions reports an IPv4 address as ::ffff:ADDRESS.
+    address = source.rpartition(":")[2] if "." in source else source
+    return f"{token} {address}".encode()
 
 
 def stop(token: str) -> "bool | None":
@@ -121,12 +135,42 @@ def _dial_one(protocol: str, address: str, number: int, token: str) -> str:
     return "lost"
 
 
+def identify(targets: "list[tuple[str, str, int, str]]") -> "list[str]":
+    """Returns for each target the source address that its listener has seen, or "" if that has not answered.
+
+    Unlike `dial`, it is not misled by another machine that has the target's address on this network.
+    """
+    with ThreadPoolExecutor(64) as threads:
+        return list(threads.map(lambda target: _identify_one(*target), targets))
+
+
+def _identify_one(protocol: str, address: str, number: int, token: str) -> str:
+    answer = b""
+    with contextlib.suppress(OSError):
+        family, kind, _, _, socket_address = socket.getaddrinfo(
+            address, number, type=_SOCKET_TYPES[protocol]
+        )[0]
+        with socket.socket(family, kind) as sender:
+            sender.settimeout(_IDENTIFY_SECONDS)
+            sender.connect(socket_address)
+            for _ in range(_DATAGRAMS):
+                if protocol == "udp":
+                    sender.send(token.encode())
+                if select.select([sender], [], [], _IDENTIFY_SECONDS / _DATAGRAMS)[0]:
+                    answer = sender.recv(256)
+                    break
+    sent_token, _, source = answer.decode(errors="replace").partition(" ")
+    return source if sent_token == token else ""
+
+
 def run_step(step: str, token: str, step_input: str) -> object:
     """Runs the named step with its input in JSON, and returns its result."""
     if step == "listen":
         return listen(token, json.loads(step_input))
     if step == "dial":
         return dial(json.loads(step_input))
+    if step == "identify":
+        return identify(json.loads(step_input))
     return stop(token)
 
 

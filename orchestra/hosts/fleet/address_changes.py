@@ -39,13 +39,9 @@ async def readdress_masters(fleet: FleetOperation) -> bool:
     async def restart(remote: RemoteHost) -> None:
         remote.show_step(f"moving its master from {remote.installed.address} to {remote.address}")
         address = host_port(remote.address, API_PORT)
-        # `desired_address_settings` returns the flags `listen`, `advertise` and `peer-listen`. Only addresses
-        # change here. A later step of `fleet up` applies other settings, with a rollback on failure.
-        settings = {
-            **remote.installed.settings[MASTER],
-            **remote.desired_address_settings(),
-            "initial-cluster": peers,
-        }
+        # Only addresses change here. A later step of `fleet up` applies other settings, with a rollback on
+        # failure.
+        settings = {**remote.moved_master_settings(), "initial-cluster": peers}
         await remote.configure(MASTER, settings)
         await remote.restart(MASTER)
 

@@ -18,7 +18,8 @@ from orchestra.pb import core
 MANAGED_LABELS_ANNOTATION: Final = "orchestra.dev/fleet-labels"
 
 
-def _labels_of(host: InventoryHost) -> Mapping[str, str]:
+def labels_of(host: InventoryHost) -> Mapping[str, str]:
+    """Returns the labels that the inventory gives a host's node."""
     # `host.agent` maps the name of each agent flag in the inventory to its value.
     labels = host.agent.get("labels")
     return cast("Mapping[str, str]", labels) if isinstance(labels, Mapping) else {}
@@ -26,7 +27,7 @@ def _labels_of(host: InventoryHost) -> Mapping[str, str]:
 
 def restricted_labels(host: InventoryHost) -> dict[str, str]:
     """Returns the labels of a host that its agent may not set."""
-    return {key: value for key, value in _labels_of(host).items() if is_restricted_node_label(key)}
+    return {key: value for key, value in labels_of(host).items() if is_restricted_node_label(key)}
 
 
 def agent_flags(host: InventoryHost) -> Mapping[str, object]:
@@ -34,7 +35,7 @@ def agent_flags(host: InventoryHost) -> Mapping[str, object]:
     restricted = restricted_labels(host)
     if not restricted:
         return host.agent
-    unrestricted = {key: value for key, value in _labels_of(host).items() if key not in restricted}
+    unrestricted = {key: value for key, value in labels_of(host).items() if key not in restricted}
     flags = {flag: value for flag, value in host.agent.items() if flag != "labels"}
     return {**flags, "labels": unrestricted} if unrestricted else flags
 

@@ -35,13 +35,17 @@ from orchestra.hosts.fleet.haproxy import ensure_haproxy
 from orchestra.hosts.fleet.kept_volumes import adopt_kept_volumes
 from orchestra.hosts.fleet.labels import label_patch, restricted_labels
 from orchestra.hosts.fleet.operation import FleetOperation
-from orchestra.hosts.fleet.plans import Settings
+from orchestra.hosts.fleet.plans import PUBLIC_ADDRESS, Settings
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.restoring import FleetRestore
 from orchestra.hosts.fleet.rolling_changes import RollingChanges, copy_release
+from orchestra.hosts.fleet.sites.joining import MeshJoin
+from orchestra.hosts.fleet.sites.survey import Survey, survey_hosts
+from orchestra.hosts.fleet.sites.wireguard import ensure_wireguard
 from orchestra.hosts.fleet.ssh.shell import CommandFailed
 from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
 from orchestra.objects.findings.finding import Finding, abbreviate_names
+from orchestra.objects.nodes import CONTROL_PLANE_LABEL, CONTROL_PLANE_LABEL_ADDED, is_marked_as_master
 from orchestra.pb import core
 
 
@@ -69,6 +73,8 @@ class Launch:
     # `remote.restart` returns a note for the user that names the host's init system, such as systemd. These
     # are the notes printed so far, so that none is printed twice.
     _shown_init_notes: set[str] = field(default_factory=set)
+    # What the checks have found out about the hosts' sites.
+    _survey: Survey = field(default_factory=lambda: Survey({}))
 
     async def check(self, masters: int, *, fix: bool) -> None:
         """Examines the hosts and assigns their roles.
@@ -131,19 +137,22 @@ class Launch:
     async def _examine(self) -> dict[RemoteHost, list[Finding]]:
         """Returns the problems of each host that has not failed."""
         remotes = self.fleet.working
+        self._survey = await survey_hosts(self.fleet)
         candidates = [
             preflight.CandidateHost(
                 shell=each.shell,
                 entry=each.host,
                 facts=each.facts,
                 name=each.name,
-                address=each.address,
+                address=each.own_address,
                 roles=each.host.roles,
                 installed=frozenset(each.installed.roles),
+                place=each.place,
             )
             for each in remotes
         ]
-        return dict(zip(remotes, await preflight.examine_hosts(candidates), strict=True))
+        found = zip(remotes, await preflight.examine_hosts(candidates), strict=True)
+        return {remote: [*self._survey.findings[remote], *findings] for remote, findings in found}
 
     async def _apply_fixes(self, findings_by_host: dict[RemoteHost, list[Finding]]) -> None:
         """Runs the automatic fixes of the findings, and reboots the hosts on which a fix needs that."""
@@ -174,6 +183,7 @@ class Launch:
             nodes = {}
 
         async def describe_host(remote: RemoteHost) -> None:
+            remote.installed = replace(remote.installed, detected_address=remote.place.detected_address)
             steps = [] if remote.installed.release else [f"install {release}"]
             steps += [f"make it the {role} {remote.name}" for role in _missing_roles(remote)]
             if remote.has_moved:
@@ -183,6 +193,8 @@ class Launch:
             if self._label_patch(remote, nodes.get(remote.name, core.Node())):
                 steps.append("label its node")
             await ensure_haproxy(self.bundles, remote, dry_run=True)
+            if self._survey.needs_mesh:
+                await ensure_wireguard(self.bundles, remote, dry_run=True)
             remote.show_step(f"would {', '.join(steps)}" if steps else "unchanged")
 
         await self.fleet.run_on_each(self.fleet.remotes, describe_host)
@@ -190,21 +202,31 @@ class Launch:
     async def install(self) -> None:
         """Installs Orchestra on the hosts, lets them join the cluster, and applies changed settings.
 
-        Masters join one at a time, as Raft requires, and agents all at once.
+        Masters join one at a time, as Raft requires, and agents all at once. If the hosts are at several
+        sites, the agents come before all masters but the first.
 
         Raises: OrchestraError.
         """
         fleet = self.fleet
         is_new = not fleet.cluster.master_hosts()
         await fleet.run_on_each(fleet.remotes, self.prepare)
+        mesh = MeshJoin(fleet, self.bundles, partial(self._join, AGENT))
         # If DHCP has given masters new addresses, repair that first: all later steps need a Raft quorum.
         have_moved = await readdress_masters(fleet)
+        await mesh.readmit_agents()
         # Restart agents with the masters' current addresses. If no master has just moved, this restarts only
         # the agents that are stopped or not Ready, since they may have been offline during an earlier move.
         await redirect_agents(fleet, all_agents=have_moved)
         masters = [each for each in fleet.remotes if MASTER in _missing_roles(each)]
+        if is_new:
+            # The first master should be one that the other sites reach without the mesh.
+            masters.sort(key=lambda each: (not each.place.master_address, not each.place.is_hub))
         if is_new and not await fleet.run_on(masters.pop(0), self._bootstrap):
             raise OrchestraError("no master runs: fix the errors above, and run this again")
+        if self._survey.may_need_mesh and not await self._connect_sites(mesh) and masters:
+            raise OrchestraError(
+                "no master is added until the sites are connected: fix the errors above, and run this again"
+            )
         for master in masters:
             await fleet.run_on(master, partial(self._join, MASTER))
         await fleet.run_on_each(
@@ -223,6 +245,19 @@ class Launch:
             # Removes the backup's nodes that are not among the hosts, and restores the persistent volumes.
             await self.restore.finish(fleet)
         await fleet.run_on_each(fleet.remotes, self._finish)
+
+    async def _connect_sites(self, mesh: MeshJoin) -> bool:
+        """Joins the agents, which run the mesh between the sites. Returns whether all its paths work."""
+        fleet = self.fleet
+        # An invitation has to list the public addresses of the running nodes.
+        for remote in fleet.working:
+            settings = _outdated_settings(remote).get(AGENT)
+            if settings and settings.get(PUBLIC_ADDRESS) != remote.installed.settings[AGENT].get(
+                PUBLIC_ADDRESS
+            ):
+                await fleet.run_on(remote, partial(self.changes.apply, settings={AGENT: settings}))
+        await mesh.join_agents([each for each in fleet.working if AGENT in _missing_roles(each)])
+        return await mesh.check_paths()
 
     def _label_patch(self, remote: RemoteHost, node: core.Node) -> dict[str, object] | None:
         """Returns the merge patch for a node's restricted labels, or None if they need no change."""
@@ -243,10 +278,26 @@ class Launch:
         if patch:
             await cluster.run("patch", "node", remote.name, "--type=merge", f"--patch={json.dumps(patch)}")
 
+    async def _label_as_master(self, remote: RemoteHost) -> None:
+        """Gives a master's node the control plane's label, once.
+
+        The masters do that themselves only for an agent that connects after its master has joined, and not
+        through NAT.
+        """
+        node = await self.fleet.cluster.get_node(remote.name)
+        if node is not None and not is_marked_as_master(node):
+            metadata = {
+                "labels": {CONTROL_PLANE_LABEL: ""},
+                "annotations": {CONTROL_PLANE_LABEL_ADDED: "true"},
+            }
+            patch = json.dumps({"metadata": metadata})
+            await self.fleet.cluster.run("patch", "node", remote.name, "--type=merge", f"--patch={patch}")
+
     async def prepare(self, remote: RemoteHost) -> None:
         """Installs a release on a new host, and starts a stopped master.
 
-        It also installs HAProxy if needed, with which a node serves Ingresses and Gateways.
+        It also installs HAProxy if needed, with which a node serves Ingresses and Gateways, and
+        wireguard-go.
         """
         if not remote.installed.release or not any(map(remote.installed.has_joined, ROLES)):
             release = await copy_release(self.bundles, remote)
@@ -257,6 +308,9 @@ class Launch:
             if len(self.fleet.remotes) > 1:
                 remote.show_step("waits for its turn")
         await ensure_haproxy(self.bundles, remote)
+        if self._survey.needs_mesh or remote.facts.is_in_mesh:
+            await ensure_wireguard(self.bundles, remote)
+        await remote.record_addresses()
         if MASTER in await _stopped_roles(remote) and not remote.has_moved:
             await self.start(remote, MASTER, remote.desired_settings(MASTER))
 
@@ -319,6 +373,8 @@ class Launch:
             await self.fleet.cluster.wait_until_in_cluster(remote.name, role)
         if AGENT in remote.installed.roles:
             await self._label_node(remote)
+            if self._survey.may_need_mesh and MASTER in remote.installed.roles:
+                await self._label_as_master(remote)
             await adopt_kept_volumes(self.fleet.cluster, remote)
         remote.show_step(f"ready: {' and '.join(remote.installed.roles)}, {remote.installed.release}")
 

@@ -19,6 +19,7 @@ from orchestra.base.records import dataclass
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.labels import agent_flags
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS, MASTER, ROLES
+from orchestra.objects.network.sites import parse_endpoint
 
 # The flags of each role that an inventory may not set, because the fleet sets them or relies on their
 # default.
@@ -30,11 +31,28 @@ MANAGED_FLAGS: Final = {
 
 # The master's flag that makes it follow changes of its machine's address. `orchestra install` sets it.
 FOLLOW_ADDRESS: Final = "follow-address"
+# The agent's flag with the address at which other sites reach its machine.
+PUBLIC_ADDRESS: Final = "public-address"
 # Where programs on a master's machine reach that master.
 LOCAL_MASTER: Final = f"127.0.0.1:{API_PORT}"
 
 # The values of one role's flags, by the flags' names.
 Settings = Mapping[str, object]
+
+
+class Place(NamedTuple):
+    """How a host is connected to the others, as `sites/topology.py` has found. The default is one LAN."""
+
+    # Hosts with the same number reach each other without NAT.
+    site: int = 0
+    # The public address that NAT maps to the machine, unless the inventory gives one.
+    detected_address: str = ""
+    # The public address that the host's master advertises. With "", other sites reach it through the mesh.
+    master_address: str = ""
+    # Whether other sites reach the host's WireGuard port.
+    is_hub: bool = False
+    # Whether the host's private network overlaps that of another site.
+    overlaps: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +66,10 @@ class Installation:
     fallback: str = ""
     # The content of each installed role's configuration file, by role.
     settings: Mapping[str, Settings] = field(default_factory=dict)
+    # The `Place.detected_address` with which the host was last configured.
+    detected_address: str = ""
+    # The host's address in the mesh between sites, if its master advertises that one. Otherwise "".
+    mesh_address: str = ""
 
     @property
     def roles(self) -> tuple[str, ...]:
@@ -131,11 +153,11 @@ def merge_hosts(
 
 
 def _shared_settings(settings: Sequence[Settings]) -> Settings:
-    """Returns the flags that have the same value in all the settings, except `labels` (node labels)."""
+    """Returns the flags that have the same value in all the settings, except those about one machine."""
     return {
         flag: value
         for flag, value in settings[0].items()
-        if flag != "labels" and all(each.get(flag) == value for each in settings)
+        if flag not in ("labels", PUBLIC_ADDRESS) and all(each.get(flag) == value for each in settings)
     }
 
 
@@ -185,6 +207,33 @@ def settings_of(role: str, host: InventoryHost, address: str) -> Settings:
         "peer-listen": host_port(wildcard_address, PEER_PORT),
         **host.master,
     }
+
+
+def public_ip(agent_settings: Settings) -> str:
+    """Returns the IP address in an agent's --public-address, or "" if it has none."""
+    try:
+        return host_and_port(parse_endpoint(str(agent_settings.get(PUBLIC_ADDRESS, ""))))[0]
+    except ValueError:
+        return ""
+
+
+def settings_across_sites(role: str, host: InventoryHost, address: str, installed: Installation) -> Settings:
+    """Returns `settings_of`, with what follows from the addresses that the fleet has recorded on the host."""
+    if installed.detected_address:
+        host = replace(host, agent={PUBLIC_ADDRESS: installed.detected_address, **host.agent})
+    settings = dict(settings_of(role, host, address))
+    if role == AGENT:
+        return settings
+    if installed.mesh_address:
+        # The address exists only while the mesh is up, and never changes.
+        settings.pop(FOLLOW_ADDRESS, None)
+    public = public_ip(host.agent)
+    if public and public != address:
+        # kubectl verifies a master by the address that it has dialled.
+        names = settings.get("tls-san") or []
+        given = names if isinstance(names, list) else str(names).split(",")
+        settings["tls-san"] = list(dict.fromkeys([*given, public]))
+    return settings
 
 
 def context_server(addresses: Mapping[str, str], local_name: str) -> str:

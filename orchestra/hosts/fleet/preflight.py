@@ -38,6 +38,7 @@ from orchestra.hosts.fleet.bundles.platform import format_version
 from orchestra.hosts.fleet.bundles.pythons import OLDEST_PYTHON, can_download_python
 from orchestra.hosts.fleet.bundles.releases import CURRENT
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
+from orchestra.hosts.fleet.plans import Place
 from orchestra.hosts.fleet.ssh.shell import RemoteShell
 from orchestra.hosts.services.layout import AGENT, INSTALL_DIR, MASTER
 from orchestra.objects.findings.finding import Finding, worst_first
@@ -62,6 +63,7 @@ class CandidateHost:
     roles: frozenset[str]
     # The roles whose daemons are installed on the host already.
     installed: frozenset[str] = frozenset()
+    place: Place = Place()
 
 
 def _flags(entry: InventoryHost) -> dict[str, Mapping[str, object]]:
@@ -91,6 +93,8 @@ async def examine_hosts(candidates: Sequence[CandidateHost]) -> list[list[Findin
             each.address,
             each.facts,
             MachinePurpose(each.roles, each.installed, _flags(each.entry)),
+            each.place.site,
+            each.place.master_address,
         )
         for each in candidates
     ]
@@ -200,8 +204,8 @@ class _PortTest:
 
     async def _dial(self, index: int, paths: Sequence[ProbePath]) -> None:
         targets = [
-            (port.protocol, self._hosts[target].address, port.number, f"{self._token}-{target}")
-            for _, target, port in paths
+            (path.port.protocol, path.address(self._hosts), path.port.number, f"{self._token}-{path.target}")
+            for path in paths
         ]
         self._outcomes.update(zip(paths, await self._run_probe(index, "dial", targets) or (), strict=False))
 
@@ -222,17 +226,29 @@ class _PortTest:
         Returns None if the host cannot run it, because one such host must not hide the others' problems.
         """
         candidate = self._candidates[index]
-        has_python = candidate.facts.python_version >= _PROBE_PYTHON_MIN
-        if not (has_python or candidate.installed):
-            self._untested[index] = "the test needs Python on the host"
-            return None
-        # Without a usable Python, use the one that came with Orchestra. CURRENT is the path of the installed
-        # release on the host.
-        python = candidate.facts.python if has_python else f"{CURRENT}/bin/python"
-        command = (python, "-IS", "-", step, f"{self._token}-{index}", json.dumps(step_input))
         try:
-            result = await candidate.shell.run('exec "$@"', *command, stdin=inspect.getsource(probe).encode())
-            return json.loads(result.out.strip().rpartition("\n")[2])
-        except (OrchestraError, ValueError) as error:
+            token = f"{self._token}-{index}"
+            return await run_probe(
+                candidate.shell, candidate.facts, bool(candidate.installed), step, token, step_input
+            )
+        except OrchestraError as error:
             self._untested.setdefault(index, str(error))
             return None
+
+
+async def run_probe(
+    shell: RemoteShell, facts: MachineFacts, is_installed: bool, step: str, token: str, step_input: object
+) -> object:
+    """Runs one step of `probe.py` on a host, and returns its parsed result. Raises: OrchestraError."""
+    has_python = facts.python_version >= _PROBE_PYTHON_MIN
+    if not (has_python or is_installed):
+        raise OrchestraError("the test needs Python on the host")
+    # Without a usable Python, use the one that came with Orchestra. CURRENT is the path of the installed
+    # release on the host.
+    python = facts.python if has_python else f"{CURRENT}/bin/python"
+    command = (python, "-IS", "-", step, token, json.dumps(step_input))
+    result = await shell.run('exec "$@"', *command, stdin=inspect.getsource(probe).encode())
+    try:
+        return json.loads(result.out.strip().rpartition("\n")[2])
+    except ValueError as error:
+        raise OrchestraError(str(error)) from None

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
-from orchestra.hosts.fleet.plans import MANAGED_FLAGS, Installation, Settings
+from orchestra.hosts.fleet.plans import MANAGED_FLAGS, PUBLIC_ADDRESS, Installation, Settings
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS, MASTER
 
 
@@ -49,6 +49,10 @@ def with_installed_settings(host: InventoryHost, installed: Installation) -> Inv
     """
     settings = installed.settings
     address = str(settings.get(AGENT, {}).get("address", ""))
+    if AGENT in settings and installed.detected_address:
+        # The fleet has detected that address, and follows its changes.
+        flags = {flag: value for flag, value in settings[AGENT].items() if flag != PUBLIC_ADDRESS}
+        settings = {**settings, AGENT: flags}
     return replace(
         host,
         address=host.address or address,

@@ -20,13 +20,23 @@ from orchestra.base.addresses import API_PORT
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 from orchestra.hosts.doctor.facts import MachineFacts
+from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.fleet import preflight
 from orchestra.hosts.fleet.bundles.releases import CURRENT, PROGRAM, ROOT
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
-from orchestra.hosts.fleet.plans import Installation, Settings, settings_of
+from orchestra.hosts.fleet.labels import labels_of
+from orchestra.hosts.fleet.plans import (
+    FOLLOW_ADDRESS,
+    Installation,
+    Place,
+    Settings,
+    public_ip,
+    settings_across_sites,
+)
 from orchestra.hosts.fleet.progress import FleetProgress
 from orchestra.hosts.fleet.ssh.shell import CommandFailed, RemoteShell, ScriptResult, Unreachable
-from orchestra.hosts.services.layout import MASTER, ROLES, ServiceLayout
+from orchestra.hosts.services.layout import AGENT, MASTER, ROLES, ServiceLayout
+from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.objects.syntax.documents import read_value
 from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_writer import yaml_text
@@ -34,6 +44,8 @@ from orchestra.objects.syntax.yaml_writer import yaml_text
 # This file exists on a host from the start of an upgrade or reconfiguration until the restarted services are
 # healthy. It names the release to roll back to.
 _FALLBACK_FILE: Final = f"{ROOT}/fallback"
+# Has `Installation.detected_address`, a comma, and `Installation.mesh_address`. One LAN needs no such file.
+ADDRESSES_FILE: Final = f"{ROOT}/addresses"
 # For each path, prints the link's target or the file's content, or nothing if it is missing, and then a NUL.
 _READ_SCRIPT: Final = r"""
 for path; do
@@ -98,6 +110,8 @@ class RemoteHost:
     # on it. Both are empty until `inspect` has run.
     facts: MachineFacts = field(default_factory=MachineFacts)
     installed: Installation = field(default_factory=Installation)
+    # How the host is connected to the others. Only `fleet up` and `fleet add` find that out.
+    place: Place = Place()
     # Why the `orchestra fleet` command has given up on this host, or "" if it has not.
     failure: str = ""
     # Whether the host is uninstalled except for its releases, which `removal.finish` deletes.
@@ -114,37 +128,95 @@ class RemoteHost:
         return self.host.name or self.display_name
 
     @property
-    def address(self) -> str:
-        """The address at which the other hosts reach this one.
+    def own_address(self) -> str:
+        """The address at which the hosts of its own site reach this one.
 
         It is the first of these that is known:
 
         1. The address in the host's inventory entry.
         2. The address that the host's master is configured to advertise (`installed.address`). It is skipped
-           if it is certainly not the machine's any more, for example after DHCP has assigned another.
+           if it is certainly not the machine's any more, for example after DHCP has assigned another, or if
+           it is meant for other sites.
         3. The address that `inspect` has detected on the machine (`facts.address`).
         """
-        advertised = "" if self.facts.lacks_address(self.installed.address) else self.installed.address
+        advertised = self.installed.address
+        for_other_sites = (self.installed.mesh_address, self.public_ip, self._installed_public_ip)
+        if self.facts.lacks_address(advertised) or advertised in for_other_sites:
+            advertised = ""
         return self.host.address or advertised or self.facts.address
 
     @property
-    def has_moved(self) -> bool:
-        """Whether the host's master advertises an IP address that the machine no longer has.
+    def address(self) -> str:
+        """The address that the host's master is to advertise."""
+        installed = self.installed
+        if installed.mesh_address:
+            return installed.mesh_address
+        is_public = installed.address and installed.address in (self.public_ip, self._installed_public_ip)
+        kept = self.public_ip if is_public else ""
+        return self.host.address or self.place.master_address or kept or self.own_address
 
-        It is false for a master that has not joined the cluster yet.
+    @property
+    def public_ip(self) -> str:
+        """The public IP address that NAT maps to the machine, or "" if none is known."""
+        return public_ip(self.host.agent) or self.installed.detected_address
+
+    @property
+    def _installed_public_ip(self) -> str:
+        return public_ip(self.installed.settings.get(AGENT, {}))
+
+    @property
+    def is_member(self) -> bool:
+        """Whether the host's agent takes part in a mesh between sites, if the cluster has one."""
+        return MachinePurpose(self.host.roles, flags={AGENT: self.host.agent}).has_pod_network
+
+    @property
+    def site_label(self) -> str:
+        """The site that the inventory gives the host, or ""."""
+        return labels_of(self.host).get(SITE_LABEL, "")
+
+    @property
+    def has_moved(self) -> bool:
+        """Whether the host's master advertises an IP address at which the other hosts cannot reach it.
+
+        The machine has lost that address, has another public one, or has to be reached through the mesh. It
+        is false for a master that has not joined the cluster yet.
         """
-        former = self.installed.address
+        installed = self.installed
+        former = installed.address
+        is_outdated = self.facts.lacks_address(former) or former == self._installed_public_ip
         return (
-            self.installed.has_joined(MASTER) and self.facts.lacks_address(former) and former != self.address
+            installed.has_joined(MASTER)
+            and former != self.address
+            and (is_outdated or bool(installed.mesh_address))
         )
 
     def desired_settings(self, role: str) -> Settings:
         """Returns the settings that the inventory gives one of the host's roles."""
-        return settings_of(role, self.host, self.address)
+        return settings_across_sites(role, self.host, self.address, self.installed)
 
-    def desired_address_settings(self) -> Settings:
-        """Returns those of the master's desired settings that contain the host's address."""
-        return {flag: self.desired_settings(MASTER)[flag] for flag in ("listen", "advertise", "peer-listen")}
+    def moved_master_settings(self) -> Settings:
+        """Returns the master's installed settings, with only the changes that its new address needs."""
+        desired = self.desired_settings(MASTER)
+        settings = {**self.installed.settings[MASTER]}
+        settings.update((flag, desired[flag]) for flag in ("listen", "advertise", "peer-listen"))
+        if self.installed.mesh_address:
+            settings.pop(FOLLOW_ADDRESS, None)
+        return settings
+
+    async def record_addresses(self, mesh_address: str = "") -> None:
+        """Records the detected public address on the host, and the master's mesh address if one is given.
+
+        Later commands, also from other computers, can then tell these addresses from the machine's own.
+        """
+        before = self.installed
+        after = replace(
+            before,
+            detected_address=self.place.detected_address,
+            mesh_address=mesh_address or before.mesh_address,
+        )
+        if after != before:
+            await self.write_file(ADDRESSES_FILE, f"{after.detected_address},{after.mesh_address}")
+            self.installed = after
 
     def show_step(self, text: str) -> None:
         """Shows the step that this host is at."""
@@ -160,13 +232,16 @@ class RemoteHost:
         If the inventory entry `host` has no name or no roles, they are taken from the machine too.
         """
         self.facts = await preflight.gather_facts(self.shell, self.host)
-        result = await self.shell.run(_READ_SCRIPT, CURRENT, _FALLBACK_FILE, *map(settings_path, ROLES))
+        result = await self.shell.run(
+            _READ_SCRIPT, CURRENT, _FALLBACK_FILE, ADDRESSES_FILE, *map(settings_path, ROLES)
+        )
         texts = result.out.split("\0")
         release, fallback = (basename(text.strip()) for text in texts[:2])
         settings = {
-            role: _parse_settings(role, text) for role, text in zip(ROLES, texts[2:], strict=False) if text
+            role: _parse_settings(role, text) for role, text in zip(ROLES, texts[3:], strict=False) if text
         }
-        self.installed = Installation(release, fallback, settings)
+        detected_address, _, mesh_address = texts[2].strip().partition(",")
+        self.installed = Installation(release, fallback, settings, detected_address, mesh_address)
         name = self.host.name or self.installed.name or self.facts.hostname.split(".")[0].lower()
         self.host = replace(self.host, name=name, roles=self.host.roles or frozenset(settings))
 

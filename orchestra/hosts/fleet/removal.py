@@ -16,7 +16,7 @@ from orchestra.hosts.fleet.cluster_client import SshClusterClient
 from orchestra.hosts.fleet.kept_projects import DataObject
 from orchestra.hosts.fleet.kept_volumes import MANIFEST_NAME, KeptVolume, record_kept_volumes
 from orchestra.hosts.fleet.plans import Installation
-from orchestra.hosts.fleet.remote import RemoteHost, settings_path
+from orchestra.hosts.fleet.remote import ADDRESSES_FILE, RemoteHost, settings_path
 from orchestra.hosts.services.layout import ACCOUNTS_FILE, AGENT, DATA_DIRS, MASTER
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.volumes import VOLUMES_FOLDER, node_of
@@ -149,8 +149,8 @@ async def uninstall(
         # The file ending in .new is left over if a write of the settings was interrupted.
         await shell.run('rm -f "$1" "$1.new"', settings_path(role))
         folders.append(folder)
-    # An unfinished restore from a backup leaves its copy of the backup in this folder.
-    await shell.run('rm -rf "$1"', restoring.RESTORE_FOLDER)
+    # An unfinished restore from a backup leaves its copy of the backup in RESTORE_FOLDER.
+    await shell.run('rm -rf "$@"', restoring.RESTORE_FOLDER, ADDRESSES_FILE)
     # An upgrade records on the host which release to roll back to. Clear any leftover record.
     await remote.set_fallback(release="")
     # Delete all installed versions of Orchestra, and note that the host now has nothing installed.

@@ -31,6 +31,7 @@ from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import context_server, merge_hosts, target_and_port
 from orchestra.hosts.fleet.recognizing import find_moved_hosts, with_installed_settings, with_ssh_target
 from orchestra.hosts.fleet.remote import RemoteHost
+from orchestra.hosts.fleet.sites.contexts import context_addresses
 from orchestra.hosts.services.layout import MASTER
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.syntax.documents import read_value
@@ -206,9 +207,11 @@ class SavedFleet:
             context = Context(server="", namespace=context.namespace, token=token)
         # The members are the masters, and `address` is each one's API address.
         addresses = {name: each.address for name, each in (await cluster.get_members()).items()}
-        server = context_server(
-            addresses, next((each.name for each in fleet.remotes if each.host.is_local), "")
-        )
+        local_name = next((each.name for each in fleet.remotes if each.host.is_local), "")
+        if any(each.facts.is_in_mesh or each.place.site for each in fleet.remotes):
+            server = ",".join(await context_addresses(fleet, addresses, local_name))
+        else:
+            server = context_server(addresses, local_name)
         config = load_config()
         contexts = {**config.contexts, self.name: context._replace(server=server, authorities=authorities)}
         save_config(config._replace(current=self.name if use else config.current, contexts=contexts))

@@ -95,7 +95,8 @@ class Installer:
             await joining.check_same_cluster(self._machine, self._join)
             roles.add(AGENT)
             try:
-                roles.add(await joining.role_of_token(self._join))
+                if not joining.is_invited(self._machine):
+                    roles.add(await joining.role_of_token(self._join))
             except Unauthorized as error:
                 # The command may be repeated after the token has expired.
                 if not installed.roles:

@@ -28,7 +28,7 @@ from orchestra.security.pki.keys import compressed_point
 from orchestra_agent.masters.identity.files import IdentityFiles
 from orchestra_agent.masters.identity.join_messages import JoinArguments, JoinExitCode
 from orchestra_agent.masters.identity.node_identity import run_join_process
-from orchestra_agent.node.data_dir import DATA_DIR_MODE
+from orchestra_agent.node.data_dir import DATA_DIR_MODE, MESH_FOLDER, MESH_INVITATION_FILE
 
 # How long a call waits for a master to answer.
 _CALL_SECONDS: Final = 10.0
@@ -54,7 +54,8 @@ async def role_of_token(join: JoinString) -> str:
     except ApiError as error:
         raise OrchestraError(
             f"cannot reach the cluster at {masters}: check the network and the firewall there, or get a new "
-            f"join string if its address has changed ({error})"
+            "join string if its address has changed. If the masters are behind NAT, this machine needs an "
+            f"invitation first: see `orchestra mesh request --help` ({error})"
         ) from error
     raise AssertionError("a master has accepted an empty key")
 
@@ -62,6 +63,11 @@ async def role_of_token(join: JoinString) -> str:
 def _data_dir(machine: RemoteHost) -> Path:
     settings = machine.installed.settings.get(AGENT) or machine.desired_settings(AGENT)
     return Path(str(settings.get("data-dir", DATA_DIRS[AGENT])))
+
+
+def is_invited(machine: RemoteHost) -> bool:
+    """Whether the machine has accepted an invitation to the mesh. Only its agent can reach a master then."""
+    return (_data_dir(machine) / MESH_FOLDER / MESH_INVITATION_FILE).exists()
 
 
 def _identity(machine: RemoteHost) -> IdentityFiles:
@@ -124,7 +130,7 @@ async def start_node(launch: Launch, machine: RemoteHost, join: JoinString | Non
     only if its own credentials were revoked.
     """
     settings = machine.desired_settings(AGENT)
-    if join and _identity(machine).load_state().name != machine.name:
+    if join and _identity(machine).load_state().name != machine.name and not is_invited(machine):
         await _get_certificate(machine, join)
     await launch.start(machine, AGENT, {**settings, "join": join.text()} if join else settings)
     await wait_until_node_is_ready(machine, join)

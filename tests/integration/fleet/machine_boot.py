@@ -29,6 +29,9 @@ def mount_devices() -> None:
     for name, numbers in DEVICES.items():
         os.mknod(f"root/dev/{name}", stat.S_IFCHR, os.makedev(*numbers))
         os.chmod(f"root/dev/{name}", 0o666)
+    # For wireguard-go.
+    os.mkdir("root/dev/net")
+    os.mknod("root/dev/net/tun", stat.S_IFCHR | 0o600, os.makedev(10, 200))
     for name, target in LINKS.items():
         os.symlink(target, f"root/dev/{name}")
     mount("devpts", "root/dev/pts", "newinstance,ptmxmode=666")

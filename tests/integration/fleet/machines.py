@@ -17,7 +17,7 @@ import uuid
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from signal import SIGKILL, pidfd_send_signal
-from typing import Self
+from typing import NamedTuple, Protocol, Self
 
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.runtime.spawner.control_groups import cgroupfs
@@ -63,9 +63,33 @@ def _within(groups: list[str]) -> list[str]:
     return ["sh", "-ec", f'{joins}exec "$@"', "sh", *_CONFINED]
 
 
-class _Machine:
-    def __init__(self, folder: Path, switch: int, lan: int, number: int) -> None:
-        self._folder, self._switch, self._lan, self._number = folder, switch, lan, number
+class Cable(Protocol):
+    def plug(self) -> None:
+        """Gives this thread's network the device eth0, an address and a default route."""
+
+    def unplug(self) -> None:
+        """Deletes that device."""
+
+
+class _LanCable(NamedTuple):
+    switch: int
+    port: str
+    lan: int
+    number: int
+
+    def plug(self) -> None:
+        _plug(self.switch, self.port, "eth0", self.lan, self.number)
+        _ip(f"route add default via 192.168.{self.lan}.1")
+
+    def unplug(self) -> None:
+        with netns.entered(self.switch):
+            _ip(f"link delete {self.port}")
+
+
+class Machine:
+    def __init__(self, folder: Path, cable: Cable) -> None:
+        self._folder = folder
+        self._cable = cable
         self._power = threading.RLock()
         # Undoes the boot. None while the machine is off.
         self._running: ExitStack | None = None
@@ -113,8 +137,7 @@ class _Machine:
         command += ["-P", machine_boot.__file__, str(folder), *map("=".join, self._groups.items())]
         with netns.entered(None), (folder / "console.log").open("a") as console:
             undo.callback(os.close, netns.open_current())
-            _plug(self._switch, folder.name, "eth0", self._lan, self._number)
-            _ip(f"route add default via 192.168.{self._lan}.1")
+            self._cable.plug()
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": console}
             process = subprocess.Popen(command, env=_ENVIRONMENT, text=True, start_new_session=True, **pipes)
         undo.enter_context(process)
@@ -135,8 +158,7 @@ class _Machine:
 
     def _cut_power(self, init: int) -> None:
         # The cable first: a machine that loses power closes no connection.
-        with netns.entered(self._switch):
-            _ip(f"link delete {self._folder.name}")
+        self._cable.unplug()
         # A machine that has shut itself down has no process left.
         with suppress(ProcessLookupError, FileNotFoundError):
             cpu_time.count_doomed(Path(f"/proc/{self._pid}/root/proc"))
@@ -189,7 +211,7 @@ class Machines:
         self._folder = folder.resolve() / "machines"
         self._lan = next(_LANS)
         self._numbers = {f"pi{number}": 10 + number for number in range(1, count + 1)}
-        self._machines: dict[str, _Machine] = {}
+        self._machines: dict[str, Machine] = {}
         self.names = list(self._numbers)
         self.ssh_config = self._folder / "ssh_config"
         self.own_address = f"192.168.{self._lan}.1"
@@ -207,7 +229,9 @@ class Machines:
             _plug(switch, "test", f"lan{self._lan}", self._lan, 1)
             undo.callback(_ip, f"link delete lan{self._lan}")
             for name, number in self._numbers.items():
-                machine = self._machines[name] = _Machine(self._folder / name, switch, self._lan, number)
+                machine = self._machines[name] = Machine(
+                    self._folder / name, _LanCable(switch, name, self._lan, number)
+                )
                 undo.callback(machine.power_off)
                 machine.power_on()
             self._undo = undo.pop_all()
@@ -220,14 +244,20 @@ class Machines:
         folder, addresses = self._folder, {name: self.address(name) for name in self.names}
         authorized = machine_files.make_key(folder / "key")
         known = config = ""
-        for name, address in addresses.items():
-            known += f"{address} {machine_files.install(folder / name, name, addresses, authorized)}\n"
-            config += f"Host {name}\n  HostName {address}\n"
+        for name in self.names:
+            address, port = self._destination(name)
+            host = address if port == 22 else f"[{address}]:{port}"
+            known += f"{host} {machine_files.install(folder / name, name, addresses, authorized)}\n"
+            config += f"Host {name}\n  HostName {address}\n  Port {port}\n"
         (folder / "known_hosts").write_text(known)
         self.ssh_config.write_text(
             f'{config}Host *\n  User pi\n  IdentityFile "{folder}/key"\n  IdentityAgent none\n'
             f'  UserKnownHostsFile "{folder}/known_hosts"\n  GlobalKnownHostsFile /dev/null\n'
         )
+
+    def _destination(self, name: str) -> tuple[str, int]:
+        """The address and the port that ssh dials."""
+        return self.address(name), 22
 
     def address(self, name: str) -> str:
         return f"192.168.{self._lan}.{self._numbers[name]}"

@@ -54,6 +54,8 @@ _KEYS = {
     "ansible_extra_args": "ssh-options",
     "ansible_common_args": "ssh-options",
     **{f"orchestra_{key}": key for key in ("name", "address", "roles", "master", "agent", "labels")},
+    "orchestra_public_address": "public-address",
+    "orchestra_site": "site",
 }
 # Matches a section header of the INI format, such as [masters] or [masters:vars].
 _SECTION = re.compile(r"\[([^\s:\]]+)(?::(\w+))?\]\s*([#;].*)?")

@@ -43,7 +43,7 @@ from orchestra.objects.syntax.yaml_writer import yaml_text
 # "master" and "agent" hold command-line flags for the host's control plane process and for its node agent.
 # "labels" holds the labels of the host's Node. They are stored as the agent's flag --labels.
 _SHARED_KEYS = ("user", "port", "ssh-options", "master", "agent", "labels")
-_HOST_KEYS = ("name", "address", "roles", "connection", *_SHARED_KEYS)
+_HOST_KEYS = ("name", "address", "public-address", "site", "roles", "connection", *_SHARED_KEYS)
 # Matches a first line that begins a YAML document, as opposed to Ansible's INI format.
 _YAML_START = re.compile(r"---|\{|- |[^\s=]*[^\s=:]:(\s|$)")
 

@@ -27,6 +27,7 @@ from orchestra.hosts.fleet.inventory.hosts import (
 from orchestra.hosts.services.layout import ROLES
 from orchestra.objects import names
 from orchestra.objects.codec.suggestions import nearest
+from orchestra.objects.network.sites import SITE_LABEL, parse_endpoint
 from orchestra.objects.syntax.documents import read_documents
 from orchestra.objects.syntax.encodings import decode_text
 from orchestra.objects.syntax.tree import Budget, TreeNode, Unreadable
@@ -118,6 +119,7 @@ def with_setting(host: InventoryHost, key: str, node: TreeNode) -> InventoryHost
     - `master` and `agent`: the command-line flags of those two processes, by name.
     - `target`: the name or address that ssh connects to.
     - `address`: the one at which the other hosts reach this host. It has the same syntax as `target`.
+    - `public-address` and `site`: short forms of the agent's flag of that name, and of a node label.
     """
     match key:
         case "user":
@@ -128,6 +130,10 @@ def with_setting(host: InventoryHost, key: str, node: TreeNode) -> InventoryHost
             return replace(host, target=checked_target(text_of(node, key), node.line))
         case "address":
             return replace(host, address=checked_target(text_of(node, key), node.line))
+        case "public-address":
+            return replace(host, agent={**host.agent, key: _public_address(node)})
+        case "site":
+            return _with_labels(host, _checked_labels({SITE_LABEL: text_of(node, key)}, node))
         case "name":
             return replace(host, name=name_of(node))
         case "roles":
@@ -141,9 +147,7 @@ def with_setting(host: InventoryHost, key: str, node: TreeNode) -> InventoryHost
             # ssh uses the first value of an option, so the new ones go in front to override the others.
             return replace(host, ssh_options=(*_ssh_options(node), *host.ssh_options))
         case "labels":
-            old_labels = host.agent.get("labels", {})
-            assert isinstance(old_labels, dict)
-            return replace(host, agent={**host.agent, "labels": old_labels | _labels(node)})
+            return _with_labels(host, _labels(node))
         case "master":
             return replace(host, master={**host.master, **_flag_values(mapping_entries(node, key))})
         case "agent":
@@ -152,6 +156,23 @@ def with_setting(host: InventoryHost, key: str, node: TreeNode) -> InventoryHost
                 host = with_setting(host, "labels", flags.pop("labels"))
             return replace(host, agent={**host.agent, **_flag_values(flags)})
     raise KeyError(key)
+
+
+def _with_labels(host: InventoryHost, labels: Mapping[str, str]) -> InventoryHost:
+    old_labels = host.agent.get("labels", {})
+    assert isinstance(old_labels, dict)
+    return replace(host, agent={**host.agent, "labels": {**old_labels, **labels}})
+
+
+def _public_address(node: TreeNode) -> str:
+    text = text_of(node, "public-address")
+    try:
+        parse_endpoint(text)
+    except ValueError:
+        raise InventoryError(
+            node.line, f'"{text}" is not a public address: write an IP address, or IP:PORT'
+        ) from None
+    return text
 
 
 def _flag_values(flags: Mapping[str, TreeNode]) -> dict[str, object]:
@@ -202,6 +223,10 @@ def _labels(node: TreeNode) -> dict[str, str]:
         labels = {key: text_of(each, f'the label "{key}"') for key, each in node.members.items()}
     else:
         labels = dict(each.partition("=")[::2] for each in _list(node, "labels"))
+    return _checked_labels(labels, node)
+
+
+def _checked_labels(labels: dict[str, str], node: TreeNode) -> dict[str, str]:
     for key, value in labels.items():
         if problem := names.qualified_name(key) or names.label_value(value):
             raise InventoryError(node.line_at((key,)), f'the label "{key}={value}" is invalid: {problem}')

@@ -122,6 +122,8 @@ class _Connection:
         self._options += [*host.ssh_options, *_KEEPALIVE_OPTIONS, "-S", control_path]
         # The options that replace ssh's defaults for this host, or None before they have been determined.
         self._default_overrides: list[str] | None = None
+        # As `RemoteShell.destination`.
+        self.destination = (host.target, host.port or 22)
         self._control_master: SshProcess | None = None
         self._opening = asyncio.Lock()
 
@@ -179,13 +181,17 @@ class _Connection:
                 raise Unreachable(explain_ssh_failure(self._host, process.err.text()))
         finally:
             await process.close()
-        return [
-            _DEFAULT_OVERRIDES[line] for line in process.out.text().splitlines() if line in _DEFAULT_OVERRIDES
-        ]
+        lines = process.out.text().splitlines()
+        options = dict(line.partition(" ")[::2] for line in lines)
+        if "hostname" in options and options.get("port", "").isdecimal():
+            self.destination = (options["hostname"], int(options["port"]))
+        return [_DEFAULT_OVERRIDES[line] for line in lines if line in _DEFAULT_OVERRIDES]
 
 
 class _LocalConnection:
     """Takes the place of an SSH connection for the machine on which this process runs."""
+
+    destination = ("", 0)
 
     async def session(self, command: str) -> SshProcess:
         return await SshProcess.start_locally(command)
@@ -207,6 +213,11 @@ class RemoteShell:
         self._sessions = asyncio.Semaphore(_SESSIONS_MAX)
         # Held while passwords are tried.
         self._password_lock = asyncio.Lock()
+
+    @property
+    def destination(self) -> tuple[str, int]:
+        """The host name and the port that ssh dials, after its configuration. It is known after a login."""
+        return self._connection.destination
 
     async def run(
         self,

@@ -1,0 +1,62 @@
+"""Reads the state of a cluster's mesh for `orchestra fleet`, and finds the hosts whose paths do not work.
+
+The mesh is the WireGuard network between the sites. A "path" is how one member of the mesh reaches another.
+"""
+
+import json
+from collections import Counter
+from collections.abc import Collection
+from typing import TYPE_CHECKING, cast
+
+from orchestra.hosts.fleet.cluster_client import SshClusterClient
+from orchestra.hosts.fleet.ssh.shell import CommandFailed
+
+if TYPE_CHECKING:
+    from orchestra.objects.network.mesh_status import MeshData
+
+
+async def read_status(cluster: SshClusterClient) -> "MeshData":
+    """Returns the result of `orchestra mesh status`. Raises: OrchestraError."""
+    try:
+        printed = await cluster.run("mesh", "status", "-o", "json")
+    except CommandFailed as error:
+        # The command also fails if it has found a broken path.
+        printed = error.result.out
+        if not printed.startswith("{"):
+            raise
+    return cast("MeshData", json.loads(printed))
+
+
+def path_problems(status: "MeshData", names: Collection[str]) -> dict[str, str]:
+    """Returns why some of the named nodes are not connected with the others, by name.
+
+    A broken path is blamed on the end that has more broken paths, so that one blocked host does not make all
+    hosts fail. The result is empty if the cluster needs no mesh.
+    """
+    if not status["cidr"]:
+        return {}
+    members = {each["name"]: each for each in status["members"]}
+    problems = {}
+    for name in names:
+        member = members.get(name)
+        if member is None:
+            problems[name] = "it is no member of the mesh"
+        elif member["error"]:
+            problems[name] = f"WireGuard does not work: {member['error']}"
+        elif member["status"] != "Ready":
+            problems[name] = f"its status in the mesh is {member['status']}"
+    healthy = [name for name in names if name not in problems]
+    # The reason for each broken path, by its two ends.
+    broken = {}
+    for name in healthy:
+        paths = {path["member"]: path for path in members[name]["paths"]}
+        for other in healthy:
+            path = paths.get(other)
+            if other != name and (path is None or (path["carriesPods"] and path["kind"] == "none")):
+                reason = f": {path['problem']}" if path is not None and path["problem"] else ""
+                broken[name, other] = f"{name} has no path to {other}{reason}"
+    while broken:
+        ((worst, _),) = Counter(name for pair in broken for name in pair).most_common(1)
+        problems[worst] = next(text for pair, text in broken.items() if worst in pair)
+        broken = {pair: text for pair, text in broken.items() if worst not in pair}
+    return problems
