@@ -1,4 +1,4 @@
-"""HAProxy comes from a mirror of Debian's archive to machines that have none."""
+"""HAProxy and wireguard-go come from a mirror of Debian's archive to machines that have none."""
 
 import io
 import os
@@ -12,6 +12,7 @@ from aiohttp.test_utils import TestServer
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system import haproxy as finding
 from orchestra.base.system.portability import cpu_architecture
+from orchestra.base.system.wireguard import FLEET_PROGRAM
 from orchestra.hosts.debian.archive import DebianArchive
 from orchestra.hosts.debian.haproxy import HAPROXY
 from orchestra.hosts.fleet.bundles import releases
@@ -20,11 +21,12 @@ from orchestra.hosts.fleet.haproxy import ensure_haproxy
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.progress import FleetProgress
+from orchestra.hosts.fleet.sites.wireguard import ensure_wireguard
 from orchestra.hosts.fleet.ssh.shell import SshPool
 from orchestra.hosts.local.haproxy_provider import HAProxyProvider
 from tests.integration.fleet.debian_mirror import Mirror
 from tests.integration.fleet.machines import Machines
-from tests.needs import needs, needs_root
+from tests.needs import needs, needs_root, needs_sites
 from tests.waiting import until
 
 pytestmark = needs("haproxy", "ldd")
@@ -89,6 +91,30 @@ async def test_a_node_gets_haproxy_only_if_it_needs_one_and_gets_its_fixes(mirro
             assert run("ls /opt/orchestra/parts") == [newer]
             await releases.remove_all(remote.shell)
             assert "orchestra" not in run("ls /opt")
+
+
+@needs_sites
+async def test_a_node_without_wireguard_gets_wireguard_go(mirror, tmp_path):
+    with Machines(tmp_path, 1) as machines:
+        machines.run("pi1", "rm -f $(which -a wireguard-go wireguard)")
+        async with SshPool(str(machines.ssh_config)) as ssh:
+            host = InventoryHost("pi1", roles=frozenset(["agent"]))
+            fleet = FleetOperation([host], ssh, FleetProgress(io.StringIO()), 300)
+            await fleet.inspect()
+            (remote,) = fleet.remotes
+            remote.facts = replace(remote.facts, has_kernel_wireguard=False)
+            away = DebianArchive((tmp_path / "away").as_uri())
+            with pytest.raises(OrchestraError, match="gets no wireguard-go"):
+                await ensure_wireguard(BundleBuilder(cache=tmp_path / "cache", debian=away), remote)
+            await ensure_wireguard(BundleBuilder(cache=tmp_path / "cache", debian=mirror.archive), remote)
+            await releases.prune(remote.shell)
+            # The agent starts it with an empty environment, and expects the socket once it has returned.
+            machines.run("pi1", f"env -i {FLEET_PROGRAM} orchw1 && test -S /run/wireguard/orchw1.sock")
+            assert "Failed to create TUN" in machines.run("pi1", f"! env -i {FLEET_PROGRAM} a/b 2>&1")
+            machines.run("pi1", "ip link delete orchw1")
+            await until(lambda: machines.run("pi1", "ls /run/wireguard") == "")
+            await releases.remove_all(remote.shell)
+            assert "orchestra" not in machines.run("pi1", "ls /opt")
 
 
 async def test_a_mirror_is_asked_once_a_day_and_only_what_debian_has_signed_is_taken(mirror, tmp_path):

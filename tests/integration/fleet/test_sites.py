@@ -2,10 +2,13 @@
 
 import asyncio
 import json
+import sys
+from pathlib import Path
 
 import pytest
 
 from scripts.chaos_scenarios.network import CENTRE
+from scripts.programs import TOOLS
 from scripts.site_network.layout import CloudVm, Lan, PublicMachine
 from tests.integration.fleet.laptop import ROLLED_OUT, Laptop, Terminal, assert_bare
 from tests.integration.fleet.site_machines import LAPTOP, SiteMachines
@@ -156,3 +159,36 @@ async def test_sites_that_cannot_be_connected_are_refused_with_the_remedy(tmp_pa
         said = await laptop.type("for _ in $(seq 60); do orchestra fleet status || exit; sleep 1; done", 1)
         assert "pi2" in said
         assert "UDP" in await laptop.type("orchestra fleet up --timeout 20s", 1)
+
+
+@pytest.mark.exhaustive
+async def test_a_vm_joins_by_hand(tmp_path):
+    with SiteMachines(tmp_path, [CloudVm("vm"), Lan("home", ["pi1", LAPTOP])]) as machines:
+        laptop = Laptop(tmp_path, machines)
+        public = machines.network.public_address("vm")
+        orchestra = f"env XDG_CACHE_HOME={TOOLS}/laptops {Path(sys.executable).with_name('orchestra')}"
+        pi = Terminal(machines, "pi1")
+        vm = Terminal(machines, "vm")
+        pi.root(f"{orchestra} install")
+        request = vm.root(f"{orchestra} mesh request --public-address {public}").split()[0]
+        invitation = pi.root(f"orchestra mesh invite {request}").split()[0]
+        assert "is not for the keys" in vm.root(
+            f"{orchestra} mesh accept {invitation} --data-dir /var/tmp", 1
+        )
+        vm.root(f"{orchestra} mesh accept {invitation}")
+        join = pi.root("orchestra token create 2>/dev/null").strip()
+        vm.root(f"{orchestra} install --set agent.public-address={public} --join {join}")
+        await pi.until("orchestra mesh status && echo works", "works")
+
+        # A fleet takes both in as they are.
+        assert "starting" not in await laptop.type("orchestra fleet up pi1 root@vm")
+
+
+@pytest.mark.exhaustive
+async def test_a_pi_that_was_installed_alone_adds_a_vm(tmp_path):
+    with SiteMachines(tmp_path, [CloudVm("vm"), Lan("home", ["pi1", LAPTOP])]) as machines:
+        pi = Terminal(machines, "pi1")
+        pi.root(f"env XDG_CACHE_HOME={TOOLS}/laptops {Path(sys.executable).with_name('orchestra')} install")
+        pi.root(f"orchestra fleet add root@vm --ssh-config {machines.ssh_config}")
+        assert machines.network.public_address("vm") in pi.root("orchestra get nodes -o wide")
+        pi.root(f"orchestra fleet status --ssh-config {machines.ssh_config}")

@@ -7,6 +7,7 @@ import base64
 import ssl
 import tempfile
 import warnings
+import zlib
 from contextlib import suppress
 from pathlib import Path
 
@@ -30,6 +31,7 @@ from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.kinds import DEPLOYMENT, KINDS
 from orchestra.objects.manifests import load_documents
 from orchestra.objects.network import sites
+from orchestra.objects.network.invitations import parse_invitation, parse_request
 from orchestra.objects.network.ranges import ranges_of
 from orchestra.objects.selectors import parse_label_selector
 from orchestra.objects.syntax.yaml_writer import yaml_text
@@ -108,6 +110,16 @@ def uplinks(data):
         assert placement.Location.decode(location.encode()) == location
         assert all(sites.parse_endpoint(each) == each for each in endpoints_of(location))
         index.put(name, index.choose(name, location, Arrival(), "", ""), location)
+
+
+def invitations(data):
+    """As the text that a user pastes, and as the message inside it."""
+    packed = base64.urlsafe_b64encode(zlib.compress(data)).decode()
+    for text in (data.decode(errors="replace"), packed):
+        with suppress(UsageError):
+            parse_request(f"orchestra-request.{text}")
+        with suppress(UsageError):
+            parse_invitation(f"orchestra-invitation.{text}")
 
 
 def tokens(data):
@@ -354,6 +366,7 @@ TARGETS = {
                 b"site=a interface=fd00::5/64 public=192.0.2.7 endpoint=192.0.2.7:9",
             ],
         ),
+        (invitations, [b"\x0a\x02vm", b"eJzjYirLBQABbQDw"]),
         (loopback_files, [b'[130,[["a","b",7,1,{"80/TCP":18080},{"80/TCP":"why"}]]]']),
         (signing_requests, [base64.b64decode(signing_request("a").spec.request.split(b"-----")[2])]),
         (go_templates.go_templates, [text.encode() for text in go_templates.TEMPLATES]),

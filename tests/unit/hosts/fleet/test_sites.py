@@ -1,0 +1,196 @@
+"""The decisions of a fleet with several sites, on a model of NAT."""
+
+from dataclasses import replace
+from ipaddress import IPv4Network
+
+import pytest
+
+from orchestra.base.errors import UsageError
+from orchestra.hosts.doctor.between_hosts import ExaminedHost, between_hosts_findings, paths_to_probe
+from orchestra.hosts.doctor.facts import MachineFacts
+from orchestra.hosts.doctor.firewalls import find_dropping_chains
+from orchestra.hosts.doctor.purpose import WIREGUARD_PORT, MachinePurpose
+from orchestra.hosts.doctor.wireguard import implementation_findings, mesh_firewall_findings
+from orchestra.hosts.fleet import plans
+from orchestra.hosts.fleet.inventory.hosts import InventoryHost
+from orchestra.hosts.fleet.plans import Installation, Place
+from orchestra.hosts.fleet.recognizing import with_installed_settings
+from orchestra.hosts.fleet.remote import RemoteHost
+from orchestra.hosts.fleet.sites import topology
+from orchestra.hosts.fleet.sites.status import path_problems
+from orchestra.hosts.fleet.sites.topology import SurveyedHost
+from orchestra.objects.network import invitations
+from orchestra.objects.network.sites import is_public
+from orchestra.pb import mesh_v1_pb2 as mesh
+
+BOTH = frozenset(("master", "agent"))
+AGENT = frozenset(("agent",))
+PUBLIC = "203.0.113.5"
+
+
+def host(name, address, router, roles=BOTH, installed=frozenset(), **fields):
+    networks = (IPv4Network(f"{address}/24", strict=False),)
+    facts = MachineFacts(
+        address=address, addresses=frozenset([address]), networks=networks, router_mac=router
+    )
+    fields.setdefault("dialled_address", address)
+    return SurveyedHost(name, address, facts, MachinePurpose(roles, installed), **fields)
+
+
+VM = host("vm", "172.31.0.9", "cloud", dialled_address=PUBLIC)
+PI1 = host("pi1", "192.168.1.11", "home")
+PI2 = host("pi2", "192.168.1.12", "home")
+GARAGE = host("pi3", "192.168.1.11", "garage", AGENT, dialled_address="203.0.113.9", is_standard_port=False)
+
+
+def survey(*hosts, is_blocked=lambda probe: False, is_routed=False):
+    """Only PUBLIC leads to its host from outside. Returns the places, and the findings by host."""
+    lans = topology.group_by_lan(hosts)
+    answers = {}
+    for probe in topology.plan_probes(hosts, lans):
+        if is_public(probe.address):
+            seen = "198.51.100.1" if probe.address == PUBLIC else ""
+        else:
+            seen = hosts[probe.source].address if is_routed else ""
+        answers[probe] = "" if is_blocked(probe) else seen
+    places = topology.locate(hosts, lans, answers)
+    return places, {hosts[at].name: each for at, each in topology.site_findings(hosts, places, answers)}
+
+
+def test_one_lan_needs_no_probe_also_if_its_router_is_unknown():
+    assert topology.group_by_lan([PI1, PI2]) == [0, 0]
+    unknown = [
+        each._replace(facts=replace(each.facts, router_mac="", ssh_client="192.168.1.2"))
+        for each in (PI1, PI2)
+    ]
+    assert topology.group_by_lan(unknown) == [0, 0]
+    assert survey(PI1, PI2) == ([Place(), Place()], {})
+
+
+def test_routed_networks_are_one_site():
+    assert survey(PI1, host("nas", "10.0.0.5", "other"), is_routed=True) == ([Place(), Place()], {})
+
+
+def test_a_vm_behind_nat_gets_the_address_that_ssh_has_dialled():
+    places, findings = survey(PI1, VM, PI2)
+    assert (places, findings) == ([Place(0), Place(1, PUBLIC, PUBLIC, is_hub=True), Place(0)], {})
+    assert topology.needs_mesh([PI1, VM, PI2], places)
+
+
+def test_a_vm_that_cannot_reach_its_own_public_address_advertises_its_private_one():
+    places, findings = survey(VM, PI1, is_blocked=lambda probe: probe.source == probe.target)
+    assert (places[0], findings) == (Place(0, PUBLIC, is_hub=True), {})
+
+
+def test_a_forwarded_ssh_port_is_no_public_address_and_equal_addresses_overlap():
+    hosts = VM, PI1, GARAGE
+    places, findings = survey(*hosts)
+    assert (places[1:], findings) == ([Place(1, overlaps=True), Place(2, overlaps=True)], {})
+    examined = [
+        ExaminedHost(each.name, each.address, each.facts, each.purpose, place.site, place.master_address)
+        for each, place in zip(hosts, places, strict=True)
+    ]
+    assert list(between_hosts_findings(examined)) == []
+    assert {path.address(examined) for path in paths_to_probe(examined)} == {PUBLIC}
+
+
+@pytest.mark.parametrize("is_all_blocked", [False, True])
+def test_a_blocked_port_is_named(is_all_blocked):
+    _, findings = survey(VM, PI1, is_blocked=lambda probe: is_all_blocked or probe.port == WIREGUARD_PORT)
+    assert findings["vm"].is_fatal
+    assert f"pi1 cannot reach UDP port 7072 of vm at {PUBLIC}" in findings["vm"].problem
+
+
+def test_a_new_host_is_stopped_by_the_blocked_port_of_an_installed_one():
+    installed = VM._replace(purpose=MachinePurpose(BOTH, BOTH))
+    _, findings = survey(installed, PI1, is_blocked=lambda probe: True)
+    assert list(findings) == ["pi1"]
+
+
+def test_sites_without_any_public_address_are_refused():
+    _, findings = survey(PI1, GARAGE)
+    assert "2 sites (pi1; pi3), and none of them can be reached" in findings["pi1"].problem
+
+
+def test_a_master_without_an_agent_works_only_without_the_mesh():
+    only_master = MachinePurpose(frozenset(["master"]))
+    hosts = VM._replace(purpose=only_master), PI1._replace(purpose=MachinePurpose(AGENT))
+    places, findings = survey(*hosts)
+    assert (findings, topology.needs_mesh(hosts, places)) == ({}, False)
+    assert "give vm the role agent too" in survey(hosts[0], PI1)[1]["vm"].remedy
+    assert "give pi1 the role agent too" in survey(VM, PI1._replace(purpose=only_master))[1]["pi1"].remedy
+
+
+def test_the_number_of_probes_is_linear():
+    hosts = [
+        host(f"h{at}", f"10.0.{at}.5", "", AGENT, dialled_address=f"203.0.113.{at}") for at in range(200)
+    ]
+    assert len(topology.plan_probes(hosts, topology.group_by_lan(hosts))) < 40 * len(hosts)
+
+
+def remote(advertised, agent=None, **installed):
+    settings = {"master": {"advertise": f"{advertised}:7070"}, "agent": agent or {}}
+    entry = InventoryHost("a", name="a", roles=BOTH, master={plans.FOLLOW_ADDRESS: True})
+    return RemoteHost(entry, None, None, 1, PI1.facts, Installation(settings=settings, **installed))
+
+
+def test_a_master_keeps_its_mesh_address_while_the_mesh_is_down():
+    assert remote("192.168.1.11", mesh_address="10.95.0.2").has_moved
+    moved = remote("10.95.0.2", mesh_address="10.95.0.2")
+    assert (moved.has_moved, moved.address, moved.own_address) == (False, "10.95.0.2", "192.168.1.11")
+    assert plans.FOLLOW_ADDRESS not in moved.desired_settings("master")
+
+
+def test_a_master_follows_its_detected_public_address():
+    agent = {"public-address": PUBLIC}
+    same = remote(PUBLIC, agent, detected_address=PUBLIC)
+    assert (same.has_moved, same.desired_settings("agent")["public-address"]) == (False, PUBLIC)
+    assert with_installed_settings(InventoryHost("a"), same.installed).agent == {}
+    changed = remote(PUBLIC, agent, detected_address="203.0.113.6")
+    assert (changed.has_moved, changed.address) == (True, "203.0.113.6")
+
+
+def test_the_node_with_most_broken_paths_is_blamed():
+    names = ["a", "b", "c"]
+
+    def member(name):
+        paths = [
+            {"member": other, "kind": "none" if "c" in (name, other) else "nat", "carriesPods": True, "problem": "open it"}
+            for other in names
+        ]  # fmt: skip
+        return {"name": name, "status": "Ready", "error": "", "paths": paths}
+
+    status = {"cidr": "10.95.0.0/16", "members": list(map(member, names))}
+    assert path_problems(status, names) == {"c": "a has no path to c: open it"}
+    assert path_problems(status, ["a", "b", "d"]) == {"d": "it is no member of the mesh"}
+
+
+def test_the_machine_checks_know_wireguard():
+    def problems(has_wireguard_go=False, **facts):
+        return [
+            each.remedy
+            for each in implementation_findings(MachineFacts(**facts), has_wireguard_go=has_wireguard_go)
+        ]
+
+    assert problems(has_kernel_wireguard=True) == problems(True, has_tun=True) == []
+    assert "modprobe tun" in problems(True)[0]
+    assert "install -y wireguard-go" in problems(has_tun=True, programs=frozenset(["apt-get"]))[0]
+    rules = ["*filter", ":INPUT DROP [0:0]", "-A INPUT -j ufw-before-input"]
+    (closed,) = mesh_firewall_findings(MachineFacts(firewalls=find_dropping_chains([], rules)))
+    assert "ufw allow 7072/udp" in closed.remedy
+    opened = find_dropping_chains([], [*rules, "-A INPUT -p udp --dport 7072 -j ACCEPT"])
+    assert list(mesh_firewall_findings(MachineFacts(firewalls=opened))) == []
+
+
+def test_an_invitation_survives_line_breaks_and_not_damage():
+    message = mesh.Mesh(cidr="10.95.0.0/16", members=[mesh.Member(name="vm")])
+    text = invitations.invitation_text(message)
+    assert invitations.parse_invitation(f"{text[:30]}\r\n{text[30:]}\n") == message
+    with pytest.raises(UsageError, match="damaged"):
+        invitations.parse_invitation(text[:-3])
+    with pytest.raises(UsageError, match="damaged"):
+        invitations.parse_invitation(
+            invitations.invitation_text(mesh.Mesh(cidr="1" * 2 * invitations.BYTES_MAX))
+        )
+    with pytest.raises(UsageError, match="this is no request"):
+        invitations.parse_request(text)
