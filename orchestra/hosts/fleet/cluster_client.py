@@ -84,15 +84,25 @@ class SshClusterClient:
                     found = await master.run_orchestra(*arguments, stdin=stdin)
                 except Unreachable as error:
                     why = f"{master.display_name}: {error}"
-                except CommandFailed:
-                    # If this master is running, the error came from the API, and any other host would get it.
-                    if await master.pid(MASTER):
+                except CommandFailed as error:
+                    name = master.display_name
+                    if not await master.pid(MASTER):
+                        why = f"the master of {name} does not run: `orchestra fleet up` starts it"
+                    elif await self._is_cut_off(master, error):
+                        why = f"{name}: {error}"
+                    else:
+                        # The error came from the API, and any other host would get it.
                         raise
-                    why = f"the master of {master.display_name} does not run: `orchestra fleet up` starts it"
                 else:
                     self._preferred = master
                     return found.out
         raise OrchestraError(why)
+
+    async def _is_cut_off(self, master: RemoteHost, error: CommandFailed) -> bool:
+        """Whether a command has failed because the master's site has lost the majority of the masters."""
+        if not master.facts.is_in_mesh or len(self.master_hosts()) < 2 or error.result.out:
+            return False
+        return bool((await master.run_orchestra("get", "namespace", "default", check=False)).code)
 
     async def get_objects(self, kind: Kind[ObjectT], *arguments: str) -> list[ObjectT]:
         """Returns the objects of a kind that `orchestra get` lists, given its further arguments."""

@@ -17,6 +17,7 @@ from orchestra.hosts.fleet.kept_projects import DataObject
 from orchestra.hosts.fleet.kept_volumes import MANIFEST_NAME, KeptVolume, record_kept_volumes
 from orchestra.hosts.fleet.plans import Installation
 from orchestra.hosts.fleet.remote import ADDRESSES_FILE, RemoteHost, settings_path
+from orchestra.hosts.fleet.sites.status import pair_that_needs, read_status
 from orchestra.hosts.services.layout import ACCOUNTS_FILE, AGENT, DATA_DIRS, MASTER
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.volumes import VOLUMES_FOLDER, node_of
@@ -62,13 +63,20 @@ async def check_removable(cluster: SshClusterClient, remote: RemoteHost, *, forc
     """Raises OrchestraError if removing a host would break the masters' Raft quorum or lose a pod's data.
 
     It raises for the only master, for a master while another one is down, and, without `force`, for a node
-    that stores a bound PersistentVolume.
+    that stores a bound PersistentVolume or is the only relay between two sites.
     """
     masters = await cluster.get_members()
     if set(masters) == {remote.name}:
         raise OrchestraError("it is the last master: `orchestra fleet reset` ends the cluster")
     # This raises if the host has a master and another master is down.
     await cluster.check_may_stop(remote.name)
+    if remote.facts.is_in_mesh and not force:
+        pair = pair_that_needs(await read_status(cluster), relay=remote.name)
+        if pair is not None:
+            raise OrchestraError(
+                f"{pair[0]} and {pair[1]} reach each other only through it: add another host with a public "
+                "address first, or add --force"
+            )
     for volume in await cluster.get_objects(PERSISTENT_VOLUME):
         if node_of(volume) == remote.name and volume.status.phase == "Bound" and not force:
             claim = volume.spec.claimRef

@@ -182,6 +182,8 @@ def _is_needed(entries: Mapping[str, pb.StoredMember], facts: Facts) -> bool:
     all_sites |= {each.member.site for name, each in entries.items() if name not in facts.nodes}
     # A master may advertise the mesh address of a member that uses it as its InternalIP.
     is_in_use = any(each.is_invited or each.member.uses_mesh_address for each in entries.values())
+    # `orchestra fleet` moves a master there before the overlapping site joins, which may never happen.
+    is_in_use |= any(each.member.address in facts.masters for each in entries.values())
     return facts.encryption == sites.ALL or len(all_sites) > 1 or is_in_use
 
 

@@ -27,6 +27,22 @@ async def read_status(cluster: SshClusterClient) -> "MeshData":
     return cast("MeshData", json.loads(printed))
 
 
+def pair_that_needs(status: "MeshData", relay: str) -> tuple[str, str] | None:
+    """Returns two nodes that only this relay connects, if there are such nodes."""
+    direct = {
+        member["name"]: {
+            path["member"] for path in member["paths"] if path["kind"] not in ("none", "relayed")
+        }
+        for member in status["members"]
+    }
+    for member in status["members"]:
+        for path in member["paths"]:
+            relays = direct[member["name"]] & direct.get(path["member"], set())
+            if path["kind"] == "relayed" and path["carriesPods"] and relays == {relay}:
+                return member["name"], path["member"]
+    return None
+
+
 def path_problems(status: "MeshData", names: Collection[str]) -> dict[str, str]:
     """Returns why some of the named nodes are not connected with the others, by name.
 

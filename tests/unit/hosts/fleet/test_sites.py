@@ -17,7 +17,7 @@ from orchestra.hosts.fleet.plans import Installation, Place
 from orchestra.hosts.fleet.recognizing import with_installed_settings
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.sites import topology
-from orchestra.hosts.fleet.sites.status import path_problems
+from orchestra.hosts.fleet.sites.status import pair_that_needs, path_problems
 from orchestra.hosts.fleet.sites.topology import SurveyedHost
 from orchestra.objects.network import invitations
 from orchestra.objects.network.sites import is_public
@@ -163,6 +163,21 @@ def test_the_node_with_most_broken_paths_is_blamed():
     status = {"cidr": "10.95.0.0/16", "members": list(map(member, names))}
     assert path_problems(status, names) == {"c": "a has no path to c: open it"}
     assert path_problems(status, ["a", "b", "d"]) == {"d": "it is no member of the mesh"}
+
+
+def test_the_only_relay_between_two_sites_is_needed():
+    def member(name, **kinds):
+        paths = [
+            {"member": at, "kind": kind, "relay": "vm", "carriesPods": True} for at, kind in kinds.items()
+        ]
+        return {"name": name, "paths": paths}
+
+    for second_vm, needed in (("none", ("a", "b")), ("nat", None)):
+        members = [
+            member("a", b="relayed", vm="nat", vm2="nat"),
+            member("b", a="relayed", vm="nat", vm2=second_vm),
+        ]
+        assert pair_that_needs({"members": members}, "vm") == needed
 
 
 def test_the_machine_checks_know_wireguard():
