@@ -107,8 +107,8 @@ def share_an_image(cluster: SitesCluster) -> None:
     cluster.cli("image", "pull", "app:1", "--node=pi1")
     until(lambda: "app:1" in str(cluster.read("node", "pi1")["status"].get("images")))
     # Only the other node can supply the layer now.
-    for blob in (cluster.directory / "vm-master").rglob("*"):
-        if "blobs" in blob.parts and blob.is_file() and blob.stat().st_size >= 1 << 20:
+    for blob in (cluster.directory / "vm-master/registry/pieces").iterdir():
+        if blob.stat().st_size >= 1 << 20:
             blob.unlink()
             break
     else:
