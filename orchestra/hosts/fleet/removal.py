@@ -146,6 +146,9 @@ async def uninstall(
             kept = await record_kept_volumes(remote, data_objects)
             # This kills any remaining pods, and deletes all of the agent's data except persistent volumes.
             await remote.run_orchestra("agent", "--reset", f"--data-dir={folder}")
+            if remote.facts.is_in_mesh:
+                # wireguard-go has created this folder for its control socket.
+                await shell.run(_REMOVE_IF_EMPTY, "/var/run/wireguard")
             if delete_data:
                 await delete_volumes(remote, folder)
             for owner, path in kept:

@@ -120,4 +120,5 @@ class Terminal:
 
 
 def assert_bare(machines, *names):
-    assert {name: left for name in names or machines.names if (left := machines.traces(name))} == {}
+    traces = {name: left for name in names or machines.names if (left := machines.traces(name))}
+    assert traces == {}, traces
