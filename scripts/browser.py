@@ -25,12 +25,12 @@ _NO_GPU = ("--disable-gpu", "--disable-software-rasterizer")
 
 
 @asynccontextmanager
-async def chromium() -> AsyncIterator[Browser]:
-    """Yields a browser without a window. Raises: RuntimeError if the machine has none."""
+async def chromium(*flags: str) -> AsyncIterator[Browser]:
+    """Yields a browser without a window, with further flags. Raises: RuntimeError if the machine has none."""
     if (program := shutil.which(PROGRAM)) is None:
         raise RuntimeError(f"{PROGRAM} is missing ({how_to_get(PROGRAM)})")
     async with async_playwright() as playwright:
-        browser = await playwright.chromium.launch(executable_path=program, args=[*_FLAGS, *_NO_GPU])
+        browser = await playwright.chromium.launch(executable_path=program, args=[*_FLAGS, *_NO_GPU, *flags])
         try:
             yield browser
         finally:

@@ -15,7 +15,7 @@ class Command(NamedTuple):
     """A verb such as `get`, a group of subcommands such as `rollout`, or a subcommand.
 
     A group has `commands`. Any other command has either `run` or `run_standalone`, which return the exit
-    code.
+    code. A group may have `run` too, for a command line without a subcommand.
     """
 
     # The full name, such as "rollout status".

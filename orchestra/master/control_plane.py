@@ -34,7 +34,7 @@ from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.manager import ControllerGroup
 from orchestra.control.controllers.network.kubernetes_service import ApiEndpoints
-from orchestra.control.edge.loader import EdgeLoader
+from orchestra.control.edge.loader import EdgeLoader, no_sign_in_provider
 from orchestra.control.scheduling.scheduler import Scheduler
 from orchestra.master.leader_handover import transfer_when_unreachable
 from orchestra.objects.kinds import EVENT, POD, SERVICE_CIDR, ApiObject
@@ -290,6 +290,7 @@ class LeaderRunner:
     - `masters` returns the API addresses of all masters, which are sent to agents.
     - `api_endpoints` returns the addresses behind the Service `kubernetes`.
     - `authority` signs approved CertificateSigningRequests.
+    - `sign_in_provider` returns a text that identifies the provider with which browsers sign in, or "".
     - `leader_tasks` starts further tasks that only the leader runs.
     - `maintenance` starts node maintenance, such as reboots and the rebalancing of pods.
     - `cluster` returns the cluster id, which changes with each restore from a backup, or "" if there is none.
@@ -315,6 +316,7 @@ class LeaderRunner:
         masters: Callable[[], Sequence[str]] = lambda: (),
         api_endpoints: ApiEndpoints | None = None,
         authority: Authority | None = None,
+        sign_in_provider: Callable[[], Awaitable[str]] = no_sign_in_provider,
         leader_tasks: Callable[[Supervisor, Recorder], None] = lambda supervisor, recorder: None,
         maintenance: Callable[[ControlPlane, Supervisor], None] = lambda plane, supervisor: None,
         cluster: Callable[[], str] = lambda: "",
@@ -337,6 +339,7 @@ class LeaderRunner:
         self._masters = masters
         self._api_endpoints = api_endpoints
         self._authority = authority
+        self._sign_in_provider = sign_in_provider
         self._leader_tasks = leader_tasks
         self._maintenance = maintenance
         self._cluster = cluster
@@ -381,6 +384,7 @@ class LeaderRunner:
             self._api_endpoints,
             self._authority,
         )
+        plane.edge_loader.sign_in_provider = self._sign_in_provider
         try:
             async with Supervisor("control-plane", rng=self._objects.rng) as supervisor:
                 plane.start_caches(supervisor)

@@ -63,7 +63,7 @@ class HttpDispatcher:
 
     async def _open_dashboard(self) -> HttpHandler:
         module = await import_in_thread("orchestra.api.rest.dashboard.handler")
-        answer: HttpHandler = module.Dashboard(self._answer_rest, self._backend.gate).answer
+        answer: HttpHandler = module.Dashboard(self._answer_rest, self._backend.gate, self._objects).answer
         self._dashboard = answer
         return answer
 

@@ -105,6 +105,23 @@ sections:
         paths, or lead to its Services. `"*"` stands for all. On one of Traefik's objects, they are the namespaces
         whose Ingresses may use it together with its Secrets.
       see: how-to/ingress.md#several-namespaces
+    orchestra.dev/sign-in:
+      where: Ingress or HTTPRoute
+      by: you
+      means: >-
+        Who may use the application, after signing in through the cluster's OpenID Connect provider: a list such as
+        `group:family, user:ada@example.com`, or `any` for every user of the provider.
+      see: how-to/protected-applications.md
+    orchestra.dev/sign-in-ttl:
+      where: Ingress or HTTPRoute
+      by: you
+      means: How long a user stays signed in to the application, from `10m` to `720h`. The default is `12h`.
+      see: how-to/protected-applications.md#sessions
+    orchestra.dev/dashboard-url:
+      where: the Ingress `kube-system/orchestra-dashboard`
+      by: "`orchestra dashboard publish`"
+      means: The URL at which browsers reach the dashboard, as `https://HOST` or `https://HOST:PORT`.
+      see: how-to/dashboard.md#publishing-the-dashboard
     orchestra.dev/access-log:
       where: Ingress, HTTPRoute or GRPCRoute
       by: you

@@ -3,8 +3,8 @@
 The masters (control plane servers) serve the dashboard. The command asks a master for a browser session, and
 prints a link with a single-use code, which the browser exchanges for the session's bearer token. A browser
 does not trust the cluster's certificate authority (CA), so the link leads to a relay on 127.0.0.1, which this
-command runs and which connects to a ready master over TLS. With --url, the link leads to the user's own
-reverse proxy instead, and no relay is needed.
+command runs and which connects to a ready master over TLS. With --url, the link leads to the published
+dashboard (see `dashboard_publishing.py`) or to the user's own reverse proxy, and no relay is needed.
 
 The parameter `session` represents this run of the command, and is unrelated to the browser session. It has
 the parsed flags (`options`), the connection settings in effect (`settings`) and the API client. Its
@@ -26,6 +26,7 @@ from orchestra.cli.dashboard import HOST, OPEN_PATH, BrowserRelay, sign_in_link
 from orchestra.cli.flags import Flag
 from orchestra.cli.relay import marked_as_relay
 from orchestra.cli.session import Session
+from orchestra.cli.verbs import dashboard_publishing
 from orchestra.cli.verbs.master_addresses import reachable_master_addresses
 from orchestra.security.auth.model import UNSECURED
 
@@ -152,15 +153,17 @@ COMMANDS = (
             ),
             Flag(
                 "url",
-                "The dashboard's URL behind your reverse proxy. The command then only prints a sign-in link.",
+                "The URL of the published dashboard. The command then only prints a sign-in link.",
             ),
         ),
         """
         orchestra dashboard
         orchestra dashboard -n shop
-        # A link for a phone, which reaches the masters through a proxy
-        orchestra dashboard --url=https://cluster.example.com/dashboard/ --ttl=168h
+        # Serve it permanently under a host name, and print a link for a phone
+        orchestra dashboard publish dash.example.com
+        orchestra dashboard --url=https://dash.example.com --ttl=168h
         """,
         _dashboard,
+        commands=dashboard_publishing.COMMANDS,
     ),
 )

@@ -13,7 +13,7 @@ Terms from `routes_v1.proto`:
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from typing import Final, Generic, ParamSpec
 
 from orchestra.aio.time_slicing import iterate_time_sliced
@@ -63,8 +63,12 @@ def _encode_update(change: PieceChange) -> bytes:
 class Edge:
     """The route table and its delivery to the nodes. It lives until the master stops being the leader."""
 
-    def __init__(self, context: ControllerContext, feed: RouteFeed) -> None:
+    def __init__(
+        self, context: ControllerContext, feed: RouteFeed, sign_in_provider: Callable[[], Awaitable[str]]
+    ) -> None:
         self.context = context
+        # Returns a text that identifies the provider with which browsers sign in, or "" if there is none.
+        self.sign_in_provider = sign_in_provider
         # Connects the table to the agents' sessions, their gRPC streams to this master. Each session has an
         # outbox: its queue of updates.
         self._feed = feed
@@ -89,6 +93,7 @@ class Edge:
         self.proxies = Proxies(
             nodes, feed, self._selection_changed, self.front_status_changed, self.rejections_changed
         )
+        self.proxies.sign_in_support_changed = self._sign_in_support_changed
         self.secrets = TlsSecrets(context.informers.of(SECRET))
         # Writes the Services through which clients reach the fronts.
         self.front_services = FrontServices(context, self.proxies)
@@ -131,6 +136,14 @@ class Edge:
                 self._has_changes.clear()
                 self._is_flushed.set()
             await asyncio.sleep(0)
+
+    def why_proxy_is_outdated(self, source: str) -> str:
+        """Returns why the proxy of some node is too old for a source's rules, or "" if none is."""
+        return self.proxies.why_sign_in_is_unserved() if self.table.requires_sign_in(source) else ""
+
+    def _sign_in_support_changed(self) -> None:
+        for source in self.table.sign_in_sources():
+            self.rejections_changed(source)
 
     def _table_changed(self) -> None:
         self._has_changes.set()

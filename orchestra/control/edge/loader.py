@@ -8,7 +8,7 @@ parts share one `Edge`, which holds the table of all routes and sends its change
 """
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -47,6 +47,11 @@ PARTS: Final[Mapping[str, tuple[str, ...]]] = {
 }
 
 
+async def no_sign_in_provider() -> str:
+    """The `sign_in_provider` of a control plane without access control, as in a simulation."""
+    return ""
+
+
 class EdgeLoader:
     """Starts the parts on demand.
 
@@ -68,6 +73,8 @@ class EdgeLoader:
         context.informers.of(SECRET).subscribe(self._secret_changed)
         # The callback runs whenever a custom kind is added, replaced or removed.
         context.informers.follow_kinds(lambda kind: self._changed.set())
+        # See `Edge.sign_in_provider`. `master/control_plane.py` replaces it.
+        self.sign_in_provider: Callable[[], Awaitable[str]] = no_sign_in_provider
         # None until the first part starts.
         self.edge: Edge | None = None
         feed.completed.clear()
@@ -138,7 +145,7 @@ class EdgeLoader:
         needed = [name for name, resources in unstarted.items() if present.intersection(resources)]
         if needed and self.edge is None:
             self.edge = (await import_in_thread("orchestra.control.edge.context")).Edge(
-                self._context, self._feed
+                self._context, self._feed, self.sign_in_provider
             )
         if needed and len(unstarted) == len(PARTS) and self.edge is not None:
             # These are the first parts to start, so also start sending the route table's changes to `feed`.

@@ -21,7 +21,9 @@ from google.protobuf.message import DecodeError
 
 from orchestra.base.versions import orchestra_version_of
 from orchestra.control.agents.feeds.routes import RouteFeed
+from orchestra.objects.browser_sign_in.annotations import SIGN_IN
 from orchestra.objects.names import PROXY_LABEL
+from orchestra.objects.network.route_revisions import SIGN_IN_REVISION
 from orchestra.objects.network.sites import SITE_LABEL, is_public
 from orchestra.objects.pods.network import HOST, NETWORK_LABEL
 from orchestra.objects.pods.readiness import is_ready
@@ -148,6 +150,11 @@ def _changed_keys(one: Mapping[str, object], other: Mapping[str, object]) -> lis
     return sorted({key for key, _ in dict(one).items() ^ dict(other).items()})
 
 
+def _lacks_sign_in(report: routes.ProxyReport) -> bool:
+    """Whether a report is from a working proxy whose agent does not know `Access.sign_in`."""
+    return bool(report.ports) and report.routes_revision < SIGN_IN_REVISION
+
+
 class Proxies:
     """Watches the Nodes and their proxies' reports.
 
@@ -170,6 +177,8 @@ class Proxies:
         self._selection_changed = selection_changed
         self._front_status_changed = front_status_changed
         self._refusals_changed = refusals_changed
+        # Called when the result of `why_sign_in_is_unserved` may have changed.
+        self.sign_in_support_changed: Callable[[], None] = lambda: None
         self._nodes = {node.metadata.name: _summarize(node) for node in nodes.list()}
         self._reports: dict[str, routes.ProxyReport] = {}
         # (front, node) -> whether REPORT_SECONDS have passed. It has an entry while a report is awaited.
@@ -206,6 +215,7 @@ class Proxies:
         if previous != self.selected_nodes:
             selected = set(self.selected_nodes)
             self._is_overdue = {key: value for key, value in self._is_overdue.items() if key[1] in selected}
+            self.sign_in_support_changed()
             self._selection_changed(
                 sorted({*self.selected_nodes} - {*previous}), sorted({*previous} - {*self.selected_nodes})
             )
@@ -248,7 +258,16 @@ class Proxies:
         self._reports[node] = report
         for name in _changed_keys(before.refused, report.refused):
             self._refusals_changed(name)
+        if _lacks_sign_in(before) != _lacks_sign_in(report):
+            self.sign_in_support_changed()
         return before
+
+    def why_sign_in_is_unserved(self) -> str:
+        """Returns why a proxy responds with 503 to the rules that require sign-in, or "" if none does."""
+        for node in self.selected_nodes:
+            if node in self._reports and _lacks_sign_in(self._reports[node]):
+                return f"the agent of node {node} is too old for {SIGN_IN}: upgrade it"
+        return ""
 
     def refusal_reason(self, name: str) -> str:
         """Returns why a proxy has refused some rules or a certificate, or "" if none has.

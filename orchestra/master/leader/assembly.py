@@ -87,6 +87,10 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
 
         tasks.start("insight", run_insight)
 
+    async def sign_in_provider() -> str:
+        provider = await backend.gate.sign_in.default_provider()
+        return "" if provider is None else f"{provider.settings.issuer} {provider.settings.client_id}"
+
     return LeaderRunner(
         election=backend.election,
         objects=parts.objects,
@@ -101,6 +105,7 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
         # Signs approved CertificateSigningRequests. `backend.gate` authenticates and authorizes the calls to
         # this master, and its `credential_cache` has the cluster's CA.
         authority=MasterAuthority(backend.gate.credential_cache),
+        sign_in_provider=sign_in_provider,
         leader_tasks=lead,
         cluster=backend.cluster_id,
         # Returns True only in the first term of leadership after a graceful stop of all masters. A node that

@@ -13,6 +13,8 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Final, Protocol
 
+from orchestra.objects.browser_sign_in.annotations import SIGN_IN
+from orchestra.objects.ingress import sign_in
 from orchestra.objects.ingress.declarations import Declaration, Support, refused
 from orchestra.objects.ingress.global_settings import GlobalSettings
 from orchestra.objects.ingress.nginx import (
@@ -143,6 +145,7 @@ def _read_settings(reader: AnnotationReader) -> IngressSettings:
         # Traefik capitalizes the names of headers.
         settings.rule.transport.spells_headers = True
         router.read(reader, settings)
+    sign_in.read(reader, settings)
     tls.check_passthrough(reader, settings)
     _report_unsupported(reader)
     return settings
@@ -190,7 +193,7 @@ def restricting_annotations(ingress: networking.Ingress) -> dict[str, str]:
         is_access_control = _CONTROLLER_PREFIXES.fullmatch(prefix) and _ACCESS_CONTROL_NAMES.search(
             name.lower()
         )
-        if is_access_control and _restricts_access(name, value):
+        if key == SIGN_IN or (is_access_control and _restricts_access(name, value)):
             found[key] = value.strip()
     return found
 

@@ -90,6 +90,8 @@ class IngressSettings:
 
     # Whether the URL of the authentication service has the request's host, `$host`.
     asks_request_host: bool = False
+    # Whether this is the Ingress of `orchestra dashboard publish`.
+    is_dashboard: bool = False
     # The prefixes of the paths that need no authentication.
     no_auth_paths: list[str] = field(default_factory=list)
 

@@ -14,7 +14,9 @@ from orchestra.pb import routes_v1_pb2 as routes
 
 # The revision of `routes_v1.proto` that this release understands. Raise it when a release adds a field that
 # an agent must not ignore, and set `Rule.revision` in the rules that use the field.
-ROUTES_REVISION: Final = 1
+ROUTES_REVISION: Final = 2
+# The revision that has added `Access.sign_in`.
+SIGN_IN_REVISION: Final = 2
 
 _TOO_OLD: Final = "The proxy on this node is too old for this path's route: upgrade the node.\n"
 
@@ -24,7 +26,7 @@ def guard_rule(rule: routes.Rule) -> routes.Rule:
     verifies_backend = any(each.tls.authorities or each.tls.system_authorities for each in rule.backends)
     if not rule.revision and not rule.HasField("access") and not verifies_backend:
         return rule
-    return routes.Rule(
+    guard = routes.Rule(
         source=rule.source,
         path=_path_for_old_agents(rule.path),
         method=rule.method,
@@ -33,6 +35,9 @@ def guard_rule(rule: routes.Rule) -> routes.Rule:
         answer=routes.Answer(status=503, text=_TOO_OLD),
         guarded=rule,
     )
+    if rule.access.HasField("sign_in"):
+        guard.guarded.revision = max(rule.revision, SIGN_IN_REVISION)
+    return guard
 
 
 def _path_for_old_agents(path: routes.Match) -> routes.Match:

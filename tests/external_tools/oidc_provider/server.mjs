@@ -35,7 +35,7 @@ function adapter(kind) {
     consume: async (id) => void (stored.get(`${kind}:${id}`).consumed = Math.floor(Date.now() / 1000)),
     destroy: async (id) => void stored.delete(`${kind}:${id}`),
     revokeByGrantId: async (grantId) => {
-      for (const [key, item] of stored) if (item.grantId === grantId) stored.delete(key);
+      for (const [key, item] of stored) if (key.startsWith(`${kind}:`) && item.grantId === grantId) stored.delete(key);
     },
   };
 }

@@ -10,6 +10,7 @@ import warnings
 import zlib
 from contextlib import suppress
 from pathlib import Path
+from urllib.parse import parse_qsl, unquote
 
 from google.protobuf.message import DecodeError
 
@@ -17,12 +18,16 @@ from orchestra.aio.rpc.arrival import Arrival
 from orchestra.api.etcd.errors import EtcdError
 from orchestra.api.etcd.requests import NEVER_COMPACTED, decode_request, txn_of
 from orchestra.api.etcd.rules import KEYS_RESOURCE, RULES
+from orchestra.api.rest.dashboard.sign_in.state import decrypt_state
 from orchestra.base.errors import ApiError, BadRequest, Unauthorized, UsageError
 from orchestra.cli.daemons import network_flags
 from orchestra.cli.flags import parse
 from orchestra.control.agents.mesh import placement
 from orchestra.control.agents.mesh.members import endpoints_of
 from orchestra.linux import arp_ndp
+from orchestra.objects.browser_sign_in import tickets
+from orchestra.objects.browser_sign_in.annotations import SIGN_IN, SIGN_IN_TTL, CannotProtect, read_sign_in
+from orchestra.objects.browser_sign_in.session_keys import SessionKeys
 from orchestra.objects.certificate_requests import client_refusal, parse_certificate_request
 from orchestra.objects.codec import to_manifest
 from orchestra.objects.field_selectors import parse_field_selector
@@ -176,6 +181,26 @@ def selectors(data):
         parse_field_selector(text, type(pod)).matches(pod)
 
 
+def browser_sign_in(data):
+    """As an annotation, as a user's and a group's name, and as each parameter that a browser brings."""
+    text = data.decode(errors="replace")
+    with suppress(CannotProtect):
+        settings = read_sign_in(dict(zip((SIGN_IN, SIGN_IN_TTL), text.split(";"), strict=False)))
+        assert settings.admits_any_user == (text.partition(";")[0].strip() == "any")
+    request = tickets.SignInRequest("a.org", "challenge", "/")
+    with suppress(BadRequest):
+        identity = tickets.ticket_url(b"key", request, text, [text], 1).partition("=")[2].partition(".")[0]
+        _, user, groups = base64.urlsafe_b64decode(identity + "==").decode().split("|")
+        assert (unquote(user), unquote(groups.strip(","))) == (text, text)
+        assert not {",", "<"}.intersection(user + groups.strip(","))
+    with suppress(BadRequest):
+        tickets.parse_request(b"key", dict(parse_qsl(text)))
+        raise AssertionError("a request without a signature was accepted")
+    with suppress(BadRequest):
+        decrypt_state(SessionKeys("", "", b"", bytes(32)), text, text, 1)
+        raise AssertionError("a state that no master has made was accepted")
+
+
 def address_ranges(data):
     words = data.decode(errors="replace").split(" ")
     with suppress(UsageError):
@@ -296,6 +321,10 @@ TARGETS = {
     target.__name__: (target, seeds)
     for target, seeds in (
         *sign_in.SEEDS,
+        (
+            browser_sign_in,
+            [b"any;1h30m", b"group:a b, user:ada@example.com", b"authority=a&target=Lw&signature=0"],
+        ),
         (join_strings, [JoinString(new_token(bytes(25)), PUBLIC_KEY, ("a:1", "[::1]:7070")).text().encode()]),
         (
             tokens,

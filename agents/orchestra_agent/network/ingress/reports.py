@@ -11,6 +11,7 @@ as in "cannot listen on port 80: …".
 
 from collections.abc import Iterator, Mapping
 
+from orchestra.objects.network.route_revisions import ROUTES_REVISION
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.ports import PortAssignment
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
@@ -23,7 +24,9 @@ def report_of(assignment: PortAssignment, refused: Mapping[str, str]) -> routes.
     by the rule's API object, such as "Ingress/default/shop", or by the certificate's name.
     """
     ports = {front: addresses[0][1] for front, addresses in assignment.listening.items()}
-    return routes.ProxyReport(ports=ports, unserved_fronts=assignment.unserved, refused=refused)
+    return routes.ProxyReport(
+        ports=ports, unserved_fronts=assignment.unserved, refused=refused, routes_revision=ROUTES_REVISION
+    )
 
 
 def _node_event(event_type: str, reason: str, message: str) -> RecordEvent:

@@ -324,4 +324,6 @@ class AccessService:
 def _without_token_hash(credential: Credential) -> Credential:
     redacted: Credential = copy_of(credential)
     redacted.token_hash = b""
+    if redacted.session.HasField("provider"):
+        redacted.session.provider.refresh_token = b""
     return redacted

@@ -7,18 +7,23 @@ browser use the token. `orchestra.master.web` imports this module at the first r
 
 import asyncio
 import gzip
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.web import HttpHandler, HttpRequest, HttpResponse, json_reply
 from orchestra.api.rest.dashboard.files import file_names, load_file
 from orchestra.api.rest.server import error_reply
 from orchestra.api.rest.status import no_such_path
-from orchestra.base.errors import ApiError, BadRequest, NotSupported, Unauthorized, Unavailable
+from orchestra.base.errors import ApiError, BadRequest, NotFound, NotSupported, Unauthorized, Unavailable
 from orchestra.base.system.local_sockets import is_local
 from orchestra.security.access.authn.browser_sessions import BrowserSessions
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.filters.guard import WebContext
 from orchestra.store.kv.contract import StoreUnavailable
+from orchestra.store.objects import ObjectStore
+
+if TYPE_CHECKING:
+    from orchestra.api.rest.dashboard.sign_in.endpoints import SignInEndpoints
 
 PREFIX: Final = "/dashboard"
 # The first path segments that belong to the REST API. /compose and /insight are Orchestra's own.
@@ -31,11 +36,14 @@ class Dashboard:
     """The HTTP handler of the dashboard.
 
     `api` is the handler of the REST API. `gate` is the access control of this master (control plane server).
+    `objects` is for signing in through a provider, which needs the keys in a Secret.
     """
 
-    def __init__(self, api: HttpHandler, gate: Gate) -> None:
+    def __init__(self, api: HttpHandler, gate: Gate, objects: ObjectStore) -> None:
         self._api = api
         self._gate = gate
+        self._objects = objects
+        self._sign_in: SignInEndpoints | None = None
 
     async def answer(self, request: HttpRequest) -> HttpResponse | None:
         """Answers a request whose path begins with PREFIX. Returns None if the response was streamed."""
@@ -48,11 +56,26 @@ class Dashboard:
             request.target = relative_target
             return await self._api(request)
         try:
+            if path.startswith("/sign-in/"):
+                return await self._answer_sign_in(request, path)
             return await (self._session(request) if path == "/session" else _serve_file(request, path))
         except ApiError as error:
             if isinstance(error, Unauthorized):
-                self._gate.log_refusal(f"{request.method} {PREFIX}/session", request.peer(), error)
+                self._gate.log_refusal(f"{request.method} {PREFIX}{path}", request.peer(), error)
             return error_reply(request, error)
+
+    async def _answer_sign_in(self, request: HttpRequest, path: str) -> HttpResponse:
+        """Answers a request below /sign-in/. Its code is imported only if the cluster has a provider."""
+        if not self._gate.sign_in.is_configured:
+            if path == "/sign-in/options":
+                return json_reply({})
+            raise NotFound("this cluster has no sign-in provider")
+        if self._sign_in is None:
+            module = await import_in_thread("orchestra.api.rest.dashboard.sign_in.endpoints")
+            # A concurrent request may have set it during the import.
+            self._sign_in = self._sign_in or module.SignInEndpoints(self._gate, self._objects)
+        assert self._sign_in is not None
+        return await self._sign_in.answer(request, path)
 
     async def _session(self, request: HttpRequest) -> HttpResponse:
         """Signs a browser in or out.

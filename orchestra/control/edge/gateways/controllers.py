@@ -59,6 +59,7 @@ from orchestra.control.edge.gateways.status_writer import (
     service_name,
 )
 from orchestra.control.edge.tls_secrets import CheckedCertificate
+from orchestra.objects.browser_sign_in.session_keys import SESSION_KEYS_KEY, read_session_keys
 from orchestra.objects.kinds import CONFIG_MAP, ENDPOINT_SLICE, NAMESPACE, SERVICE, SERVICE_CIDR, ApiObject
 from orchestra.objects.network.proxy_targets import SERVICE_NAME_LABEL
 from orchestra.pb import core, custom, discovery
@@ -107,6 +108,7 @@ class _PlannerLoop:
             # "Proxy Service" is the planner's term for a front Service.
             is_proxy_service=is_front_service,
             ca_file=self._ca_file,
+            session_keys=lambda: read_session_keys(edge.secrets.informer.get(*SESSION_KEYS_KEY)),
         )
         self._planner = Planner(edge.table, cluster, self._ports, enqueue_status=self._queue.add)
 

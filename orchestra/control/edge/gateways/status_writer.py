@@ -171,7 +171,7 @@ class GatewayStatusReconciler:
             # The route's KIND/NAMESPACE/NAME.
             source = str(key)
             # Why a proxy has refused the route's rules, or "".
-            refusal = self._edge.proxies.refusal_reason(source)
+            refusal = self._edge.proxies.refusal_reason(source) or self._edge.why_proxy_is_outdated(source)
             # The route's rules that are not served, for example because an older route has the same match.
             conflicts = self._edge.table.conflicts_of(source) + self._planner.udp_routes.conflicts_of(key)
             await self._write_status(

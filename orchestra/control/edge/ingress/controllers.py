@@ -1,4 +1,4 @@
-"""Runs the three reconcilers of Orchestra's ingress controller.
+"""Runs the four reconcilers of Orchestra's ingress controller.
 
 `edge/loader.py` calls `run` on the leader (the master that runs the controllers).
 
@@ -6,6 +6,7 @@
 - `status` writes the proxies' addresses into the status of each Ingress, and its problems into Events.
 - `fronts` decides on which ports the proxies listen; such a port is called a "front". It also maintains the
   default TLS certificate, and the Service that gives these ports a load-balancer address.
+- `session_keys` maintains the keys for the routes that require sign-in.
 """
 
 from collections.abc import Callable
@@ -18,6 +19,7 @@ from orchestra.control.edge.context import Edge
 from orchestra.control.edge.ingress.fronts import FrontsReconciler
 from orchestra.control.edge.ingress.routing import RoutingReconciler
 from orchestra.control.edge.ingress.seniority_store import restore_seniority, save_seniority
+from orchestra.control.edge.ingress.session_keys import SessionKeysReconciler
 from orchestra.control.edge.ingress.status import IngressStatusReconciler
 from orchestra.control.edge.ingress.traefik_objects import TraefikObjects
 from orchestra.objects.ingress.traefik.names import API_GROUPS
@@ -34,13 +36,15 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
     await restore_seniority(edge)
     fronts = FrontsReconciler(edge)
     status = IngressStatusReconciler(edge)
+    session_keys = SessionKeysReconciler(edge)
     traefik = TraefikObjects()
     routing = RoutingReconciler(edge, fronts, status, traefik)
     # The dashboard and the diagnostic command `orchestra why` get an Ingress's problems from this function.
     edge.ingress_problems = status.problems_of
     with ExitStack() as subscriptions:
-        for unsubscribe in (*fronts.subscribe(), *status.subscribe(), *routing.subscribe()):
-            subscriptions.callback(unsubscribe)
+        for reconciler in (fronts, status, routing, session_keys):
+            for unsubscribe in reconciler.subscribe():
+                subscriptions.callback(unsubscribe)
         # A Supervisor runs named tasks, and restarts a crashed one after a delay with jitter from `rng`.
         async with Supervisor("ingress", rng=context.rng) as tasks:
             for group in API_GROUPS:
@@ -55,6 +59,7 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
             caught_up()
             tasks.start("seniority", partial(save_seniority, edge))
             tasks.start("fronts", Controller("ingress", fronts, workers=2).run)
+            tasks.start("session-keys", Controller("ingress", session_keys, workers=1).run)
             tasks.start("status", Controller("ingress", status, context.settings.workers).run)
             # Queues a new Ingress for its first status once the nodes' proxies have applied its routes.
             tasks.start("new", status.queue_new_when_applied)

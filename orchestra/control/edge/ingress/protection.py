@@ -56,7 +56,8 @@ def protection_of(
 
 def _restricts_access(ingress: networking.Ingress, settings: IngressSettings, objects: ObjectLookup) -> bool:
     rule = settings.rule
-    if settings.is_passthrough or rule.access.HasField("external"):
+    # A page of another namespace at the dashboard's host could read the tokens of the dashboard's users.
+    if settings.is_dashboard or settings.is_passthrough or rule.access.HasField("external"):
         return True
     if not rule.HasField("access") and not rule.HasField("script") and not settings.host_scripts:
         return False

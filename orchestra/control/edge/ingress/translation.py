@@ -149,6 +149,7 @@ class _Translator:
         self._dependencies = dependencies
         self._source = source_of(self._metadata.namespace, self._metadata.name)
         self._settings: IngressSettings = parse_ingress_settings(ingress, dependencies.objects)
+        self._requires_sign_in = self._settings.rule.access.HasField("sign_in")
         self._protection = protection_of(ingress, self._settings, dependencies.objects)
         self._paths = PathTranslator(self._settings, self._warn)
         self._canaries = Canaries(ingress, self._settings, dependencies.host_facts, dependencies.objects)
@@ -201,7 +202,12 @@ class _Translator:
                 hosts[key] = part._replace(protection=self._protection.of_host(key.name))
         # An Ingress adds no fronts of its own. It uses HTTP_FRONT and HTTPS_FRONT.
         source_routes = SourceRoutes(
-            self._source, created, hosts, certificates=list(used.values()), sign_in_urls=sign_in_urls
+            self._source,
+            created,
+            hosts,
+            certificates=list(used.values()),
+            sign_in_urls=sign_in_urls,
+            requires_sign_in=self._requires_sign_in,
         )
         return Translation(source_routes, own_facts, list(self._problems), is_refused)
 
@@ -315,12 +321,12 @@ class _Translator:
         # The default backend also serves unlisted hosts. If several Ingresses have one, an Ingress that has
         # nothing but a default backend wins (DEFAULT) over an Ingress with rules (LAST). In
         # ingress-nginx, only the former serve unlisted hosts. With `$host` in auth-url, an unlisted host
-        # would decide about access, so it is not served.
+        # would decide about access, so it is not served. Sign-in needs a known host too.
         if self._spec.HasField("defaultBackend"):
             if not self._host_paths:
                 rules[""] = [UnrankedRule(self._default_rule(), Tier.DEFAULT)]
             elif "" in self._host_paths or not (
-                settings.ingress_class == "nginx" or settings.asks_request_host
+                settings.ingress_class == "nginx" or settings.asks_request_host or self._requires_sign_in
             ):
                 rules.setdefault("", []).append(UnrankedRule(self._default_rule(), Tier.LAST))
         return {host: found for host, found in rules.items() if found or self._ends_search(host)}

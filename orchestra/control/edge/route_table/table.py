@@ -99,6 +99,14 @@ class RouteTable:
         """Returns the sources of a kind. A restarted controller uses it to remove deleted sources."""
         return [source for source in self._sources if source.startswith(f"{kind}/")]
 
+    def requires_sign_in(self, source: str) -> bool:
+        """Whether a source exists, and its rules require the cluster's own sign-in."""
+        return source in self._sources and self._sources[source].requires_sign_in
+
+    def sign_in_sources(self) -> list[str]:
+        """Returns the sources whose rules require the cluster's own sign-in."""
+        return list(filter(self.requires_sign_in, self._sources))
+
     def front(self, name: str) -> routes.Front | None:
         """Returns the definition of a front that is in effect, or None."""
         definitions = self._fronts.get(name)

@@ -59,7 +59,7 @@ _MESSAGE_CHARS_MAX: Final = 1024
 # How many certificate statuses are read from an object's annotation, which users can write.
 _CERTIFICATE_STATUSES_MAX: Final = 100
 # The name suffixes of the annotations that turn on an access check, and do not merely adjust it.
-_DECIDING_ANNOTATIONS: Final = ("auth-type", "auth-url", "auth-tls-secret", "-source-range")
+_DECIDING_ANNOTATIONS: Final = ("auth-type", "auth-url", "auth-tls-secret", "-source-range", "sign-in")
 # What reading a malformed object raises. A CustomResourceDefinition without a schema admits any content.
 _MALFORMED_ERRORS: Final = KeyError, TypeError, AttributeError, ValueError, OverflowError
 

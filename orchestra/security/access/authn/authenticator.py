@@ -161,6 +161,8 @@ class Authenticator:
         if AUTHENTICATED not in identity.user.groups:
             raise Unauthorized(f"the join token {identity.credential} expired at {when}: {_NEW_TOKEN}")
         credential = self._credential_cache.by_id.get(identity.credential)
+        if credential is not None and credential.session.HasField("provider"):
+            raise Unauthorized(f"the session ended at {when}: sign in again")
         if credential is not None and credential.HasField("session"):
             raise Unauthorized(f"the session ended at {when}: run `orchestra dashboard` for a new one")
         command = f"user create {name}" if identity.credential else f"create token {name.rpartition(':')[2]}"
@@ -192,6 +194,8 @@ class Authenticator:
         # exchanges the code for the real token, and that sets `has_begun`.
         if credential.HasField("session") and not credential.session.has_begun:
             raise UnknownCredential("this is the code of a link to the dashboard, and no token")
+        if credential.session.HasField("provider") and not self._sign_in.is_configured:
+            raise Unauthorized("the session has ended, because the cluster's sign-in provider was removed")
         # A session that a caller without credentials created in an open cluster has the user UNSECURED.
         if credential.name == UNSECURED.name and self._keys.is_secure:
             raise Unauthorized("the session is from before the cluster was closed: run `orchestra dashboard`")
@@ -302,6 +306,11 @@ def _identity(credential: Credential) -> Identity:
         user = model.node_user(credential.name)
     elif credential.type == Credential.USER:
         user = User(credential.name, (*credential.groups, AUTHENTICATED))
+        if credential.session.HasField("provider"):
+            provider = credential.session.provider
+            user = user._replace(
+                uid=provider.uid, extra=tuple((each.key, each.value) for each in provider.extra)
+            )
     else:
         # It is a join token. Its group determines whether the machine may join as a master or as a node.
         group = (

@@ -6,7 +6,8 @@ same ID but different secrets.
 
 A session is a `Credential`, a record in the cluster's database, with its user's name and groups. So every
 master (control plane server) accepts it, and revoking the user's credentials removes it too. It never
-outlasts the credential that requested it.
+outlasts the credential that requested it. `provider_sessions.py` adds the sessions that begin at an OpenID
+Connect provider.
 """
 
 import hmac
@@ -19,7 +20,7 @@ from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.access.authn.credential_cache import CredentialCache, CredentialChange
 from orchestra.security.access.authn.credentials import CredentialManager
 from orchestra.security.access.calls import Caller
-from orchestra.security.auth.model import AUTHENTICATED, LOCAL_PREFIX, UNSECURED
+from orchestra.security.auth.model import AUTHENTICATED, LOCAL_PREFIX, UNSECURED, User
 from orchestra.security.auth.tokens import TOKEN_RANDOM_BYTES, new_token, token_hash, token_id
 
 # How long a code can be exchanged.
@@ -42,6 +43,25 @@ def _new_token(id_: str = "") -> str:
     return id_ + token[len(id_) :]
 
 
+def new_session(
+    user: User, now_seconds: int, code_expires_seconds: int, ends_seconds: int
+) -> tuple[str, Credential]:
+    """Returns the code and the credential of a session that has not begun. The times are Unix times."""
+    code = _new_token()
+    return code, Credential(
+        id=token_id(code),
+        type=Credential.USER,
+        name=user.name,
+        # AUTHENTICATED is the group system:authenticated.
+        groups=[group for group in user.groups if group != AUTHENTICATED],
+        token_hash=token_hash(code),
+        created_seconds=now_seconds,
+        # `begin` replaces this with the session's `ends_seconds`.
+        expires_seconds=code_expires_seconds,
+        session=Credential.Session(ends_seconds=ends_seconds),
+    )
+
+
 class BrowserSessions:
     """Creates, starts and ends sessions. Every method may raise ApiError.
 
@@ -57,35 +77,27 @@ class BrowserSessions:
         """Stores a session that has not begun, and returns its code. 0 `seconds` means the default."""
         if not 0 <= seconds <= SECONDS_MAX:
             raise BadRequest(f"a session lasts at most {SECONDS_MAX // 86400} days")
-        cache = self._cache
-        user = caller.user
-        code = _new_token()
-        now = cache.now_seconds()
+        now = self._cache.now_seconds()
         ends = min(now + (seconds or DEFAULT_SECONDS), self._credential_expiry(caller))
-        new = Credential(
-            id=token_id(code),
-            type=Credential.USER,
-            name=user.name,
-            # AUTHENTICATED is the group system:authenticated.
-            groups=[group for group in user.groups if group != AUTHENTICATED],
-            token_hash=token_hash(code),
-            created_seconds=now,
-            # This is the code's expiry. `begin` replaces it with the session's `ends_seconds`.
-            expires_seconds=min(now + CODE_SECONDS, ends),
-            session=Credential.Session(ends_seconds=ends),
-        )
+        code, new = new_session(caller.user, now, min(now + CODE_SECONDS, ends), ends)
+        await self._store(new)
+        return code
+
+    async def _store(self, new: Credential) -> None:
+        """Stores a new session, and removes expired ones and the user's surplus ones."""
+        cache = self._cache
+        now = new.created_seconds
 
         def plan() -> CredentialChange:
             sessions = [each for each in cache.by_id.values() if each.HasField("session")]
             expired = [each for each in sessions if each.expires_seconds <= now][:_EXPIRED_MAX]
-            own = [each for each in sessions if each.name == user.name and each.expires_seconds > now]
+            own = [each for each in sessions if each.name == new.name and each.expires_seconds > now]
             own.sort(key=lambda each: (each.session.has_begun, each.created_seconds), reverse=True)
             removed = [*expired, *own[SESSIONS_MAX - 1 :]]
             # This returns ([new], removed), or raises if the cluster would have too many credentials.
             return CredentialManager(cache).plan_addition(new, removed)
 
         await cache.change_credentials(plan)
-        return code
 
     def _credential_expiry(self, caller: Caller) -> int:
         """Returns the Unix time at which the caller's own credential expires.

@@ -162,7 +162,11 @@ class CredentialCache:
         self._set(id_, None)
         # The watch event of a deletion has an empty value.
         if kv.value:
-            self._set(id_, pb.Credential.FromString(kv.value))
+            new = pb.Credential.FromString(kv.value)
+            self._set(id_, new)
+            if new.session.provider.next_renewal_seconds:
+                # A renewal changes the session's expiry and groups, which connections have cached.
+                self.on_session_end()
         elif was_session:
             self.on_session_end()
         else:

@@ -250,6 +250,9 @@ def _compile_or_refuse(
     rule: routes.Rule, host: routes.Host, front: routes.Front, rejected: Mapping[str, str], plan: HostPlan
 ) -> _Rule:
     try:
+        if rule.access.HasField("sign_in") and not host.name:
+            # The masters would redirect a browser to whichever host a client has named.
+            raise UnservableRule("a rule that requires sign-in needs a host name")
         return _compile(with_host_settings(rule, host, front), front, rejected, plan)
     except UnservableRule as why:
         plan.refused.setdefault(rule.source, str(why))

@@ -132,6 +132,14 @@ def section(lines: list[str]) -> str:
     return "".join(f"  {line}\n" for line in lines)
 
 
+# The cookie of the rules that require sign-in (see `policies/sign_in.py`). Because of its prefix, a browser
+# accepts it only over HTTPS, and only for exactly the host that sets it.
+SESSION_COOKIE: Final = "__Host-orchestra-session"
+HAS_SESSION_COOKIE: Final = "{ var(txn.sign_in_cookie) -m found }"
+# While any backend has this resource, the frontends have the rules of `frontends/session_cookie.py`.
+SESSION_COOKIE_HIDING: Final = Resource("global", "sign-in", section(["# the frontends hide sessions"]))
+
+
 def error_response_rule(status: int, why: str) -> str:
     """Returns a directive that responds with a plain-text error. The caller may append a condition."""
     page = escape_word(f"{status}: {why}\n")

@@ -1,6 +1,6 @@
 /** Starts the page: signs in with the code of a link, and shows the view that the address names. */
 
-import { signIn, token } from "./lib/api.js";
+import { renewSession, signIn, takeReturnAddress, token } from "./lib/api.js";
 import { tags } from "./lib/dom.js";
 import { href, replaceAddress, route } from "./lib/routes.js";
 import { useLoad } from "./lib/signals.js";
@@ -86,10 +86,11 @@ async function takeCode() {
   const given = new URLSearchParams(location.hash.slice(1));
   const code = given.get("code");
   if (!code) return;
-  replaceAddress(href([], { namespace: given.get("namespace") ?? "" }));
+  replaceAddress(takeReturnAddress() || href([], { namespace: given.get("namespace") ?? "" }));
   await signIn(code);
 }
 
 addEventListener("hashchange", takeCode);
+if (!location.hash.includes("code=")) renewSession();
 await takeCode();
 render(h(App, null), /** @type {HTMLElement} */ (document.getElementById("app")));

@@ -14,6 +14,7 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, 
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
 
 from orchestra.base.records import dataclass
+from orchestra.objects.browser_sign_in.session_keys import SESSION_KEYS_KEY, SessionKeys
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.network.gateways import GROUP
 from orchestra.pb import core, custom, meta
@@ -145,6 +146,8 @@ class ClusterLookups:
     # Returns the key ca.crt of a ConfigMap or a Secret. The result is empty if the object has no such key,
     # and None if the object does not exist.
     ca_file: Callable[[ResourceRef], bytes | None]
+    # Returns the keys for the routes that require sign-in, or None while browsers cannot sign in.
+    session_keys: Callable[[], SessionKeys | None]
 
 
 class PlanInputs:
@@ -193,6 +196,11 @@ class PlanInputs:
         """Returns the key ca.crt of a ConfigMap or a Secret. See `ClusterLookups.ca_file`."""
         self.dependencies[ref] = None
         return self._cluster.ca_file(ref)
+
+    def session_keys(self) -> SessionKeys | None:
+        """Returns the keys for the routes that require sign-in, or None while browsers cannot sign in."""
+        self.dependencies["Secret", *SESSION_KEYS_KEY] = None
+        return self._cluster.session_keys()
 
     def has_pool(self) -> bool:
         """Whether the cluster has a pool of IP addresses for LoadBalancer Services."""

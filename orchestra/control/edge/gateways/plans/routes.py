@@ -37,6 +37,7 @@ from orchestra.control.edge.gateways.plans.streams import StreamRules
 from orchestra.control.edge.gateways.plans.tls_policies import BackendSecurity
 from orchestra.control.edge.gateways.plans.udp import UdpPort, UdpRoute
 from orchestra.control.edge.route_table import HostKey, HostPart, RankedRule, SourceRoutes, rank_rule
+from orchestra.objects.browser_sign_in.annotations import SIGN_IN, asks_for_sign_in
 from orchestra.objects.network import client_certificates
 from orchestra.objects.network.gateways import GROUP
 from orchestra.objects.network.route_revisions import unguard_rules
@@ -138,11 +139,14 @@ def plan_route(
         plan.resolved = rules.resolved
         plan.dropped = rules.dropped
         plan.remarks = rules.remarks
-        if not rules.are_all_dropped:
+        if isinstance(rules, StreamRules) and asks_for_sign_in(route.metadata.annotations):
+            why = f"The proxy sees no HTTP requests of a {route.ref.kind}, so it cannot enforce {SIGN_IN}"
+        elif rules.are_all_dropped:
+            why = f"No rule can be served. {'; '.join(rules.dropped)}"
+        else:
             _attach(plan, route, parents, variants, inputs)
             plan.tls_policies = list(security.relevant)
             return plan
-        why = f"No rule can be served. {'; '.join(rules.dropped)}"
     except RouteTooLarge as error:
         why = f"The route is too large. {error}"
     refusal = ConditionValue(False, "UnsupportedValue", why)
@@ -214,7 +218,12 @@ def _attach(
             f"With a copy for each port and hostname, its rules have more than {_BYTES_MAX} bytes"
         )
     # `created` is the route's creationTimestamp. If two routes conflict in the table, the older one wins.
-    plan.table_entry = SourceRoutes(source=str(route.ref), created=route.created, hosts=hosts)
+    plan.table_entry = SourceRoutes(
+        source=str(route.ref),
+        created=route.created,
+        hosts=hosts,
+        requires_sign_in=asks_for_sign_in(route.metadata.annotations),
+    )
     if udp_ports and isinstance(variants.default, StreamRules):
         plan.udp = UdpRoute(route.created, udp_ports, variants.default.backends)
 

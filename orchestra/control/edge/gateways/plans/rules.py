@@ -28,6 +28,12 @@ from orchestra.control.edge.route_table import (
     RankedRule,
     rank_rule,
 )
+from orchestra.objects.browser_sign_in.annotations import (
+    CannotProtect,
+    add_keys,
+    asks_for_sign_in,
+    read_sign_in,
+)
 from orchestra.objects.cel.patterns import PatternError, compile_pattern
 from orchestra.objects.ingress.access_logs import ACCESS_LOG_ANNOTATION
 from orchestra.objects.network.path_patterns import literal_prefix, pattern_for_prefix
@@ -67,13 +73,25 @@ class RouteRules:
         # The field path and the error of each invalid or unsupported rule, for the route's status. "Dropped"
         # is the Gateway API's term. Such a rule stays in `self.rules`, but answers 500.
         self.dropped: list[str] = []
+        # Who may use the route, if it has the annotation for sign-in. Or else why it cannot be protected.
+        self._sign_in: routes.SignIn | None = None
+        self._sign_in_error = ""
+        if asks_for_sign_in(route.metadata.annotations):
+            try:
+                self._sign_in = read_sign_in(route.metadata.annotations)
+                add_keys(self._sign_in, inputs.session_keys())
+            except CannotProtect as error:
+                self._sign_in_error = str(error)
         rule_specs = route.spec.get("rules", ())
         for index, rule in enumerate(rule_specs):
             try:
                 self._compile_rule(index, rule)
             except UnsupportedRule as error:
                 self.dropped.append(f"spec.rules[{index}]: {error}")
-        self.are_all_dropped = bool(rule_specs) and len(self.dropped) == len(rule_specs)
+        # A route that cannot be protected keeps its rules, which answer 500. Otherwise another route could
+        # lead its requests to the same application.
+        are_all_invalid = bool(rule_specs) and len(self.dropped) == len(rule_specs)
+        self.are_all_dropped = are_all_invalid and not self._sign_in_error
         # See the attributes of `RouteActions`.
         self.resolved = self._actions.resolved
         self.remarks = self._actions.remarks
@@ -92,11 +110,15 @@ class RouteRules:
                 self._add_rules([match], routes.Rule(), path_before_widening=original_path)
             raise UnsupportedRule(self._pattern_error)
         try:
+            if self._sign_in_error:
+                raise UnsupportedRule(self._sign_in_error)
             only_prefix_matches = all(each.path.type == routes.Match.PREFIX for each in matches)
             action = self._actions.compile(index, only_prefix_matches=only_prefix_matches)
         except UnsupportedRule:
             self._add_rules(matches, routes.Rule())
             raise
+        if self._sign_in is not None:
+            action.access.sign_in.CopyFrom(self._sign_in)
         self._add_rules(matches, action)
 
     def _add_rules(

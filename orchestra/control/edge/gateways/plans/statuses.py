@@ -284,7 +284,9 @@ def _amend_accepted(
     """Amends a true condition Accepted with a proxy's refusal, or with the route's conflicts."""
     if refusal:
         return ConditionValue(
-            False, "UnsupportedValue", f"The proxy answers 500 for a rule that it cannot serve: {refusal}"
+            False,
+            "UnsupportedValue",
+            f"The proxy answers with an error for a rule that it cannot serve: {refusal}",
         )
     if names := sorted({conflict.host.name or "*" for conflict in conflicts if not conflict.winner}):
         # These hostnames have reached Orchestra's limit on the number of rules.

@@ -72,6 +72,13 @@ class IngressWarnings(LookupPlugin["networking.Ingress"]):
             for message in messages_for_author(request.obj):
                 request.write_options.warn(message)
             return
+        from orchestra.objects.browser_sign_in.annotations import SIGN_IN, asks_for_sign_in
+
+        if asks_for_sign_in(request.obj.metadata.annotations):
+            request.write_options.warn(
+                f'Only Orchestra\'s own proxy enforces {SIGN_IN}. The controller of the class "{name}" '
+                "ignores it, and serves the application to everybody"
+            )
         # A dry run gets no warning: the user may be applying the IngressClass together with the Ingress, and
         # a dry run does not store the class. The deprecated annotation needs no IngressClass.
         is_new_name = request.old is None or name != class_of(request.old)

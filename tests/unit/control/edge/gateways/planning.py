@@ -40,6 +40,7 @@ class Plans:
         self.table, self.objects, self.pieces = RouteTable(), {}, {}
         # The key ca.crt of each ConfigMap and Secret, by (kind, namespace, name).
         self.ca_files = {}
+        self.session_keys = None
         # The objects that the last change has planned.
         self.planned = []
         cluster = ClusterLookups(
@@ -49,6 +50,7 @@ class Plans:
             lambda: self.has_pool,
             lambda service: service.spec.type == "LoadBalancer",
             self.ca_files.get,
+            lambda: self.session_keys,
         )
         self._new_planner = lambda: Planner(self.table, cluster, TargetPorts(ports), lambda ref: None)
         self.restart_planner()

@@ -15,7 +15,9 @@ needs, and one with HTTP/1. A request is handed over in these cases:
 """
 
 from collections.abc import Iterator, Mapping
+from typing import Final
 
+from orchestra_agent.network.ingress.haproxy.escaping import escape_word
 from orchestra_agent.network.ingress.haproxy.plan import Frontend
 from orchestra_agent.network.ingress.haproxy.policies.client_certificates import (
     RELAYED,
@@ -23,10 +25,22 @@ from orchestra_agent.network.ingress.haproxy.policies.client_certificates import
     STORE_FACTS,
 )
 from orchestra_agent.network.ingress.haproxy.policies.transport import https_redirect_mark
-from orchestra_agent.network.ingress.haproxy.spec import LONGEST_TIMEOUT_MS, section
+from orchestra_agent.network.ingress.haproxy.spec import (
+    HAS_SESSION_COOKIE,
+    LONGEST_TIMEOUT_MS,
+    SESSION_COOKIE,
+    section,
+)
 from orchestra_agent.network.ingress.haproxy.state import ProxyState
 
 _IS_GRPC = "{ req.fhdr(content-type) -m beg application/grpc }"
+# Puts the cookie back that the first frontend has removed (see `session_cookie.py`).
+_SESSION: Final = f"{SESSION_COOKIE}=%[var(txn.sign_in_cookie)]"
+_BEFORE_OTHER_COOKIES: Final = escape_word(rf"{_SESSION}; \1")
+_RESTORE_SESSION_COOKIE: Final = (
+    f"http-request replace-header cookie (.*) {_BEFORE_OTHER_COOKIES} if {HAS_SESSION_COOKIE}",
+    f"http-request set-header cookie {_SESSION} if {HAS_SESSION_COOKIE} !{{ req.fhdr(cookie) -m found }}",
+)
 
 
 def socket_lines(front: str, frontend: Frontend) -> list[str]:
@@ -67,6 +81,7 @@ def handover_directives() -> list[str]:
     # The timeouts of the request's route apply in the second pass.
     return [
         "http-reuse never",
+        *_RESTORE_SESSION_COOKIE,
         # Only the last pass is logged and counted.
         "http-request set-log-level silent",
         # Otherwise the frontend would count the response of a busy route (see `../request_log/sampling.py`).

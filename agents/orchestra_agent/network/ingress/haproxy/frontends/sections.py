@@ -57,6 +57,7 @@ from orchestra_agent.network.ingress.haproxy.policies.transport import (
 from orchestra_agent.network.ingress.haproxy.request_log.directives import LogDirectives, log_directives
 from orchestra_agent.network.ingress.haproxy.spec import (
     LONGEST_TIMEOUT_MS,
+    SESSION_COOKIE_HIDING,
     TCP_FRONTEND_DIRECTIVES,
     error_response_rule,
     section,
@@ -114,6 +115,10 @@ def frontend_sections(state: ProxyState, version: Version) -> Iterator[str]:
         )
         preparation = _preparation(frontend, options, relaxing_rules(version) if is_lenient else [])
         yield section([*forwarded.session_rules(options), *logging.settings, *preparation.first])
+        if SESSION_COOKIE_HIDING in state.resources:
+            from orchestra_agent.network.ingress.haproxy.frontends.session_cookie import HIDING_RULES
+
+            yield section([*HIDING_RULES])
         yield section(dispatcher.misdirected_rules(front, frontend, _HOST_NAME))
         chains = "".join(lines for level in steps[front].values() for lines in level)
         slow_path = preparation.slow_path + request_id_assignments(chains)

@@ -2,7 +2,8 @@
 
 As in nginx, the checks run in this order: the client's address, basic authentication, and external
 authentication. Normally the first check that refuses the request responds. With `satisfy_any`, the first
-check that admits it sets the variable txn.admitted, and the remaining checks are skipped.
+check that admits it sets the variable txn.admitted, and the remaining checks are skipped. The
+cluster's own sign-in comes last, and is never skipped.
 """
 
 from collections.abc import Sequence
@@ -36,6 +37,10 @@ def add(builder: BackendBuilder) -> None:
         _require_all(builder, access)
     if _removes_authorization(access) and not access.HasField("external"):
         builder.add(Phase.ACCESS, "http-request del-header authorization")
+    if access.HasField("sign_in"):
+        from orchestra_agent.network.ingress.haproxy.policies import sign_in
+
+        sign_in.add_check(builder, access.sign_in)
 
 
 def _removes_authorization(access: routes.Access) -> bool:

@@ -51,7 +51,7 @@ def tls_arguments(backend: routes.Backend, resources: set[Resource], *, is_http:
             raise UnservableRule("a backend without TLS has no certificate to verify")
         return ""
     name = _server_name(backend, is_verified)
-    arguments = " ssl alpn h2,http/1.1" if is_http else " ssl"
+    arguments = " ssl alpn h2,http/1.1" if is_http and not tls.no_http2 else " ssl"
     if is_verified:
         # HAProxy verifies the name that it sends, and `verifyhost` only if it sends none.
         arguments += f" verify required verifyhost {name or 'invalid'}"

@@ -5,6 +5,11 @@ import { Signal } from "./signals.js";
 const BASE = new URL("../", import.meta.url);
 // Two clusters may stand behind one proxy.
 const TOKEN_KEY = `orchestra-token:${BASE.pathname}`;
+// Set from a sign-out until the next sign-in.
+const SIGNED_OUT_KEY = `orchestra-signed-out:${BASE.pathname}`;
+// The address of the view that was open when the browser left for the provider.
+const RETURN_KEY = `orchestra-return:${BASE.pathname}`;
+const RENEW_EVERY_MS = 5 * 60_000;
 
 /** The session's token, or "" while nobody is signed in. All tabs share it. */
 export const token = new Signal(localStorage.getItem(TOKEN_KEY) ?? "");
@@ -150,10 +155,42 @@ export async function signIn(code) {
   try {
     keepToken((await (await send("session", { method: "POST", bearer: code })).json()).token);
     signInProblem.set("");
+    localStorage.removeItem(SIGNED_OUT_KEY);
   } catch (error) {
     signInProblem.set(/** @type {Error} */ (error).message);
   }
 }
+
+/**
+ * Leaves the page for the cluster's OpenID Connect provider. The masters send the browser back with a code.
+ * @param {string} start the masters' URL that begins this
+ */
+export function signInAtProvider(start) {
+  sessionStorage.setItem(RETURN_KEY, location.hash);
+  // The provider still knows a browser that has signed out here, and would sign it in without asking.
+  location.assign(start + searchOf({ prompt: localStorage.getItem(SIGNED_OUT_KEY) ? "login" : "" }));
+}
+
+/** Returns the address that was open before `signInAtProvider`, once, or "". */
+export function takeReturnAddress() {
+  const address = sessionStorage.getItem(RETURN_KEY) ?? "";
+  sessionStorage.removeItem(RETURN_KEY);
+  return address;
+}
+
+/**
+ * Has the masters ask the provider whether the user may stay signed in, if the session began there.
+ * `send` signs the browser out after a refusal. After any other failure, the session lasts until it expires.
+ */
+export async function renewSession() {
+  if (!token.value) return;
+  await send("sign-in/renew", { method: "POST" }).catch((error) => {
+    if (!(error instanceof ApiError)) throw error;
+    // Another request may have signed the browser out first, with a message that does not know the reason.
+    if (error.code === 401 && !token.value) signInProblem.set(error.message);
+  });
+}
+setInterval(renewSession, RENEW_EVERY_MS);
 
 /** Ends the session at the masters, and in any case forgets its token. */
 export async function signOut() {
@@ -162,5 +199,6 @@ export async function signOut() {
     (error) => `this browser is signed out, but the session could not be ended: ${error.message}`,
   );
   signInProblem.set(problem);
+  localStorage.setItem(SIGNED_OUT_KEY, "yes");
   keepToken("");
 }

@@ -1,8 +1,9 @@
 /** What a browser without a session sees. */
 
-import { keepToken, signInProblem, whoAmI } from "../lib/api.js";
+import { call, keepToken, signInAtProvider, signInProblem, whoAmI } from "../lib/api.js";
 import { tags } from "../lib/dom.js";
-import { Command, failure, Title } from "../parts/bits.js";
+import { useLoad } from "../lib/signals.js";
+import { action, Command, failure, Title } from "../parts/bits.js";
 import { h } from "../vendor/preact.js";
 
 const { button, details, form, img, input, main, p, summary } = tags;
@@ -24,13 +25,18 @@ async function takeToken(event) {
 export function SignIn() {
   const problem = signInProblem.use();
   const page = location.origin + location.pathname;
+  /** @type {{ provider?: string, start?: string }} */
+  const { provider, start } =
+    useLoad((signal) => call("sign-in/options", { signal }), "", { everyMs: 10_000 }).value ?? {};
   return main(
     { class: "sign-in" },
     img({ src: "icon.svg", alt: "" }),
     h(Title, { text: "Sign in" }),
     failure(problem ? new Error(problem) : undefined),
+    start && action(`Sign in with ${provider}`, () => signInAtProvider(start), "primary provider"),
     p(
       null,
+      start && "Administrators can also get in while the provider is down. ",
       "Run this where your command line reaches the cluster. Its link signs you in with your own rights.",
     ),
     h(Command, {
