@@ -44,7 +44,7 @@ def remove_network(data_dir: Path) -> None:
         # agent chose at its first start. It is stored twice among the spawner's files, in case of damage.
         if files.tag.exists() or files.tag_copy.exists():
             names = KernelNames(files.node_tag())
-            devices.remove_mesh(names, with_suffixes=True)
+            devices.remove_mesh(names)
             devices.remove(names)
     except OSError as error:
         raise OrchestraError(f"the network of {data_dir} cannot be removed: {error}") from None

@@ -339,7 +339,7 @@ def remove_abandoned(own_names: KernelNames) -> None:
             continue
         tag = int(text)
         if tag != own_names.tag and not process_tags.spawners(node_tag=tag):
-            remove_mesh(KernelNames(tag), with_suffixes=True)
+            remove_mesh(KernelNames(tag))
             remove(KernelNames(tag))
 
 

@@ -21,39 +21,35 @@ probes. It reports the network's state in two Node conditions of Orchestra's: Po
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from dataclasses import replace
 from functools import partial
-from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
 from orchestra.aio.supervisor import Supervisor
-from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
-from orchestra.linux.ip import IpNetwork
-from orchestra.objects.pods.network import HOST, NO_RANGE, PODS, VXLAN
+from orchestra.objects.pods.network import HOST, PODS, VXLAN
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.network import condition, devices, prerequisites
-from orchestra_agent.network.addressing.layout import FamilyRanges, KernelNames, NetworkLayout
+from orchestra_agent.network import condition, prerequisites
+from orchestra_agent.network.addressing.layout import KernelNames, NetworkLayout
 from orchestra_agent.network.addressing.topology import Topology
 from orchestra_agent.network.component_metrics.loader import ComponentMetricsLoader
 from orchestra_agent.network.fallback.loader import Fallback
 from orchestra_agent.network.kernel import netns
+from orchestra_agent.network.layout_setup import LayoutSetup
 from orchestra_agent.network.load_balancer.health_ports import HealthPorts
 from orchestra_agent.network.load_balancer.health_state import ServiceHealth
 from orchestra_agent.network.mesh.loader import MeshLoader
 from orchestra_agent.network.netfilter import nftables
-from orchestra_agent.network.netfilter.kernel_services import has_tables
 from orchestra_agent.network.netfilter.shadowed_ports import ShadowedPortReporter
 from orchestra_agent.network.pod_network.links import PodLinks
 from orchestra_agent.network.routing.firewall import FirewallMonitor
 from orchestra_agent.network.routing.node_routes import NodeRoutes
-from orchestra_agent.network.routing.peers import PeerRoutes, address_of
+from orchestra_agent.network.routing.peers import PeerRoutes
 from orchestra_agent.network.servers import NetworkServers
 from orchestra_agent.network.services.frontends import KUBERNETES_SERVICE, kernel_serves_node_ports
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
-from orchestra_agent.node.address import NodeAddress, is_assigned
+from orchestra_agent.node.address import NodeAddress
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.local import LocalRuntime
@@ -175,15 +171,18 @@ class NodeNetwork:
         self.health_ports = HealthPorts(settings.health_port, self._health)
         # The wall time at which the condition PodNetwork last changed, or else at which the agent started.
         self._condition_changed_at = time.time()
-        # Why the node has no pod network now. Meaningful only while `pods.layout` is None.
-        # NO_RANGE is the message that no master has given the node a pod CIDR yet.
-        self._why_no_pod_network = self._why_unsupported or NO_RANGE
-        # The address ranges with which the setup has failed on this machine. They are not tried again.
-        self._failed_ranges: tuple[FamilyRanges, ...] = ()
+        self._setup = LayoutSetup(
+            self._node,
+            self._names,
+            address,
+            self.topology,
+            self.pods,
+            self._servers,
+            self.firewall,
+            self.mesh,
+            self._why_unsupported,
+        )
         self._reported_condition = self.condition()
-        # Whether pods from before the agent's restart still run, and so may be using the existing network. It
-        # is cleared once the network has been configured.
-        self._has_inherited_pods = False
         # Whether the topology has a change that is not applied yet. If `handle` is cancelled, as when the
         # connection to the master ends, this stays true, so that the next call applies the change.
         self._has_pending_topology = False
@@ -205,7 +204,7 @@ class NodeNetwork:
     def condition(self) -> core.NodeCondition:
         """Returns the Node condition PodNetwork, without its timestamps."""
         if self.pods.layout is None:
-            return condition.host_network(self._why_no_pod_network)
+            return condition.host_network(self._setup.why_no_pod_network)
         layout = self.pods.layout
         routes = self._routes
         # `routes.state` is the result of the last update of the routes. `faults` are problems that the probes
@@ -226,7 +225,7 @@ class NodeNetwork:
 
     def policies_condition(self) -> core.NodeCondition:
         """Returns the Node condition PoliciesEnforced, without its timestamps."""
-        why_no_network = self._why_no_pod_network if self.pods.layout is None else ""
+        why_no_network = self._setup.why_no_pod_network if self.pods.layout is None else ""
         return condition.policies(why_no_network, self.policies.error)
 
     def _health(self) -> ServiceHealth:
@@ -256,7 +255,7 @@ class NodeNetwork:
 
         `has_pods` means that some pods from before the restart still run.
         """
-        self._has_inherited_pods = has_pods
+        self._setup.has_inherited_pods = has_pods
         await self.policies.open(saved_policies, [] if self._why_unsupported else self._inherited_tables())
         await self.mesh.open()
         await self.configure()
@@ -264,7 +263,7 @@ class NodeNetwork:
     def _inherited_tables(self) -> list[str]:
         """Returns the names of the existing NetworkPolicy tables. Deletes them first if no pod needs them."""
         try:
-            if not self._has_inherited_pods:
+            if not self._setup.has_inherited_pods:
                 nftables.delete_policy_tables(self._names)
             return nftables.policy_tables(self._names)
         except OSError as error:
@@ -363,7 +362,7 @@ class NodeNetwork:
         await self.policies.use(layout=None)
         self.mesh.close()
         if remove:
-            await self._remove_from_kernel(with_mesh=True)
+            await self._setup.remove(with_mesh=True)
 
     # -- the layout --------------------------------------------------------------------------------
 
@@ -379,21 +378,21 @@ class NodeNetwork:
             before = self.pods.layout
             # The cluster's DNS domain, such as cluster.local.
             self.pods.domain = self.topology.cluster.domain or self.pods.domain
-            layout = await self._establish_layout(before)
+            layout = await self._setup.establish(before)
             # NetworkPolicies are enforced for this layout from now on. With None, they are not enforced.
             await self.policies.use(layout)
             if layout is None:
                 await self._rules.set_layout(None)
                 await self._servers.configure(None, self.topology.cluster)
                 await self._routes.sync(None)
-                await self._remove_from_kernel()
+                await self._setup.remove()
             else:
                 await self._routes.sync(layout)
                 self._had_layout.set()
             self._switch_fallback(layout)
             # New pods use the layout from here on, so this comes after the network is ready.
             self.pods.layout = layout
-            self._has_inherited_pods = False
+            self._setup.has_inherited_pods = False
             if layout != before:
                 # The proxy needs the node's zone to follow the zone hints of EndpointSlices.
                 self._proxy.zone = layout.zone if layout is not None else ""
@@ -412,95 +411,6 @@ class NodeNetwork:
             [family.cluster_cidr for family in layout.families] if layout is not None else ()
         )
         self._fallback.turn_on(self._runtime, self.topology.nodes.values(), self.pods.domain)
-
-    async def _establish_layout(self, before: NetworkLayout | None) -> NetworkLayout | None:
-        """Computes the layout from the topology, sets it up in the kernel, and returns it.
-
-        If the node can have no pod network, it returns None and stores the reason in `_why_no_pod_network`.
-        """
-        if self._why_unsupported:
-            return None
-        try:
-            layout = self.topology.layout(self._names, self._node, self._address.value)
-        except ValueError as error:
-            self._why_no_pod_network = str(error)
-            return None
-        if self._address.mesh_address:
-            layout = replace(layout, local_address=ip_address(self._address.local))
-        if obstacle := prerequisites.check_address(layout):
-            self._why_no_pod_network = obstacle
-            return None
-        if layout.families == self._failed_ranges:
-            return None
-        if before is not None and _node_cidrs(before) == _node_cidrs(layout):
-            # The devices stay as they are.
-            await self._configure_services(layout, sync=layout != before)
-            return layout
-        try:
-            obstacle = await self._set_up(layout)
-        except OSError as error:
-            obstacle = f"the kernel cannot make a pod network: {error}"
-        self._why_no_pod_network = obstacle
-        self._failed_ranges = layout.families if obstacle else ()
-        return None if obstacle else layout
-
-    async def _set_up(self, layout: NetworkLayout) -> str:
-        """Creates the pod network in the kernel. Returns what prevents that, or "". Raises: OSError."""
-        # The pods' gateway is a network device with the node's own address in its pod CIDR.
-        gateway = str(layout.families[0].gateway)
-        is_assigned_in_pod_namespace = netns.in_pod_network(is_assigned)
-        has_gateway = devices.exists(self._names) and is_assigned_in_pod_namespace(gateway)
-        if has_gateway and (self._has_inherited_pods or self.pods.layout is not None):
-            # Pods may be using this network, so it is taken over without further checks.
-            await in_thread(devices.make_gateway, layout)
-            # The agent's saved copy of the Services may be older than the rules in the kernel. So if the
-            # node's nftables tables exist, they stay until a master has sent the current Services.
-            await self._configure_services(layout, sync=not has_tables(layout))
-            return ""
-        if not has_gateway:
-            # This node may still have devices for an earlier pod CIDR.
-            await in_thread(devices.remove, self._names)
-        # This removes the unused pod networks of other nodes that once ran on this machine.
-        await in_thread(devices.remove_abandoned, self._names)
-        if overlap := await in_thread(prerequisites.check_overlap, layout):
-            return overlap
-        await in_thread(devices.make_gateway, layout)
-        await self._configure_services(layout, sync=True)
-        if self._rules.error or netns.pod_network.is_rootless:
-            return self._rules.error
-        # Only the primary IP family is checked: a firewall that blocks the second is no reason to give up
-        # both.
-        problem = await self.firewall.check(replace(layout, families=layout.families[:1]))
-        # `problem` ends with advice on how to change the firewall. The user must then also restart the agent.
-        return f"{problem}, and restart the agent" if problem else ""
-
-    async def _configure_services(self, layout: NetworkLayout, *, sync: bool) -> None:
-        """Passes the layout to the DNS server, the announcer and the rules. `sync` writes the rules now.
-
-        The announcer answers ARP and NDP for the addresses of LoadBalancer Services.
-        """
-        # Only these addresses may send VXLAN packets to this node.
-        encrypted = self.mesh.encrypted_nodes()
-        plain_nodes = (node for node in self.topology.nodes.values() if node.name not in encrypted)
-        node_addresses = [ip for ip in map(address_of, plain_nodes) if ip is not None]
-        self._servers.set_nodes(self.topology.nodes)
-        await self._servers.configure(layout, self.topology.cluster)
-        await self._rules.set_layout(layout, node_addresses)
-        self._rules.set_host_namespaces(self.topology.host_namespaces())
-        if sync:
-            await self._rules.sync()
-        if not self._rules.error:
-            # The kernel forgets a half-closed TCP connection after a minute, and would then not translate the
-            # address of a late response. This raises that time to at least an hour, as kube-proxy does.
-            devices.track_half_closed_connections()
-
-    async def _remove_from_kernel(self, *, with_mesh: bool = False) -> None:
-        try:
-            if with_mesh:
-                await in_thread(devices.remove_mesh, self._names, with_suffixes=True)
-            await in_thread(devices.remove, self._names)
-        except OSError as error:
-            log.warning("cannot remove the node's network devices and rules", why=error)
 
     def _needs_proxy(self, service: core.Service) -> bool:
         """Returns whether the userspace proxy has to serve a Service's node ports."""
@@ -525,7 +435,7 @@ class NodeNetwork:
         has_network = self.pods.layout is not None
         self._condition_changed_at = time.time()
         is_faulty = has_network and current.status != "True"
-        if self._failed_ranges or is_faulty:
+        if self._setup.failed_ranges or is_faulty:
             log.warning(current.message)
         else:
             log.info(current.message)
@@ -539,7 +449,3 @@ class NodeNetwork:
         # A node that cannot forward packets to pods leaves the LoadBalancer addresses to other nodes.
         self._servers.set_can_serve(not self.firewall.problem)
         self._listener.conditions_changed()
-
-
-def _node_cidrs(layout: NetworkLayout) -> list[IpNetwork]:
-    return [family.node_cidr for family in layout.families]
