@@ -277,42 +277,33 @@ def remove(names: KernelNames) -> None:
         kernel.delete_link(names.gateway_device)
 
 
-def remove_mesh(names: KernelNames, *, with_suffixes: bool = False) -> None:
-    """Removes a node's WireGuard device for the mesh, with its routes, routing rules and nftables table.
-
-    `with_suffixes` also removes the devices and tables whose names extend those of the mesh.
-    """
+def remove_mesh(names: KernelNames) -> None:
+    """Removes a node's WireGuard device for the mesh, with its routes, routing rules and nftables table."""
     # Without root, an agent has no mesh.
     if not is_host_root():
         return
-    tables = nftables.inet_tables(names.mesh_table)
+    has_table = nftables.has_table(0, names.mesh_table)
     with Rtnetlink() as kernel:
-        links = [link.name for link in kernel.links() if link.name.startswith(names.mesh_device)]
-        if not with_suffixes:
-            tables = [name for name in tables if name == names.mesh_table]
-            links = [name for name in links if name == names.mesh_device]
-        for name in links:
-            kernel.delete_link(name)
-        if tables or links:
-            remove_mesh_routes(kernel, names)
-    if tables:
-        nftables.commit(f"delete table inet {name}" for name in tables)
+        kernel.delete_link(names.mesh_device)
+        _remove_mesh_routes(kernel, names)
+    if has_table:
+        nftables.commit([f"delete table inet {names.mesh_table}"])
 
 
-def remove_mesh_routes(kernel: Rtnetlink, names: KernelNames) -> None:
+def _remove_mesh_routes(kernel: Rtnetlink, names: KernelNames) -> None:
     """Removes a node's routes from the mesh's tables, and with the last routes there the routing rules."""
-    from orchestra.linux.routing_rules import set_rules
-
-    others_remain = False
-    for route in kernel.routes():
-        if route.protocol == ORCHESTRA_PROTOCOL and route.table in (MESH_ONLY_TABLE, BYPASSABLE_TABLE):
-            if route.metric in (names.route_metric, names.fallback_metric):
-                kernel.delete_route(route)
-            else:
-                others_remain = True
+    tables = (MESH_ONLY_TABLE, BYPASSABLE_TABLE)
+    routes = [
+        each for each in kernel.routes() if each.protocol == ORCHESTRA_PROTOCOL and each.table in tables
+    ]
+    own = [each for each in routes if each.metric in (names.route_metric, names.fallback_metric)]
     # All agents of a machine share the rules.
-    if not others_remain:
+    if own and own == routes:
+        from orchestra.linux.routing_rules import set_rules
+
         set_rules(kernel, ())
+    for route in own:
+        kernel.delete_route(route)
 
 
 @netns.in_pod_network

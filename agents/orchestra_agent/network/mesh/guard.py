@@ -11,7 +11,7 @@ from typing import Final
 
 from orchestra.linux.ip import IpNetwork
 from orchestra.objects.network.sites import MESH_PORT
-from orchestra_agent.network.addressing.layout import POD_DEVICE_PREFIX, KernelNames
+from orchestra_agent.network.addressing.layout import POD_DEVICE_PREFIX, VPN_DEVICE_PREFIX, KernelNames
 from orchestra_agent.network.mesh.members import MeshPlan
 from orchestra_agent.network.mesh.routes import SSH_PORT
 
@@ -39,6 +39,7 @@ def guard_commands(names: KernelNames, plan: MeshPlan) -> list[str]:
         iifname {device} goto from_mesh
         iifname "lo" return
         iifname "{POD_DEVICE_PREFIX}*" return
+        iifname "{VPN_DEVICE_PREFIX}*" return
         ip saddr @encrypted4 drop
         ip6 saddr @encrypted6 drop
         ip daddr @closed4 drop

@@ -125,12 +125,8 @@ def has_foreign_tables() -> bool:
 
 def policy_tables(names: KernelNames) -> list[str]:
     """Returns the names of a node's tables for NetworkPolicies. Raises: OSError."""
-    return inet_tables(names.policy_table_prefix)
-
-
-def inet_tables(prefix: str) -> list[str]:
-    """Returns the names of the tables of the family inet that begin with `prefix`. Raises: OSError."""
-    return [name for name in map(os.fsdecode, _table_names(INET)) if name.startswith(prefix)]
+    tables = map(os.fsdecode, _table_names(INET))
+    return [name for name in tables if name.startswith(names.policy_table_prefix)]
 
 
 def delete_policy_tables(names: KernelNames) -> None:
