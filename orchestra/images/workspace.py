@@ -19,7 +19,7 @@ from orchestra.images.oci.digests import digest_of
 
 # The subfolders of the cache. `orchestra uninstall` deletes them.
 CacheKind = Literal[
-    "debian", "haproxies", "layers", "libraries", "packages", "pythons", "rattler", "releases", "wheels"
+    "debian", "layers", "libraries", "packages", "programs", "pythons", "rattler", "releases", "wheels"
 ]
 
 
