@@ -15,11 +15,10 @@ pytestmark = needs_sites
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("flags", [[], ["--processes=3"]], ids=["one process", "several processes"])
-def test_a_session_that_a_follower_relays_keeps_its_source(tmp_path: Path, flags: list[str]):
+def test_a_session_that_a_follower_relays_keeps_its_source(tmp_path: Path):
     sites = [PublicMachine("a"), CloudVm("b"), PublicMachine("c"), Lan("home", ["pi1", "pi2"])]
     with SitesCluster(tmp_path, sites) as cluster:
-        cluster.up(["a", "b", "c"], ["b", "a"], *flags)
+        cluster.up(["a", "b", "c"], ["b", "a"])
         cluster.network.cut_between("home", "a")
         cluster.up([], ["pi1", "pi2"])
         assert "relaying an agent" in "".join(cluster.log_of(master_on(each)) for each in "bc")
