@@ -26,7 +26,7 @@ from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.status import failure_status
 from orchestra.api.rest.watching import Send, over_websocket
 from orchestra.base.errors import ApiError, BadRequest
-from orchestra.objects.network.mesh_status import mesh_data
+from orchestra.objects.findings.mesh_status import mesh_data
 from orchestra.objects.query_parameters import Query
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.pb import sites_v1_pb2 as sites_pb

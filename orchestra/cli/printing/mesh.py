@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from orchestra.cli.printing.tables import plain_table
-from orchestra.objects.network.mesh_status import MemberData, PathData
+from orchestra.objects.findings.mesh_status import MemberData, PathData
 from orchestra.objects.printers.ages import human_duration
 
 

@@ -35,7 +35,7 @@ from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.doctor.wireguard import implementation_findings, mesh_firewall_findings
 from orchestra.hosts.services.layout import MASTER, ROLES
 from orchestra.objects.findings.finding import Finding, worst_first
-from orchestra.objects.network.mesh_status import PathData
+from orchestra.objects.findings.mesh_status import PathData
 
 # The most paths of the mesh in the text output.
 _PATHS_MAX = 30

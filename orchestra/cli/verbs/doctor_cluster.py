@@ -28,6 +28,7 @@ from orchestra.hosts.doctor.versions import version_findings
 from orchestra.objects.findings import cluster, masters
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.findings.mesh import doctor_findings
+from orchestra.objects.findings.mesh_status import MemberData, mesh_data
 from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.kinds import (
     EVENT,
@@ -40,7 +41,6 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.network.exposing import addresses_of, port_of
 from orchestra.objects.network.ingress_classes import class_of, served_names
-from orchestra.objects.network.mesh_status import MemberData, mesh_data
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
 from orchestra.pb.trust_v1_pb2 import SECURE

@@ -24,7 +24,7 @@ _MEANINGS: Final = {
 
 async def _status(session: Session) -> int:
     from orchestra.cli.printing.mesh import members_table, one_per_pair, paths_table
-    from orchestra.objects.network.mesh_status import mesh_data
+    from orchestra.objects.findings.mesh_status import mesh_data
 
     session.reject_arguments()
     output = session.options.output

@@ -176,7 +176,8 @@ async def invite(assigner: SiteAssigner, request: pb.InviteRequest) -> mesh.Mesh
     stored = await _current_mesh(assigner)
     if assigner.encryption == sites.OFF:
         raise PreconditionFailed("this cluster's encryption is off: run `orchestra mesh encrypt sites` first")
-    if not stored.cidr and (why := switching.why_no_mesh(assigner.nodes.list())):
+    why = "" if stored.cidr else switching.why_no_mesh(assigner.nodes.list())
+    if why:
         raise PreconditionFailed(why)
 
     def add(draft: pb.StoredMesh, facts: members.Facts) -> None:

@@ -149,7 +149,7 @@ def _is_private_path(seen: Location, source: Ip, destination: Ip) -> bool:
 
 def _masters_network(arrival: Arrival, masters: Collection[str]) -> str:
     """Returns the value of `Location.masters` for the master that has accepted a connection."""
-    public = [each for each in masters if (ip := _ip(each)) is not None and not is_private(ip)]
+    public = [str(ip) for ip in map(_ip, masters) if ip is not None and not is_private(ip)]
     if arrival.destination in public:
         return arrival.destination
     if not public or arrival.destination in masters:

@@ -12,7 +12,7 @@ from orchestra.hosts.fleet.cluster_client import SshClusterClient
 from orchestra.hosts.fleet.ssh.shell import CommandFailed
 
 if TYPE_CHECKING:
-    from orchestra.objects.network.mesh_status import MeshData
+    from orchestra.objects.findings.mesh_status import MeshData
 
 
 async def read_status(cluster: SshClusterClient) -> "MeshData":

@@ -11,7 +11,7 @@ import { h, useState } from "../vendor/preact.js";
 const { div, p, span } = tags;
 
 /**
- * These types are those of `orchestra/objects/network/mesh_status.py`.
+ * These types are those of `orchestra/objects/findings/mesh_status.py`.
  * @typedef {{ member: string, kind: string, latencyMs: number, endpoint: string, relay: string,
  *   carriesPods: boolean, problem: string }} Path
  * @typedef {{ name: string, site: string, address: string, localAddress: string, status: string,
