@@ -42,11 +42,3 @@ def host_and_port(address: str) -> tuple[str, int]:
     if not 0 <= int(port) <= 65535:
         raise ValueError(f"there is no port {port}")
     return host.strip("[]"), int(port)
-
-
-def encode_host(host: str) -> bytes:
-    """Encodes a host name or an IP address for `socket` and `ssl`. Raises: UnicodeError.
-
-    Given a str, those modules would import the IDNA codec with its Unicode tables, even for ASCII text.
-    """
-    return host.encode("ascii" if host.isascii() else "idna")

@@ -21,7 +21,6 @@ from collections.abc import Sequence
 from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
-from orchestra.objects.pods.images import images_of
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.daemon.parts import AgentParts
 from orchestra_agent.masters.session.shared_updates import SharedUpdateDecoder
@@ -78,6 +77,8 @@ class MasterHandler:
         # Orchestra has a built-in image registry. These are its tags that now point to another image.
         retagged = parts.images.apply_tag_updates(orders)
         if retagged:
+            from orchestra.objects.pods.images import images_of
+
             # Containers that are waiting for one of these images retry at once.
             for worker in parts.registry.active_workers():
                 if not retagged.isdisjoint(images_of(worker.pod.spec)):

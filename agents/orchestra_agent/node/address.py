@@ -17,7 +17,6 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from orchestra.base.addresses import encode_host
 from orchestra.base.log import get_logger
 from orchestra.linux import netlink
 from orchestra.linux.rtnetlink import ADDRESS_CHANGES, ROUTE_CHANGES, is_about_virtual_ip
@@ -65,7 +64,7 @@ def source_address(masters: Sequence[str]) -> str:
         with contextlib.suppress(OSError, ValueError):
             # The route to this port is never the mesh, whose source is not the machine's own address.
             for family, kind, protocol, _, address in socket.getaddrinfo(
-                encode_host(host.strip("[]")), MESH_PORT, type=socket.SOCK_DGRAM
+                host.strip("[]"), MESH_PORT, type=socket.SOCK_DGRAM
             ):
                 found = _source(family, kind, protocol, address)
                 if found:

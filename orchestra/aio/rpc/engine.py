@@ -6,12 +6,14 @@ only when it is used, to keep start-up fast.
 
 import os
 from collections.abc import Mapping
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.rpc.contract import Channel, EngineServer, Method, Tls
 from orchestra.aio.rpc.limits import Keepalive
-from orchestra.aio.rpc.web import HttpHandler
 from orchestra.base.errors import UsageError
+
+if TYPE_CHECKING:
+    from orchestra.aio.rpc.web import HttpHandler
 
 # The environment variable with the engine's name.
 ENGINE_VARIABLE: Final = "ORCHESTRA_RPC_ENGINE"
@@ -44,7 +46,7 @@ def new_server(
     response_bytes_max: int,
     tls: Tls | None = None,
     needs_origin: bool = False,
-    web: HttpHandler | None = None,
+    web: "HttpHandler | None" = None,
 ) -> EngineServer:
     """Returns a server of the configured engine.
 

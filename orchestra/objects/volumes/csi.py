@@ -63,17 +63,17 @@ def attachment_name(driver: str, handle: str, node: str) -> str:
     return "csi-" + hashlib.sha256(f"{handle}{driver}{node}".encode()).hexdigest()
 
 
-def needs_attachment(driver: storage.CSIDriver | None) -> bool:
+def needs_attachment(driver: "storage.CSIDriver | None") -> bool:
     """Whether a driver's PersistentVolumes must be attached. They must if it has no CSIDriver object."""
     return driver is None or not driver.spec.HasField("attachRequired") or driver.spec.attachRequired
 
 
-def is_fenced(attachment: storage.VolumeAttachment) -> bool:
+def is_fenced(attachment: "storage.VolumeAttachment") -> bool:
     """Whether only pods that need their node's lease may use the attachment."""
     return attachment.metadata.annotations.get(AT_MOST_ONE) == "true"
 
 
-def why_not_mountable(attachment: storage.VolumeAttachment | None, pod: core.Pod) -> str:
+def why_not_mountable(attachment: "storage.VolumeAttachment | None", pod: core.Pod) -> str:
     """Returns why a pod cannot use a volume with this VolumeAttachment yet, or "" if it can."""
     if attachment is None:
         return "the volume is not attached to the node yet"
@@ -89,7 +89,7 @@ def why_not_mountable(attachment: storage.VolumeAttachment | None, pod: core.Pod
 
 
 def why_still_attached(
-    attachment: storage.VolumeAttachment, node_object: core.Node | None, *, is_node_down: bool
+    attachment: "storage.VolumeAttachment", node_object: core.Node | None, *, is_node_down: bool
 ) -> str:
     """Explains what an attachment waits for, if no pod on its node wants the volume any more.
 

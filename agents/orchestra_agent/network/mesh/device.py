@@ -8,7 +8,6 @@ import errno
 import socket
 from collections.abc import Mapping, Sequence
 
-from orchestra.base.system.wireguard import find_wireguard_go
 from orchestra.linux.ip import Ip
 from orchestra.linux.rtnetlink import Link, Rtnetlink
 from orchestra.linux.wireguard import Control, DeviceState, WantedPeer, peer_changes
@@ -79,13 +78,14 @@ class WireGuardDevice:
         except OSError as error:
             if error.errno != errno.EOPNOTSUPP:
                 raise
+            from orchestra.base.system.wireguard import find_wireguard_go
+            from orchestra.linux import wireguard_userspace
+
             program = find_wireguard_go()
             if not program:
                 raise OSError(
                     "the kernel has no WireGuard: install wireguard-go, or run `orchestra fleet up`"
                 ) from None
-            from orchestra.linux import wireguard_userspace
-
             wireguard_userspace.start(program, self.name)
         return kernel.link(self.name)
 

@@ -232,8 +232,10 @@ class PathFinder:
             if now < until and address in self.routes and self.routes[address].tunnel.key != key
         }
         self._choose_paths()
+        # Given anything but an integer, IPv4Network would format the address and parse it again.
         allowed_ips: dict[IPv4Address, set[IpNetwork]] = {
-            address: {IPv4Network(route.tunnel.peer.probe_address)} for address, route in self.routes.items()
+            address: {IPv4Network(int(route.tunnel.peer.probe_address))}
+            for address, route in self.routes.items()
         }
         for address, route in self.routes.items():
             allowed_ips[route.relay or address] |= route.tunnel.peer.networks

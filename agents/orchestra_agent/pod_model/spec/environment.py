@@ -30,7 +30,6 @@ from orchestra.objects.pods.references import CONFIG_MAP, SECRET
 from orchestra.objects.quantity import NANO, Quantity, parse_quantity, quantity_of_bytes, quantity_of_milli
 from orchestra.pb import core, meta
 from orchestra_agent.pod_model.spec.configs import Config, ConfigLookup, no_configs
-from orchestra_agent.pod_model.spec.env_file import env_file_value
 
 _LABEL_OR_ANNOTATION_PATH = lazy_pattern(r"^metadata\.(labels|annotations)\['([^']*)'\]$")
 _INVALID_NAME_CHARACTER = lazy_pattern(r"[^A-Z0-9_]")
@@ -289,6 +288,8 @@ def _value_from(
 
 
 def _file_value(reference: core.FileKeySelector, sources: VariableSources) -> str | None:
+    from orchestra_agent.pod_model.spec.env_file import env_file_value
+
     text = sources.files(reference.volumeName, reference.path)
     # The file has lines of the form KEY='value'.
     value = None if text is None else env_file_value(text, reference.key)

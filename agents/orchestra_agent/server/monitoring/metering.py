@@ -25,7 +25,6 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra_agent.runtime.contract import RuntimeFailure
-from orchestra_agent.server.monitoring.memory_peaks import add_peaks
 from orchestra_agent.server.monitoring.rates import UsageSnapshot, rates
 
 if TYPE_CHECKING:
@@ -125,6 +124,8 @@ class PodMeter:
         """
         stats = metrics.NodeStats()
         if detail in (metrics.RATES, metrics.SUMMARY):
+            from orchestra_agent.server.monitoring.memory_peaks import add_peaks
+
             stats.pods.extend(await self.measure())
             # Adds each pod's peak memory usage from its cgroup. `cgroup_folders` returns the directories
             # that contain the cgroups of all pods.

@@ -16,7 +16,6 @@ from typing import Any, Final
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.http2.base_connection import ExplainedConnectionError
 from orchestra.aio.rpc.http2.certificates import ALPN, authority_of, cause_of
-from orchestra.base.addresses import encode_host
 
 # The TLS record types that a connection's first byte can have. Source: RFC 8446 §5.1.
 HANDSHAKE: Final = 0x16
@@ -69,8 +68,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._server_side = server_name is None
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
-        name = None if server_name is None else encode_host(server_name)
-        self._tls = context.wrap_bio(self._incoming, self._outgoing, self._server_side, name)
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, self._server_side, server_name)
         # The socket's transport.
         self._raw: Any = None
         # The running totals that _HANDSHAKE_BYTES_MAX and _CONTROL_OUTPUT_BYTES_MAX limit.
