@@ -106,5 +106,10 @@ def test_every_module_of_the_agent_loads_without_docstrings() -> None:
     assert "dnslib" in loaded_by(WITHOUT_DOCSTRINGS)
 
 
+def test_a_star_import_of_the_storage_messages_includes_the_deferred_ones() -> None:
+    loaded = loaded_by("from orchestra.pb.storage import *; PersistentVolume(), CSIDriver(), StorageClass()")
+    assert "orchestra.pb.storage_v1_csi_pb2" in loaded
+
+
 def test_the_deferred_parser_of_x509_names_works() -> None:
     assert "cryptography.x509.name" in loaded_by(PARSES_A_NAME)

@@ -19,9 +19,24 @@ from scripts.programs import ROOT
 from tests.integration.clusters import PATIENT, patient_client, until_objects
 from tests.integration.objects.test_imports import loaded_by
 
-_PRINTS_ITS_MODULES = (
-    "import sys; from orchestra.cli.entry import main; code = main(); print(*sys.modules); sys.exit(code)"
-)
+# The word "docstrings" follows the modules' names if the program has kept its docstrings.
+_PRINTS_ITS_MODULES = """
+import sys
+from orchestra.cli.entry import main
+code = main()
+print(*sys.modules, "docstrings" if sys.modules["asyncio"].wait_for.__doc__ else "")
+sys.exit(code)
+"""
+# Imports the code of an agent that runs pods, in a mesh with the kernel's WireGuard.
+_MESH_AGENT = """
+from orchestra.base.startup.lazy_modules import defer_standard_modules
+from orchestra.base.startup.lazy_protobuf import defer_python_messages
+defer_standard_modules()
+defer_python_messages()
+import orchestra.linux.wireguard_kernel, orchestra_agent.main, orchestra_agent.daemon.sites
+import orchestra_agent.network.mesh.node_mesh, orchestra_agent.network.routing.paths.checks
+import orchestra_agent.network.dns.responder, orchestra_agent.network.dns.server, orchestra_agent.pods.worker
+"""
 _UNUSED_LIBRARIES = {
     "aiohttp",
     "dns",
@@ -85,9 +100,10 @@ async def test_a_new_cluster_imports_only_what_it_uses(tmp_path: Path) -> None:
     )
     assert count_own(master) <= 848
     assert "orchestra_agent.agent" in agent
+    assert "docstrings" in master - agent
     assert agent & {*_UNUSED_LIBRARIES, "cryptography", "orchestra.objects.kinds"} == set()
     assert agent & {"orchestra_agent.pods.worker", "orchestra_agent.pod_model.lifecycle.machine"} == set()
-    assert count_own(agent) <= 309
+    assert count_own(agent) <= 305
 
 
 def test_a_master_answers_without_its_control_plane() -> None:
@@ -114,3 +130,23 @@ def test_a_node_with_plain_pods_loads_no_code_for_probes_or_volume_statistics() 
     assert "orchestra_agent.pods.containers.runner" in loaded
     unused = {"orchestra_agent.pods.probing.handlers", "orchestra_agent.server.monitoring.volume_usage"}
     assert loaded & unused == set()
+
+
+def test_a_node_in_a_mesh_loads_nothing_large_that_it_does_not_use() -> None:
+    """`./scripts/bench mesh_agent_idle_mb` measures the memory, to which each module adds about 25 KB."""
+    loaded = loaded_by(_MESH_AGENT)
+    unused = {
+        "cryptography",
+        "orchestra.linux.wireguard_userspace",
+        "orchestra.pb.storage_v1_csi_pb2",
+        "shutil",
+    }
+    # From Python 3.14 on, `dataclasses` needs `ast`.
+    if sys.version_info < (3, 14):
+        unused.add("_ast")
+    assert loaded & unused == set()
+    assert count_own(loaded) <= 365
+
+
+def test_the_search_for_wireguard_go_loads_no_compression_libraries() -> None:
+    assert "shutil" not in loaded_by("import orchestra.base.system.wireguard")

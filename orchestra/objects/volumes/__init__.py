@@ -96,28 +96,28 @@ _NODE_NAME: Final = "metadata.name"
 _PATH: Final = "path"
 
 
-def is_default(storage_class: storage.StorageClass) -> bool:
+def is_default(storage_class: "storage.StorageClass") -> bool:
     """Whether the StorageClass is marked as the default."""
     return storage_class.metadata.annotations.get(DEFAULT_CLASS) == "true"
 
 
-def folder_of(storage_class: storage.StorageClass) -> str:
+def folder_of(storage_class: "storage.StorageClass") -> str:
     """Returns the folder on the nodes that contains the home folders of a class's volumes."""
     return storage_class.parameters.get(FOLDER_PARAMETER, VOLUMES_FOLDER).rstrip("/")
 
 
-def space_rule(storage_class: storage.StorageClass) -> str:
+def space_rule(storage_class: "storage.StorageClass") -> str:
     """Returns how the size of a class's claims is checked against a disk: one of SPACE_RULES."""
     return storage_class.metadata.annotations.get(SPACE_ANNOTATION, SPACE_MEASURED)
 
 
-def checked_folder(storage_class: storage.StorageClass) -> str | None:
+def checked_folder(storage_class: "storage.StorageClass") -> str | None:
     """Returns the folder whose disk must have room for a class's claims, or None if space is not checked."""
     is_checked = storage_class.provisioner == PROVISIONER and space_rule(storage_class) != SPACE_UNCHECKED
     return folder_of(storage_class) if is_checked else None
 
 
-def is_external(storage_class: storage.StorageClass) -> bool:
+def is_external(storage_class: "storage.StorageClass") -> bool:
     """Whether an external provisioner creates the volumes of a class."""
     return storage_class.provisioner not in (PROVISIONER, NO_PROVISIONER)
 
