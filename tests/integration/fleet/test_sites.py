@@ -113,7 +113,6 @@ async def test_two_sites_with_the_same_addresses_survive_a_power_cut(tmp_path, i
             await laptop.type("orchestra fleet up pi3 pi1 root@vm pi2")
         hosts = await master_hosts(laptop)
         assert sorted(host.startswith("10.95.") for host in hosts.values()) == [False, True, True]
-        assert "starting" not in await laptop.type("orchestra fleet up")
         await run_web_on(laptop, "pi3")
 
         async def assert_works():
@@ -129,6 +128,7 @@ async def test_two_sites_with_the_same_addresses_survive_a_power_cut(tmp_path, i
         await asyncio.gather(*(asyncio.to_thread(machines.power_on, name) for name in machines.names))
         await laptop.type("for _ in $(seq 60); do orchestra fleet status && exit; sleep 2; done; exit 1")
         await assert_works()
+        assert "starting" not in await laptop.type("orchestra fleet up")
 
 
 @pytest.mark.exhaustive
