@@ -87,18 +87,23 @@ async def _list(session: Session) -> int:
 async def fetch_members_with_health(session: Session) -> api.MembersResponse:
     """Returns the members as the leader sees them, so that `active` is set.
 
-    If no leader answers, each member is asked directly, and counts as active if it answers.
+    If no leader answers, each member is asked directly, and counts as active if it answers. A master that is
+    out of reach at another site counts as active if the session's master is connected to it.
     """
+    from orchestra.objects.network.sites import is_public
+
     response = await session.client.members()
     leader = next((member for member in response.members if member.leader), None)
-    if leader is not None:
-        if leader.HasField("active"):
-            # `active` is set, so the response came from the leader itself.
-            return response
+    if leader is not None and leader.HasField("active"):
+        # `active` is set, so the response came from the leader itself.
+        return response
+    addressable = [member for member in response.members if member.api_address]
+    public = {each.id for each in addressable if is_public(each.api_address.rpartition(":")[0].strip("[]"))}
+    # A leader behind NAT would only cost a timeout here.
+    if leader is not None and (leader.id in public or not public):
         view = await fetch_members_from(session, leader.api_address) if leader.api_address else None
         if view is not None and view.members:
             return view
-    addressable = [member for member in response.members if member.api_address]
     responses = await asyncio.gather(
         *(fetch_members_from(session, member.api_address) for member in addressable)
     )
@@ -107,8 +112,11 @@ async def fetch_members_with_health(session: Session) -> api.MembersResponse:
         # masters that were just asked, use its answer.
         if any(member.leader and member.active for member in view.members):
             return view
+    # If no master answers at the address that it advertises, all are behind NAT or in the mesh between sites.
+    has_sites = leader is not None and (bool(public) or all(view is None for view in responses))
     for member, view in zip(addressable, responses, strict=True):
-        member.active = view is not None
+        is_at_other_site = has_sites and member.id not in public
+        member.active = view is not None or (is_at_other_site and not member.unreached)
         own_entry = next((each for each in view.members if each.id == member.id), None) if view else None
         if own_entry is not None:
             # The member's own report of a problem, such as a full disk: a code (`reason`) and a sentence.

@@ -34,12 +34,12 @@ def invitation_text(invitation: mesh.Mesh) -> str:
 
 
 def parse_request(text: str) -> sites.InviteRequest:
-    """Raises: UsageError."""
+    """Returns the message in a request's text. Raises: UsageError."""
     return _decode(_REQUEST_PREFIX, text, sites.InviteRequest(), "request", "orchestra mesh request")
 
 
 def parse_invitation(text: str) -> mesh.Mesh:
-    """Raises: UsageError."""
+    """Returns the mesh in an invitation's text. Raises: UsageError."""
     return _decode(_INVITATION_PREFIX, text, mesh.Mesh(), "invitation", "orchestra mesh invite")
 
 

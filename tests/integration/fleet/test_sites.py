@@ -39,6 +39,7 @@ async def assert_served(laptop, address, port=80):
 async def master_hosts(laptop):
     members = json.loads(await laptop.type("orchestra member list -o json"))["members"]
     assert {each["role"] for each in members} <= {"leader", "follower"}
+    assert {each["status"] for each in members} == {"started"}
     return {each["name"]: each["apiAddress"].partition(":")[0] for each in members}
 
 
@@ -49,14 +50,16 @@ async def test_a_vm_and_two_pis_behind_nat(tmp_path):
         public = machines.network.public_address("vm")
         await laptop.type("orchestra fleet up pi@pi1 root@vm pi@pi2")
         home = {name: machines.address(name) for name in ("pi1", "pi2")}
-        assert await master_hosts(laptop) == {"vm": public, **home}
         masters = await laptop.type("orchestra get nodes -l node-role.kubernetes.io/control-plane -o name")
         assert masters.split() == ["node/pi1", "node/pi2", "node/vm"]
 
         await run_web_on(laptop, "pi2")
+        await laptop.type("orchestra member move-leader pi1")
+        # The user leaves home, and reaches only the VM, which is a follower.
         with machines.network.entered(CENTRE):
             await assert_served(laptop, public)
             assert await laptop.type(ADDRESSES) == public
+            assert await master_hosts(laptop) == {"vm": public, **home}
             assert "listens on" in await laptop.type("orchestra logs deployment/web")
 
         await laptop.type("orchestra fleet reset --yes")
