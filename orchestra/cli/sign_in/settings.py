@@ -4,8 +4,10 @@ The masters (control plane servers) store the setting, and contact the provider.
 values, so that other clients of the API get the same checks.
 """
 
+import contextlib
+
 from orchestra.base.addresses import is_loopback
-from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.base.errors import Forbidden, NotFound, OrchestraError, UsageError
 from orchestra.base.system.portability import STANDARD_INPUT_PATH, open_to_read
 from orchestra.cli.command import Command
 from orchestra.cli.daemons.oidc_flags import required_claims
@@ -16,6 +18,8 @@ from orchestra.cli.sign_in.checks import fetch_statuses, sign_in_findings
 from orchestra.cli.sign_in.flows import DEFAULT_PORTS, redirect_uri
 from orchestra.cli.sign_in.pins import pin_of
 from orchestra.client.credentials import read_text
+from orchestra.objects.browser_sign_in.dashboard import CALLBACK_PATH, DASHBOARD_KEY, dashboard_url
+from orchestra.objects.kinds import INGRESS
 from orchestra.pb.access_v1_pb2 import SignInStatus
 from orchestra.pb.trust_v1_pb2 import SignInSetting
 
@@ -133,6 +137,10 @@ async def _describe(session: Session, status: SignInStatus) -> None:
     for port in DEFAULT_PORTS:
         session.print_line(f"  {redirect_uri(port)}")
     client = session.client
+    # Browsers return to the dashboard, if `orchestra dashboard publish` has given it an address.
+    with contextlib.suppress(NotFound, Forbidden):
+        if url := dashboard_url(await client.get(INGRESS, *DASHBOARD_KEY)):
+            session.print_line(f"  {url}{CALLBACK_PATH}")
     server = session.settings.server
     # The addresses at which the administrator reaches the masters may be ones that the masters do not know.
     masters = ",".join(status.masters) if any(map(is_loopback, server.split(","))) else server
@@ -174,6 +182,10 @@ COMMANDS = (
         "sign-in",
         "Let users sign in with an OpenID Connect provider, such as Keycloak, Authentik, Dex or Google.",
         "SUBCOMMAND [options]",
+        examples="""
+        orchestra sign-in enable --issuer https://id.example.com --client-id orchestra
+        orchestra sign-in status
+        """,
         commands=(
             Command(
                 "sign-in enable",

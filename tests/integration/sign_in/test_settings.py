@@ -9,6 +9,7 @@ import pytest
 from orchestra.base.clock import ManualClock
 from orchestra.base.errors import Forbidden, Unauthorized
 from orchestra.client import Credentials
+from orchestra.objects.browser_sign_in.dashboard import DASHBOARD_KEY, URL_ANNOTATION
 from orchestra.objects.kinds import CONFIG_MAP
 from orchestra.pb.trust_v1_pb2 import SignInSetting
 from orchestra.security.access.oidc.provider import FETCH_INTERVAL_SECONDS, KEYS_FRESH_SECONDS
@@ -43,7 +44,12 @@ async def test_enable_status_and_disable(master, provider, tmp_path):
         "team:developers",
         "system:authenticated",
     ]
+    namespace, name = DASHBOARD_KEY
+    await master.good(
+        f"create ingress {name} -n {namespace} --rule dash.example.com/=a:80 --annotation {URL_ANNOTATION}=https://dash.example.com"
+    )
     status = await master.good("sign-in status")
+    assert "  https://dash.example.com/sign-in/callback\n" in status
     for text in (
         provider.issuer,
         "  http://localhost:8000\n",
