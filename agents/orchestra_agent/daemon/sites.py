@@ -75,7 +75,7 @@ class SiteSupport:
         while True:
             has_changed = self._update_view()
             if (prober := self._network.prober) is not None:
-                prober.is_witness = lambda: not self._session.connected
+                prober.is_witness = self._session.answer_as_witness
             if not self._session.connected:
                 if lost_session != registration.sessions:
                     self._view.keep_ready_endpoints()

@@ -595,9 +595,7 @@ class AgentHub:
                 self._objects, self._nodes, self.liveness, self._site_index, self._renew
             )
         self._site_leases.record_heartbeat(node, heartbeat.heard_ns)
-        for neighbor in self._site_index.record_heartbeat(
-            node, heartbeat.heard_ns, heartbeat.silent_neighbors
-        ):
+        for neighbor in self._site_index.record_heartbeat(node, heartbeat):
             # A node that its neighbor does not reach gets the short timeouts of a cluster of one site.
             if (session := self._sessions.get(neighbor)) is not None:
                 self._welcomes.set_keepalive(session)

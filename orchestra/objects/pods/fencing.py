@@ -37,6 +37,9 @@ LEASE_MS: Final = 30_000
 SITE_LEASE: Final = "orchestra.dev/site-lease"
 # The default duration of a site lease, which is also how long a site that is cut off keeps its pods.
 SITE_CUT_TIMEOUT_MS: Final = 900_000
+# A node's own renewal lasts as long as this many leases, so that it outlasts a restart of the node's agent
+# and a reboot of a witness.
+SELF_RENEWAL_LEASES: Final = 4
 # How much faster the master's clock may run than the agent's.
 _CLOCK_DRIFT_PERCENT: Final = 2
 # The time that the agent may take to kill the pods after its lease has expired.

@@ -78,7 +78,7 @@ class Sites:
             await asyncio.sleep(0.001)
             witnesses = [self._world.nodes[name] for name in names]
             has_answer = any(
-                self._reaches(node, each) and each.session is not None and not each.session.connected
+                self._reaches(node, each) and each.session is not None and each.session.answer_as_witness()
                 for each in witnesses
             )
             await asyncio.sleep(0.2 if has_answer else 1.0)

@@ -19,7 +19,7 @@ from tests.simulation.cluster.sites import Sites
 from tests.simulation.cluster.state import is_ready
 from tests.simulation.cluster.world import World
 
-CUT_TIMEOUT = 150
+CUT_TIMEOUT = 200
 SETTINGS = ControllerSettings(site_cut_timeout_ms=CUT_TIMEOUT * 1000)
 ONE_MASTER = {"cloud": ("m1", "n1"), "home": ("n2", "n3")}
 QUORUM_AT_HOME = {"cloud": ("m1", "n1"), "home": ("m2", "m3", "n2", "n3")}
@@ -58,7 +58,7 @@ async def settle(world: World) -> None:
                 names.append(f"a site lease of {node.name}")
         return names
 
-    await world.until(missing, 60.0, 0.5)
+    await world.until(missing, 150.0, 0.5)
 
 
 async def deploy(world: World, app: str, site: str, *, replicas: int = 1, single: bool = False) -> None:
@@ -138,8 +138,9 @@ def test_a_cut_restarts_nothing(
         await world.start_master()
         node = world.nodes[pods(world, "db")[0].spec.nodeName]
         await node.kill_agent()
-        node.start_agent()
         await world.sleep(45.0)
+        node.start_agent()
+        await world.sleep(5.0)
         assert before < running(world)
         # The nodes return one by one.
         for name in reversed(cut_nodes):
@@ -159,6 +160,8 @@ def test_one_dead_node_with_a_live_neighbor_is_replaced_as_fast_as_in_one_site(f
         await deploy(world, "web", "home", replicas=2)
         name = pods(world, "db")[0].spec.nodeName
         assert name in {pod.spec.nodeName for pod in pods(world, "web")}
+        # An agent that has just started does not know whether its predecessor has answered as a witness.
+        await world.sleep(95.0)
         began = world.now()
         if fault == "power":
             await world.nodes[name].lose_power(silently=True)
@@ -271,9 +274,9 @@ async def random_faults(world: World, sites: Sites, rounds: int) -> None:
                 world.masters.boot_all()
             else:
                 world.network.join(chance.choice(list(world.nodes)))
-            await world.sleep(chance.uniform(0.0, 45.0))
+            await world.sleep(chance.uniform(0.0, 12.0) ** 2)
         sites.repair()
-        await world.until(wants(lambda: ready(world, "db") == 1, "one pod again"), 60.0, 0.5)
+        await world.until(wants(lambda: ready(world, "db") == 1, "one pod again"), 150.0, 0.5)
         await settle(world)
         assert all(site_lease_of(node) for node in world.state.of(NODE))
     await world.converge()
@@ -302,7 +305,7 @@ def test_a_leader_that_ignores_site_leases_would_run_a_pod_twice(monkeypatch: py
         await world.sleep(40.0)
         # Only the witness returns. The pod's own node has renewed its lease until now.
         world.network.join("n2" if name == "n3" else "n3")
-        await world.until(has_moved(world, "db", name), 45.0)
+        await world.until(has_moved(world, "db", name), 140.0)
 
     play(story)
     monkeypatch.setattr(LeaderSites, "hold", lambda self, node, lost_at_ns: None)

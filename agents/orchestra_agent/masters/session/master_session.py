@@ -165,6 +165,12 @@ class MasterSession:
             self._requests.silent_neighbors = silent
             self._requests.request_heartbeat()
 
+    def answer_as_witness(self) -> bool:
+        """Returns whether to tell another node that this one has no session, and records it if so."""
+        if not self._connected:
+            self.registration.witnessed_ns = self.registration.now()
+        return not self._connected
+
     async def say_goodbye(self, *, restarting_s: int = 0, attended: bool = False) -> None:
         """Tells the master that this agent is exiting. It waits for at most one second.
 

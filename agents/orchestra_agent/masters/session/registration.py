@@ -62,6 +62,9 @@ class Registration:
         # When the agent sent the last heartbeat that a master has acknowledged. `site_lease` counts from
         # then.
         self.acknowledged_ns = 0
+        # When the agent last answered as a witness of another node's site lease. An earlier agent process may
+        # have done that until this one started.
+        self.witnessed_ns = now()
         # Counts changes, so that `wait_for_change` misses none.
         self.version = 0
         self._changed = asyncio.Event()
@@ -110,6 +113,10 @@ class Registration:
         self.acknowledged_ns = sent_ns
         self.lease_until_ns = max(self.lease_until_ns, sent_ns + self.lease_ns + extension_ms * NS_PER_MS)
         self.notify()
+
+    def is_outlasted(self, sent_ns: int, extension_ms: int) -> bool:
+        """Whether the node's lease ends later than the one that a master grants with these arguments."""
+        return self.lease_until_ns > sent_ns + self.lease_ns + extension_ms * NS_PER_MS
 
     def stop_at_ns(self, until_ns: int) -> int:
         """Returns when to begin stopping pods: a third of a lease's duration before its end, `until_ns`."""

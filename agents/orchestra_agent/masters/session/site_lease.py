@@ -15,6 +15,7 @@ from typing import Final
 
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
+from orchestra.objects.pods.fencing import SELF_RENEWAL_LEASES
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.session.registration import Registration
 
@@ -24,9 +25,8 @@ log = get_logger("agent.lease")
 _CHECKS_PER_LEASE: Final = 30
 # The node begins to renew the lease after this fraction of it. Heartbeats normally renew it after a sixth.
 _OVERDUE_FRACTION: Final = 1 / 4
-# From then on it renews it after each such fraction, so that most of the lease is left for an agent's
-# restart.
-_RENEWAL_FRACTION: Final = 1 / 20
+# The interval between the node's own renewals, as a fraction of the lease.
+_RENEWAL_FRACTION: Final = 1 / 6
 
 
 class SiteLeaseRenewer:
@@ -52,6 +52,7 @@ class SiteLeaseRenewer:
         """Resumes the site lease that an earlier agent process has saved since the machine booted."""
         registration = self._registration
         # A later end shows that a master has renewed the lease since, perhaps with other terms.
+        # The terms do not change while a renewal of the node's own lasts.
         if registration.sessions or registration.lease_until_ns > saved.lease_until_ns:
             return
         registration.site_lease = saved.terms
@@ -68,7 +69,7 @@ class SiteLeaseRenewer:
             now_ns = registration.now()
             is_overdue = now_ns > registration.acknowledged_ns + registration.lease_ns * _OVERDUE_FRACTION
             left_ns = registration.lease_until_ns - now_ns
-            if is_overdue and left_ns < registration.lease_ns * (1 - _RENEWAL_FRACTION):
+            if is_overdue and left_ns < registration.lease_ns * (SELF_RENEWAL_LEASES - _RENEWAL_FRACTION):
                 await self._renew(registration.site_lease)
             await asyncio.sleep(registration.lease_ns / _CHECKS_PER_LEASE / NS_PER_SECOND)
 
@@ -76,7 +77,9 @@ class SiteLeaseRenewer:
         registration = self._registration
         # The new lease counts from before the question, because the witness may connect right after it.
         asked_ns = registration.now()
-        if asked_ns > registration.acknowledged_ns + terms.duration_ms * NS_PER_MS:
+        latest_ns = registration.acknowledged_ns + terms.duration_ms * NS_PER_MS + registration.lease_ns
+        until_ns = min(asked_ns + SELF_RENEWAL_LEASES * registration.lease_ns, latest_ns)
+        if until_ns <= registration.lease_until_ns:
             return
         if terms.witnesses and not await self._is_confirmed(terms):
             return
@@ -86,7 +89,6 @@ class SiteLeaseRenewer:
                 "no master renews the lease, so the node does it: at-most-one pods keep running",
                 for_s=terms.duration_ms // 1000,
             )
-        until_ns = asked_ns + registration.lease_ns
         self._save(
             wire.SavedSiteLease(
                 terms=terms,
@@ -105,6 +107,6 @@ class SiteLeaseRenewer:
         return self._registration.site_lease is terms and not self._is_too_late()
 
     def _is_too_late(self) -> bool:
-        """Whether the lease is in its last third. The leader relies on it not being renewed then."""
+        """Whether the time has come to stop the pods. The leader relies on no renewal after that."""
         registration = self._registration
         return registration.now() >= registration.stop_at_ns(registration.lease_until_ns)

@@ -27,6 +27,7 @@ from typing import Final, TypeVar
 from orchestra.aio.rpc.contract import Call
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
+from orchestra.base.units import NS_PER_MS
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.session.connections import MasterConnection, MasterDialer
 from orchestra_agent.masters.session.handler import SessionHandler
@@ -277,7 +278,9 @@ class SessionStream:
         # In a large cluster, a change of leader takes longer, so the leader lengthens the lease by
         # `extension_ms`.
         self._context.registration.renew_lease(heard.asked_ns, heard.extension_ms, site_lease)
-        self._heard_ns = heard.sent_ns
+        # The leader must not change the terms of the site lease while a renewal on the old terms lasts.
+        if not self._context.registration.is_outlasted(heard.asked_ns, heard.extension_ms):
+            self._heard_ns = heard.sent_ns
 
     def _handle_later_welcome(self, welcome: wire.Welcome) -> None:
         """Handles a later Welcome, with which the master updates the list of masters and the intervals."""
@@ -376,6 +379,9 @@ class SessionStream:
         heartbeat.silent_neighbors[:] = requests.silent_neighbors
         if context.registration.lease_wanted:
             heartbeat.asked_ns = context.registration.now()
+            heartbeat.ms_since_witnessing = (
+                heartbeat.asked_ns - context.registration.witnessed_ns
+            ) // NS_PER_MS
         if context.masters.is_large_cluster and self.is_synced:
             # A nonzero id requests a receipt. The id is 0 while a pod report is unsent.
             heartbeat.receipt_id = context.outbox.receipt_id()

@@ -34,7 +34,7 @@ log = get_logger("agents")
 # With two witnesses, one of them may fail during a cut. More would delay the replacement of a dead node's
 # pods more often, because that needs all of its witnesses to be connected.
 WITNESSES_MAX: Final = 2
-# A lost witness is replaced after this time. It is long enough for the whole site to be lost in a cut.
+# A lost witness is replaced after this time. It is long enough for a whole site to be lost, or to return.
 _WITNESS_GRACE_NS: Final = 60 * NS_PER_SECOND
 
 
@@ -86,7 +86,8 @@ class SiteLeases:
         if change is None:
             current = site_lease_of(node)
             wanted = self._wanted(name, current)
-            if wanted != current:
+            # After a cut, an agent confirms nothing for a while, and would be without a site lease meanwhile.
+            if wanted != current and (confirmed_ns or current is None):
                 self._changes[name] = _Change(wanted, self._objects.clock.monotonic_ns())
         elif confirmed_ns > change.revoked_ns and (change.writer is None or change.writer.done()):
             change.writer = asyncio.create_task(self._write(name, change), name=f"site-lease/{name}")
@@ -106,6 +107,8 @@ class SiteLeases:
         if not self._sites.tolerates_cuts(name):
             return None
         now_ns = self._objects.clock.monotonic_ns()
+        own_state = self._liveness.state(name)
+        connected_ns = own_state.since_ns if own_state is not None else now_ns
         present = current.witnesses if current is not None else ()
 
         def is_available(neighbor: str) -> bool:
@@ -113,7 +116,7 @@ class SiteLeases:
             if state is not None and state.connected:
                 return True
             lost_ns = state.since_ns if state is not None else self._liveness.opened_ns or 0
-            return neighbor in present and now_ns < lost_ns + _WITNESS_GRACE_NS
+            return neighbor in present and now_ns < max(lost_ns, connected_ns) + _WITNESS_GRACE_NS
 
         # The present witnesses come first. The others follow the node's own name, so that no single node is
         # the witness of all.

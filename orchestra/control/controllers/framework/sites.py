@@ -23,7 +23,8 @@ from orchestra.control.controllers.framework.liveness import Liveness, NodeState
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.objects.network.sites import MESH_MEMBERS_MAX, SITE_LABEL
 from orchestra.objects.nodes.out_of_service import is_out_of_service
-from orchestra.objects.pods.fencing import site_lease_of, with_clock_drift_ns
+from orchestra.objects.pods.fencing import SELF_RENEWAL_LEASES, site_lease_of, with_clock_drift_ns
+from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.store.informer import Informer
 
@@ -45,6 +46,8 @@ class _Report(NamedTuple):
 
     # A time at which the agent certainly had its current session, or 0.
     confirmed_ns: int = 0
+    # The latest time at which the agent may have answered as a witness.
+    witnessed_ns: int = 0
     # The neighbors that do not answer the node's probes.
     silent_neighbors: frozenset[str] = frozenset()
 
@@ -68,7 +71,8 @@ class Sites:
         self._reported_silent_by: dict[str, set[str]] = {}
         # When each Node object appeared.
         self._added_ns: dict[str, int] = {}
-        # For lost nodes whose witnesses have proved it: the latest time at which the lease was renewed.
+        # For lost nodes whose witnesses have proved it: a time from which the lease lasts at most its normal
+        # duration.
         self._last_renewal_ns: dict[str, int] = {}
         nodes.subscribe(self._node_changed)
         liveness.on_connection_change = self._connection_changed
@@ -123,14 +127,18 @@ class Sites:
             return longest_ns
         return min(longest_ns, max(0, self._last_renewal_ns[name] - lost_at_ns))
 
-    def record_heartbeat(self, node: str, confirmed_ns: int, silent_neighbors: Iterable[str]) -> set[str]:
-        """Records a connected node's heartbeat. Returns the neighbors that it has begun or ceased to report.
-
-        `confirmed_ns` is the heartbeat's echo of a time at which this leader wrote to the node's session.
-        """
+    def record_heartbeat(self, node: str, heartbeat: agent.Heartbeat) -> set[str]:
+        """Records a node's heartbeat. Returns the neighbors that it has begun or ceased to report."""
+        now_ns = self._clock.monotonic_ns()
         neighbors = self.neighbors(node) if self.are_several else ()
-        silent = frozenset(each for each in silent_neighbors if each in neighbors)
-        changed = self._set_report(node, _Report(min(confirmed_ns, self._clock.monotonic_ns()), silent))
+        quiet_ns = max(0, heartbeat.ms_since_witnessing) * NS_PER_MS
+        drift_ns = with_clock_drift_ns(quiet_ns) - quiet_ns
+        report = _Report(
+            confirmed_ns=min(heartbeat.heard_ns, now_ns),
+            witnessed_ns=now_ns - quiet_ns + drift_ns,
+            silent_neighbors=frozenset(each for each in heartbeat.silent_neighbors if each in neighbors),
+        )
+        changed = self._set_report(node, report)
         for neighbor in self._disconnected(neighbors):
             if self._prove_lease_over(neighbor) or neighbor in changed:
                 self._liveness.notify(neighbor)
@@ -151,8 +159,8 @@ class Sites:
         """Tries to prove that a lost node has stopped renewing its lease. Returns True for a new proof.
 
         The node needs the answer of a witness for each renewal, and a witness answers only while it has no
-        session. So the last renewal was before the latest of the witnesses' sessions began, provided that
-        these sessions have lasted until the lease could not be renewed any more.
+        session. So the last renewal was no later than the last answer that the witnesses report, provided
+        that their sessions have lasted until the lease could not be renewed any more.
         """
         node = self._nodes.get("", name)
         site_lease = None if node is None else site_lease_of(node)
@@ -164,11 +172,13 @@ class Sites:
         state = self._liveness.state(name)
         # Without a state, an earlier leader may have renewed the lease, or this one before a deletion.
         lost_at_ns = state.since_ns if state else max(self._liveness.opened_ns or 0, self._added_ns[name])
-        renewal_ns = max(lost_at_ns, *(each.since_ns for each in witnesses))
+        reports = [self._reports.get(each.node, _Report()) for each in witnesses]
+        longer_ns = with_clock_drift_ns((SELF_RENEWAL_LEASES - 1) * self.settings.node_lease_ms * NS_PER_MS)
+        renewal_ns = max(lost_at_ns, *(each.witnessed_ns + longer_ns for each in reports))
         # A node does not renew a lease of which less than a third of the normal duration is left.
         renewable_ns = self.settings.node_lease_ms * NS_PER_MS * 2 // 3 + self._liveness.lease_extension_ns
         closed_ns = renewal_ns + with_clock_drift_ns(renewable_ns)
-        if any(self._reports.get(each.node, _Report()).confirmed_ns <= closed_ns for each in witnesses):
+        if any(each.confirmed_ns <= closed_ns for each in reports):
             return False
         self._last_renewal_ns[name] = renewal_ns
         return True
