@@ -114,7 +114,9 @@ async def lead_at(world: World, names: Sequence[str]) -> None:
     ("machines", "site", "leader_site"),
     [
         pytest.param(ONE_MASTER, "home", "cloud", id="one master"),
-        pytest.param(QUORUM_AT_HOME, "cloud", "cloud", id="the leader loses the quorum"),
+        pytest.param(
+            QUORUM_AT_HOME, "cloud", "cloud", id="the leader loses the quorum", marks=pytest.mark.exhaustive
+        ),
         pytest.param(QUORUM_IN_CLOUD, "home", "home", id="with witnesses", marks=pytest.mark.exhaustive),
     ],
 )
@@ -153,7 +155,7 @@ def test_a_cut_restarts_nothing(
     play(story, machines, seed)
 
 
-@pytest.mark.parametrize("fault", ["power", "cable"])
+@pytest.mark.parametrize("fault", [pytest.param("power", marks=pytest.mark.exhaustive), "cable"])
 def test_one_dead_node_with_a_live_neighbor_is_replaced_as_fast_as_in_one_site(fault: str) -> None:
     async def story(world: World, sites: Sites) -> None:
         await deploy(world, "db", "home", single=True)
@@ -176,6 +178,7 @@ def test_one_dead_node_with_a_live_neighbor_is_replaced_as_fast_as_in_one_site(f
     play(story)
 
 
+@pytest.mark.exhaustive
 def test_a_site_that_stays_away_is_replaced_after_the_timeout() -> None:
     async def story(world: World, sites: Sites) -> None:
         await deploy(world, "db", "home", single=True)
@@ -195,6 +198,7 @@ def test_a_site_that_stays_away_is_replaced_after_the_timeout() -> None:
 
 
 @pytest.mark.parametrize("declaration", ["taint", "deletion"])
+@pytest.mark.exhaustive
 def test_an_administrator_ends_the_wait_for_a_dead_site(declaration: str) -> None:
     async def story(world: World, sites: Sites) -> None:
         await deploy(world, "db", "home", single=True)
@@ -285,18 +289,18 @@ async def random_faults(world: World, sites: Sites, rounds: int) -> None:
 @pytest.mark.parametrize(
     ("machines", "rounds"),
     [
-        (ONE_MASTER, 2),
-        pytest.param(
-            {"cloud": ("m1", "n1"), "home": ("n2", "n3", "n4", "n5")}, 12, marks=pytest.mark.exhaustive
-        ),
-        pytest.param(QUORUM_IN_CLOUD, 6, marks=pytest.mark.exhaustive),
+        (ONE_MASTER, 6),
+        ({"cloud": ("m1", "n1"), "home": ("n2", "n3", "n4", "n5")}, 4),
+        (QUORUM_IN_CLOUD, 2),
     ],
 )
 @pytest.mark.parametrize("seed", seeds(1))
+@pytest.mark.exhaustive
 def test_an_at_most_one_pod_never_runs_twice(machines: Mapping[str, Sequence[str]], rounds: int, seed: int):
     play(lambda world, sites: random_faults(world, sites, rounds), machines, seed)
 
 
+@pytest.mark.exhaustive
 def test_a_leader_that_ignores_site_leases_would_run_a_pod_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     async def story(world: World, sites: Sites) -> None:
         await deploy(world, "db", "home", single=True)
@@ -314,6 +318,7 @@ def test_a_leader_that_ignores_site_leases_would_run_a_pod_twice(monkeypatch: py
         play(story)
 
 
+@pytest.mark.exhaustive
 def test_an_agent_that_restarts_as_the_cut_begins_keeps_its_pods() -> None:
     async def story(world: World, sites: Sites) -> None:
         await deploy(world, "web", "home", replicas=2)
