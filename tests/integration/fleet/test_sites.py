@@ -147,7 +147,7 @@ async def test_sites_that_cannot_be_connected_are_refused_with_the_remedy(tmp_pa
         assert "none of them can be reached" in await laptop.type("orchestra fleet up pi1 pi2", 1)
         file = laptop.home / "fleet.yaml"
         file.write_text("hosts: [root@vm, {host: pi1, roles: [master]}]")
-        assert "give pi1 the role agent too" in await laptop.type("orchestra fleet up -f fleet.yaml", 1)
+        assert "Give pi1 the role agent too" in await laptop.type("orchestra fleet up -f fleet.yaml", 1)
         assert_bare(machines)
 
         network.forward_port("pi2", "udp", 7072, public_port=4000)
