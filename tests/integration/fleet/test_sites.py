@@ -58,7 +58,7 @@ async def test_a_vm_and_two_pis_behind_nat(tmp_path):
         # The user leaves home, and reaches only the VM, which is a follower.
         with machines.network.entered(CENTRE):
             await assert_served(laptop, public)
-            assert await laptop.type(ADDRESSES) == public
+            await until(lambda: laptop.type(ADDRESSES), lambda listed: listed == public)
             assert await master_hosts(laptop) == {"vm": public, **home}
             assert "listens on" in await laptop.type("orchestra logs deployment/web")
 
