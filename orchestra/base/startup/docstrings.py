@@ -10,7 +10,7 @@ from types import FunctionType, ModuleType
 
 # Of the modules that are imported later, only these are stripped. Some libraries, such as `email`, build
 # docstrings from those of their other modules. For the same reason a docstring becomes "" and not None.
-_LATER_PACKAGES = ("orchestra", "dnslib", "google.protobuf", "uvloop")
+_LATER_PACKAGES = ("orchestra", "dnslib", "google.protobuf", "uvloop", "ctypes", "json", "queue", "random")
 # Removing a shorter docstring is not worth its time.
 _LENGTH_MIN = 50
 # The bit Py_TPFLAGS_IMMUTABLETYPE of `type.__flags__`, which classes that are written in C have.
