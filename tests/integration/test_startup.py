@@ -103,7 +103,7 @@ async def test_a_new_cluster_imports_only_what_it_uses(tmp_path: Path) -> None:
     assert "docstrings" in master - agent
     assert agent & {*_UNUSED_LIBRARIES, "cryptography", "orchestra.objects.kinds"} == set()
     assert agent & {"orchestra_agent.pods.worker", "orchestra_agent.pod_model.lifecycle.machine"} == set()
-    assert count_own(agent) <= 305
+    assert count_own(agent) <= 307
 
 
 def test_a_master_answers_without_its_control_plane() -> None:

@@ -10,9 +10,12 @@ from types import FunctionType, ModuleType
 
 # Of the modules that are imported later, only these are stripped. Some libraries, such as `email`, build
 # docstrings from those of their other modules. For the same reason a docstring becomes "" and not None.
-_LATER_PACKAGES = ("orchestra", "dnslib", "google.protobuf", "uvloop", "ctypes", "json", "queue", "random")
+_LATER_PACKAGES = (
+    *("orchestra", "dnslib", "google.protobuf", "uvloop"),
+    *("concurrent", "ctypes", "glob", "hashlib", "json", "queue", "random", "shlex"),
+)
 # Removing a shorter docstring is not worth its time.
-_LENGTH_MIN = 50
+_LENGTH_MIN = 30
 # The bit Py_TPFLAGS_IMMUTABLETYPE of `type.__flags__`, which classes that are written in C have.
 _IMMUTABLE_CLASS = 1 << 8
 

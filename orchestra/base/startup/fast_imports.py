@@ -54,6 +54,11 @@ class _CachedLoader(SourceFileLoader):
         super().exec_module(module)
         # No program reads a module's docstring. Together they would take 0.25 MB of an agent's memory.
         module.__doc__ = None
+        # Nor is the path of the .pyc file read again. A module's spec would compute it if it were.
+        self.cached = ""
+        vars(module).pop("__cached__", None)
+        if module.__spec__ is not None:
+            module.__spec__.cached = None
 
 
 def _read(path: str) -> bytes:
