@@ -783,7 +783,7 @@ MOVED = {
     "orchestra.security.access.sessions": "orchestra.security.access.authn.browser_sessions",
     "orchestra.security.access.signing": "orchestra.security.access.admission.certificate_signing",
     "orchestra.security.access.trust": "orchestra.security.access.keyring.trust",
-    "orchestra.security.access.web": "orchestra.security.access.filters.guard",
+    "orchestra.security.access.web": "orchestra.security.access.filters.web_context",
     "orchestra.security.access.write_review": "orchestra.security.access.admission.plugins",
     "orchestra.security.auth.flows.classes": "orchestra.security.auth.flows.flow_schemas",
     "orchestra.security.auth.flows.model": "orchestra.security.auth.flows.fair_queuing",

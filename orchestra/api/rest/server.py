@@ -48,7 +48,7 @@ from orchestra.objects.kinds import Kind
 from orchestra.security.access.authn.browser_sessions import BrowserSessions
 from orchestra.security.access.calls import AccessRule, any_user
 from orchestra.security.access.filters.gate import Gate
-from orchestra.security.access.filters.guard import WebContext, is_from_browser
+from orchestra.security.access.filters.web_context import WebContext, is_from_browser
 from orchestra.security.auth.flows.flow_schemas import FlowClass
 from orchestra.security.auth.model import Attributes, User
 from orchestra.security.auth.tokens import token_id

@@ -30,7 +30,7 @@ from orchestra.api.rest.rendering import LARGE_OBJECT_BYTES, ObjectRenderer
 from orchestra.api.rest.status import NotAcceptable, failure_status, invalid_options
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, Expired, Unavailable
-from orchestra.security.access.filters.guard import TOKEN_PROTOCOL
+from orchestra.security.access.filters.web_context import TOKEN_PROTOCOL
 from orchestra.store.objects import ObjectBatch, ObjectEvent
 
 # How often a watch asks the store to report the revision that it has reached, in order to send a bookmark.

@@ -30,7 +30,7 @@ from orchestra.images.registry.routes import RegistryRequest
 from orchestra.images.registry.service import RegistryService
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.security.access.calls import CALLER
-from orchestra.security.access.filters.guard import WebContext, is_from_browser
+from orchestra.security.access.filters.web_context import WebContext, is_from_browser
 
 log = get_logger("registry")
 

@@ -18,7 +18,7 @@ from orchestra.objects.codec import to_manifest
 from orchestra.objects.kinds import KINDS
 from orchestra.objects.network.gateways import GROUP as GATEWAY_API
 from orchestra.objects.volumes.snapshots import GROUP as SNAPSHOT_API
-from orchestra.security.access.filters.guard import WebContext
+from orchestra.security.access.filters.web_context import WebContext
 from orchestra.security.auth.model import Attributes
 from orchestra.security.auth.tokens import parse_join_string
 from orchestra.store.kv.contract import StoreUnavailable

@@ -18,7 +18,7 @@ from orchestra.base.errors import ApiError, BadRequest, NotFound, NotSupported, 
 from orchestra.base.system.local_sockets import is_local
 from orchestra.security.access.authn.browser_sessions import BrowserSessions
 from orchestra.security.access.filters.gate import Gate
-from orchestra.security.access.filters.guard import WebContext
+from orchestra.security.access.filters.web_context import WebContext
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.objects import ObjectStore
 

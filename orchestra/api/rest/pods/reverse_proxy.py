@@ -25,7 +25,7 @@ from orchestra.api.rest.calls import RestCall
 from orchestra.api.rest.pods.link_rewriting import HtmlRewriter, UrlRewriter
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.pb import streams_v1_pb2 as streams
-from orchestra.security.access.filters.guard import TOKEN_PROTOCOL
+from orchestra.security.access.filters.web_context import TOKEN_PROTOCOL
 
 # Source: RFC 9110 §7.6.1.
 _HOP_BY_HOP_HEADERS: Final = frozenset(

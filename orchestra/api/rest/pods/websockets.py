@@ -14,7 +14,7 @@ from typing import Final
 from orchestra.aio.rpc.web import HttpRequest, WebSocket
 from orchestra.api.rest.pods.channels import StreamChannel, deliver
 from orchestra.base.errors import BadRequest
-from orchestra.security.access.filters.guard import TOKEN_PROTOCOL
+from orchestra.security.access.filters.web_context import TOKEN_PROTOCOL
 
 PROTOCOL_V5: Final = "v5.channel.k8s.io"
 PROTOCOLS_V4: Final = ("v4.channel.k8s.io", "v4.base64.channel.k8s.io")

@@ -26,7 +26,8 @@ from orchestra.master.parts import MasterParts
 from orchestra.master.settings import MasterSettings, host_of, is_wildcard
 from orchestra.objects.components import CONTROLLER_MANAGER, ETCD, SCHEDULER, Component
 from orchestra.security.access.calls import requires_right
-from orchestra.security.access.filters.guard import PortGuard, WebContext
+from orchestra.security.access.filters.guard import PortGuard
+from orchestra.security.access.filters.web_context import WebContext
 from orchestra.security.auth.model import Attributes
 
 _PATH: Final = "/metrics"

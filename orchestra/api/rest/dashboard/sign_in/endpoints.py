@@ -35,7 +35,7 @@ from orchestra.objects.browser_sign_in.session_keys import SESSION_KEYS_KEY, Ses
 from orchestra.objects.kinds import SECRET
 from orchestra.security.access.authn.provider_sessions import ProviderSessions
 from orchestra.security.access.filters.gate import Gate
-from orchestra.security.access.filters.guard import WebContext
+from orchestra.security.access.filters.web_context import WebContext
 from orchestra.security.access.oidc import flows
 from orchestra.security.access.oidc.fetching import ProviderError
 from orchestra.security.access.oidc.provider import Provider

@@ -16,7 +16,7 @@ from orchestra.objects.codec import served_json
 from orchestra.objects.kinds import CONFIG_MAP, DEPLOYMENT, NAMESPACE, POD, VALIDATING_WEBHOOK_CONFIGURATION
 from orchestra.pb import core, meta
 from orchestra.pb import streams_v1_pb2 as streams
-from orchestra.security.access.filters.guard import WebContext
+from orchestra.security.access.filters.web_context import WebContext
 from orchestra.store.objects import ObjectStore, WriteOptions, authors
 from orchestra.store.objects.encoding import with_expanded_fields
 from tests.unit.api.rest.asking import Exchange
