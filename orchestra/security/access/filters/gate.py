@@ -239,8 +239,8 @@ class Gate:
     async def identify_again(self, before: AuthenticatedCaller, context: Context) -> AuthenticatedCaller:
         """Authenticates the caller of an open stream again. Raises: ApiError.
 
-        A stream continues after a ServiceAccount's or an identity provider's token expires, but ends when a
-        stored credential expires.
+        A stream continues after a ServiceAccount's token expires, but ends when a stored credential expires.
+        For an identity provider's token, see `check_id_token`.
         """
         try:
             caller = self.cached_caller(context) or await self.identify(context)
@@ -257,6 +257,19 @@ class Gate:
         if caller.identity.credential:
             self._authenticator.check_expiry(caller.identity)
         return caller
+
+    def check_id_token(self, caller: AuthenticatedCaller, grace_seconds: int = 0) -> None:
+        """Raises Unavailable if a stream's OpenID Connect token expired at least `grace_seconds` ago.
+
+        Such a token cannot be revoked, so only its expiry removes a user whom the provider has disabled. The
+        error is not Unauthorized, because a client that has renewed its token only needs to call again.
+        """
+        identity = caller.identity
+        if (
+            identity.issuer
+            and identity.expires_seconds + grace_seconds <= self.credential_cache.now_seconds()
+        ):
+            raise Unavailable("the sign-in token of this stream has expired: call again with a new token")
 
     def count_request(self, caller: AuthenticatedCaller) -> None:
         """Checks that the credential has not expired, and counts a request against the caller's rate limit.

@@ -64,6 +64,8 @@ _BUILT_IN_RULES: Final = {"/grpc.health.": no_credentials, "/grpc.reflection.": 
 # A stream's handler may `require` further rights while it runs. They are all remembered for `recheck`, so
 # their number is limited.
 _RIGHTS_MAX: Final = 16384
+# How long a watch outlasts its OpenID Connect token. kube-apiserver ends a watch after an hour by default.
+_WATCH_GRACE_SECONDS: Final = 3600
 _WARNING_CHARS_MAX: Final = 4096
 # Limits on the annotations of one audit record.
 _ANNOTATIONS_MAX: Final = 256
@@ -221,8 +223,8 @@ class _GuardedCall(Caller):
     """The access control state of one call. The handler sees it as `CALLER`."""
 
     __slots__ = (
-        "_audit_fields", "_caller", "_context", "_ended_by", "_gate", "_path", "_stream_rights", "_verb",
-        "audited", "is_served",
+        "_audit_fields", "_caller", "_context", "_ended_by", "_gate", "_is_watch", "_path", "_stream_rights",
+        "_verb", "audited", "is_served",
     )  # fmt: skip
 
     def __init__(
@@ -234,6 +236,8 @@ class _GuardedCall(Caller):
         self._path = path
         # The rights that a stream has used, and that its caller must keep. None for a unary call.
         self._stream_rights: set[Attributes] | None = set() if is_stream else None
+        # Whether the stream has required a right with the verb "watch".
+        self._is_watch = False
         # The error of a failed recheck, with which the stream ends.
         self._ended_by: ApiError | None = None
         # The fields that the handler has added to the audit record.
@@ -325,6 +329,10 @@ class _GuardedCall(Caller):
         return await self._gate.allows(self.user, attributes)
 
     async def require(self, attributes: Attributes) -> None:
+        if self._stream_rights is not None:
+            # A client could open a stream while its token is valid, and send the request much later.
+            self._gate.check_id_token(self._caller)
+            self._is_watch |= attributes.verb == "watch"
         await self._check(self.user, attributes)
         if self._stream_rights is not None and not self.user.is_superuser:
             if len(self._stream_rights) >= _RIGHTS_MAX:
@@ -389,6 +397,8 @@ class _GuardedCall(Caller):
     async def recheck(self) -> bool:
         """Authenticates and authorizes the stream's caller again, and returns whether it still passes."""
         try:
+            if self._is_watch:
+                self._gate.check_id_token(self._caller, _WATCH_GRACE_SECONDS)
             caller = await self._gate.identify_again(self._caller, self._context)
             await self._check_impersonation()
             for attributes in tuple(self._stream_rights or ()):
