@@ -8,6 +8,7 @@ returns their results. A FormatError means that a digest or an image manifest br
 """
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
 from orchestra.aio.rpc.channel import check_address
@@ -43,10 +44,9 @@ def masters_registry(session: Session, up_server: str = "") -> RegistryClient:
         if each.strip()
     ]
     # `tls` returns the TLS settings for an address, and `metadata` the headers for the token and
-    # impersonation.
-    return RegistryClient(
-        [master_endpoint(each, credentials.tls(each), credentials.metadata()) for each in addresses]
-    )
+    # impersonation. Each request calls it, because the token of `orchestra login` may expire during a push.
+    endpoints = [master_endpoint(each, credentials.tls(each)) for each in addresses]
+    return RegistryClient([replace(each, current_headers=credentials.metadata) for each in endpoints])
 
 
 async def list_tags(session: Session) -> list[Tag]:

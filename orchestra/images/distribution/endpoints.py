@@ -6,7 +6,7 @@ built into its masters (the control plane servers), whose endpoint the function 
 """
 
 import base64
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import field
 from typing import NamedTuple
 
@@ -59,6 +59,8 @@ class RegistryEndpoint:
     redirects: bool = True
     # Whether there is another server to try. If so, a server error from this one is not retried.
     has_fallback: bool = False
+    # Returns further headers like `headers`. It is called for each request, so it suits a token that expires.
+    current_headers: Callable[[], Iterable[tuple[str, str]]] | None = field(default=None, repr=False)
 
 
 def master_endpoint(

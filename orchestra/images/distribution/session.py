@@ -177,7 +177,11 @@ class RegistrySession:
         # A server responds to an upload only after it has stored the data, which can take minutes.
         timeout = aiohttp.ClientTimeout(connect=connect_s, sock_read=300 if method == "PUT" else read_s)
         # The headers that are configured for the endpoint are not sent to any other server.
-        endpoint_headers = endpoint.headers if _origin(url) == _origin(self._root) else ()
+        endpoint_headers: list[tuple[str, str]] = []
+        if _origin(url) == _origin(self._root):
+            endpoint_headers += endpoint.headers
+            if endpoint.current_headers is not None:
+                endpoint_headers += endpoint.current_headers()
         with contextlib.ExitStack() as stack:
             data = stack.enter_context(body.open("rb")) if isinstance(body, Path) else body
             proxy_url = URL(proxy) if proxy else None
