@@ -1,8 +1,9 @@
 """The gRPC service SignIn: the cluster-wide OpenID Connect setting, and a master's part in logging in.
 
 A master is a control plane server. It talks to the provider on behalf of `orchestra login`, so that the
-client secret stays in the cluster. Those methods need no credentials, so they are rate-limited, and they
-serve only the flows of a command line: the code flow with a loopback redirect, and the device flow.
+client secret stays in the cluster. Those methods need no credentials, so they are rate-limited for each
+client host and in total. They serve only the flows of a command line: the code flow with a loopback redirect,
+and the device flow.
 
 The refresh token that a client gets is the provider's, encrypted with a key of the cluster. So a refresh
 token from elsewhere cannot be redeemed here, and one provider's token is never sent to another.
@@ -17,7 +18,14 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from orchestra.base.errors import BadRequest, NotSupported, PreconditionFailed, Unauthorized, Unavailable
+from orchestra.base.errors import (
+    BadRequest,
+    NotSupported,
+    PreconditionFailed,
+    TooManyRequests,
+    Unauthorized,
+    Unavailable,
+)
 from orchestra.objects.copying import copy_of
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import access_v1_pb2 as pb
@@ -36,7 +44,11 @@ from orchestra.security.pki.encryption import seal, unseal
 _LOOPBACK_REDIRECT: Final = re.compile(r"http://(localhost|127\.0\.0\.1):[0-9]{1,5}")
 # Source: RFC 6749 §3.3.
 _SCOPE: Final = re.compile(r"[!#-\[\]-~]+")
+# The rate of calls without credentials that one process of a master accepts from one client host.
 _REQUESTS_PER_SECOND: Final = 10
+# The rate of requests that it sends to the provider for all callers together that have no refresh token. More
+# could make the provider throttle the cluster's client, which would also stop all renewals.
+_SIGN_INS_PER_SECOND: Final = 30
 _SETTING_BYTES_MAX: Final = 64 << 10
 _LOGIN_BYTES_MAX: Final = 32 << 10
 # A check of a provider ends before the client's own deadline for the call.
@@ -66,6 +78,8 @@ class SignInService:
         self._keys = gate.keys
         # Counts the calls without credentials, for each client host.
         self._logins = CallerUsage(CallerLimits(requests_per_second=_REQUESTS_PER_SECOND))
+        # Counts the requests to the provider that those calls cause, except for renewals and revocations.
+        self._sign_ins = CallerUsage(CallerLimits(requests_per_second=_SIGN_INS_PER_SECOND))
 
     async def Enable(self, request: pb.EnableSignInRequest) -> pb.SignInStatus:
         cache = self._gate.credential_cache
@@ -120,7 +134,7 @@ class SignInService:
     async def _login_provider(self, request_bytes: int) -> Provider:
         """Admits a call without credentials, and returns the provider with which users sign in."""
         host = CALLER_ADDRESS.get().rpartition(":")[0]
-        self._logins.count_request(User(f"sign-in from {host}"), time.monotonic())
+        _count_request(self._logins, f"from {host}")
         if request_bytes > _LOGIN_BYTES_MAX:
             raise BadRequest(f"the request has more than {_LOGIN_BYTES_MAX} bytes")
         if not self._gate.sign_in.is_configured:
@@ -137,6 +151,7 @@ class SignInService:
         if not request.redirect_uri:
             if not (await provider.discovery()).device_authorization_endpoint:
                 raise NotSupported(f"{issuer} does not offer the device flow")
+            _count_request(self._sign_ins, "at this master")
             device = await flows.start_device(provider)
             return pb.LoginAttempt(
                 issuer=issuer,
@@ -162,6 +177,7 @@ class SignInService:
         attempt = request.attempt
         if attempt.issuer != provider.settings.issuer:
             raise Unauthorized("the cluster's provider has changed")
+        _count_request(self._sign_ins, "at this master")
         if not attempt.device_code:
             _check_redirect(attempt.redirect_uri)
             secrets = flows.Attempt(attempt.state, attempt.nonce, attempt.code_verifier)
@@ -206,6 +222,19 @@ class SignInService:
             return unseal(key, numbered[_KEY_NUMBER_BYTES:], _location(provider)).decode()
         except (ValueError, IndexError):
             raise Unauthorized("the refresh token is not from this cluster's current provider") from None
+
+
+def _count_request(usage: CallerUsage, where: str) -> None:
+    """Counts a request against the limit named `where`. Raises: TooManyRequests."""
+    try:
+        usage.count_request(User(where), time.monotonic())
+    except TooManyRequests as error:
+        # The original message advises raising --caller-requests, which does not apply to these limits.
+        raise TooManyRequests(
+            f"there are too many sign-in requests {where}: try again in a moment",
+            retry_after_ms=error.retry_after_ms,
+            not_done=True,
+        ) from None
 
 
 def _location(provider: Provider) -> bytes:

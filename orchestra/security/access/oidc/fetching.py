@@ -6,7 +6,7 @@ certificates as Go does, so a CA certificate that works for kube-apiserver works
 
 import asyncio
 import json
-from typing import Final
+from typing import Final, Literal, get_args
 from urllib.parse import quote, urljoin, urlsplit
 
 from orchestra.base.errors import Unavailable
@@ -19,12 +19,15 @@ from orchestra.store.objects.extension_client import (
 )
 
 Json = dict[str, object]
+# The purpose of a request. Each has its own limit on open requests. Anyone can cause a "sign-in" request, so
+# a flood of those must delay neither a fetch of the keys nor the token renewals of users who have signed in.
+Purpose = Literal["fetch", "sign-in", "renewal"]
 
 REQUEST_SECONDS: Final = 10.0
 _RESPONSE_BYTES_MAX: Final = 512 << 10
 _REDIRECTS_MAX: Final = 5
 _REDIRECT_STATUSES: Final = (301, 302, 303, 307, 308)
-# The most requests that one process has open to one provider.
+# The most requests that one process has open to one provider, for each purpose.
 _CONCURRENT_MAX: Final = 8
 
 
@@ -38,21 +41,25 @@ class Fetcher:
     def __init__(self, transport: ExtensionTransport, certificate_authority: str) -> None:
         self._transport = transport
         self._ca_bundle = certificate_authority.encode()
-        # GETs have their own limit, so that a flood of sign-in attempts cannot delay a fetch of the keys.
-        self._slots = {method: asyncio.Semaphore(_CONCURRENT_MAX) for method in ("GET", "POST")}
+        self._slots = {purpose: asyncio.Semaphore(_CONCURRENT_MAX) for purpose in get_args(Purpose)}
 
-    async def send(self, method: str, url: str, headers: Headers, body: bytes = b"") -> ExtensionResponse:
-        """Sends a GET or a POST, and returns the response with any status. Raises: ProviderError."""
+    async def send(
+        self, purpose: Purpose, url: str, headers: Headers, body: bytes = b""
+    ) -> ExtensionResponse:
+        """Sends a GET for a "fetch", and otherwise a POST. Returns the response with any status.
+
+        Raises: ProviderError.
+        """
         if not is_https_url(url):
             raise ProviderError(f"{url!r:.300} is not an https URL")
         parts = urlsplit(url)
         server = ExtensionServer(parts.hostname or "", parts.port or 443, ca_bundle=self._ca_bundle)
         target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
         try:
-            async with asyncio.timeout(REQUEST_SECONDS), self._slots[method]:
+            async with asyncio.timeout(REQUEST_SECONDS), self._slots[purpose]:
                 return await self._transport.send(
                     server,
-                    method,
+                    "GET" if purpose == "fetch" else "POST",
                     quote(target, safe="/%:@!$&'()*+,;=?"),
                     headers,
                     body,
@@ -73,7 +80,7 @@ class Fetcher:
         """
         location = url
         for _ in range(_REDIRECTS_MAX + 1):
-            response = await self.send("GET", location, (("accept", "application/json, */*"), *headers))
+            response = await self.send("fetch", location, (("accept", "application/json, */*"), *headers))
             if response.status == 200:
                 return response.body
             redirect = dict(response.headers).get("location", "")

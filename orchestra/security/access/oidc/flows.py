@@ -23,7 +23,7 @@ from typing import Final, NamedTuple
 from urllib.parse import quote_plus, urlencode
 
 from orchestra.base.errors import Unauthorized
-from orchestra.security.access.oidc.fetching import Json, ProviderError, json_object, text_in
+from orchestra.security.access.oidc.fetching import Json, ProviderError, Purpose, json_object, text_in
 from orchestra.security.access.oidc.provider import Discovery, Provider, VerifiedToken
 
 # The scopes that are requested by default, if the provider lists them as supported.
@@ -137,7 +137,7 @@ async def exchange_code(provider: Provider, redirect_uri: str, code: str, attemp
         "redirect_uri": redirect_uri,
         "code_verifier": attempt.code_verifier,
     }
-    tokens = await _request_tokens(provider, form)
+    tokens = await _request_tokens(provider, "sign-in", form)
     if not attempt.nonce or text_in(tokens.verified.claims, "nonce") != attempt.nonce:
         raise Unauthorized("the provider's token belongs to another attempt to sign in")
     return tokens
@@ -145,7 +145,8 @@ async def exchange_code(provider: Provider, redirect_uri: str, code: str, attemp
 
 async def refresh(provider: Provider, refresh_token: str) -> Tokens:
     """Gets a new ID token. Use the result's refresh token next time: many providers accept each only once."""
-    tokens = await _request_tokens(provider, {"grant_type": "refresh_token", "refresh_token": refresh_token})
+    form = {"grant_type": "refresh_token", "refresh_token": refresh_token}
+    tokens = await _request_tokens(provider, "renewal", form)
     return tokens._replace(refresh_token=tokens.refresh_token or refresh_token)
 
 
@@ -153,7 +154,7 @@ async def start_device(provider: Provider) -> DeviceAuthorization:
     """Begins a device flow, in which the user signs in with a browser on another machine."""
     discovery = await provider.discovery()
     endpoint = _required(discovery.device_authorization_endpoint, "device_authorization_endpoint")
-    answer = await _post(provider, endpoint, {"scope": " ".join(scopes_of(provider, discovery))})
+    answer = await _post(provider, "sign-in", endpoint, {"scope": " ".join(scopes_of(provider, discovery))})
     # The first includes the user code. The last is Google's name for the second.
     uri_fields = ("verification_uri_complete", "verification_uri", "verification_url")
     uri = next((text_in(answer, name) for name in uri_fields if text_in(answer, name)), "")
@@ -172,14 +173,17 @@ async def poll_device(provider: Provider, device_code: str) -> Tokens:
 
     Raises: GrantRefused with the code "authorization_pending" or "slow_down" until the user has signed in.
     """
-    return await _request_tokens(provider, {"grant_type": _DEVICE_GRANT, "device_code": device_code})
+    return await _request_tokens(
+        provider, "sign-in", {"grant_type": _DEVICE_GRANT, "device_code": device_code}
+    )
 
 
 async def revoke(provider: Provider, refresh_token: str) -> bool:
     """Invalidates a refresh token. Returns False if the provider offers no way to do that."""
     endpoint = (await provider.discovery()).revocation_endpoint
     if endpoint:
-        await _post(provider, endpoint, {"token": refresh_token, "token_type_hint": "refresh_token"})
+        form = {"token": refresh_token, "token_type_hint": "refresh_token"}
+        await _post(provider, "renewal", endpoint, form)
     return bool(endpoint)
 
 
@@ -207,16 +211,16 @@ def _seconds(answer: Json, name: str, default: int) -> int:
     return int(min(max(value, 1), 3600)) if isinstance(value, float) else default
 
 
-async def _request_tokens(provider: Provider, form: dict[str, str]) -> Tokens:
+async def _request_tokens(provider: Provider, purpose: Purpose, form: dict[str, str]) -> Tokens:
     endpoint = _required((await provider.discovery()).token_endpoint, "token_endpoint")
-    answer = await _post(provider, endpoint, form)
+    answer = await _post(provider, purpose, endpoint, form)
     id_token = text_in(answer, "id_token")
     if not id_token:
         raise Unauthorized("the provider has sent no ID token")
     return Tokens(id_token, text_in(answer, "refresh_token"), await provider.verify(id_token))
 
 
-async def _post(provider: Provider, endpoint: str, form: dict[str, str]) -> Json:
+async def _post(provider: Provider, purpose: Purpose, endpoint: str, form: dict[str, str]) -> Json:
     """Posts a form with the client's credentials, and returns the JSON response, which may be empty."""
     settings = provider.settings
     methods = (await provider.discovery()).token_endpoint_auth_methods_supported
@@ -227,7 +231,7 @@ async def _post(provider: Provider, endpoint: str, form: dict[str, str]) -> Json
     elif settings.client_secret:
         pair = f"{quote_plus(settings.client_id)}:{quote_plus(settings.client_secret)}"
         headers.append(("authorization", f"Basic {base64.b64encode(pair.encode()).decode()}"))
-    response = await provider.fetcher.send("POST", endpoint, headers, urlencode(form).encode())
+    response = await provider.fetcher.send(purpose, endpoint, headers, urlencode(form).encode())
     answer = json_object(response.body) or {}
     if text_in(answer, "error") and response.status < 500 and response.status != 429:
         raise GrantRefused(text_in(answer, "error"), text_in(answer, "error_description"))
