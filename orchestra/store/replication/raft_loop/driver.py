@@ -73,7 +73,10 @@ class Ticker:
         self._wake = wake
         self._loop = asyncio.get_running_loop()
         # None while the ticks are disabled.
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer: asyncio.Handle | None = None
+        # When the timer is due. If this process is paused until then while it sets the timer, uvloop returns
+        # a plain Handle, which does not know its time.
+        self._due_at = 0.0
         # Whether the last tick was skipped for being late. Two in a row are never skipped.
         self._skipped = False
         self._stopped = False
@@ -88,11 +91,11 @@ class Ticker:
             self._cancel_timer()
 
     def _arm(self) -> None:
-        self._timer = self._loop.call_at(self._loop.time() + self._interval_seconds, self._fire)
+        self._due_at = self._loop.time() + self._interval_seconds
+        self._timer = self._loop.call_at(self._due_at, self._fire)
 
     def _fire(self) -> None:
-        assert self._timer is not None
-        self.late_seconds = self._loop.time() - self._timer.when()
+        self.late_seconds = self._loop.time() - self._due_at
         self._skipped = self.late_seconds > self._interval_seconds and not self._skipped
         if not self._skipped:
             self.due = True
