@@ -68,8 +68,8 @@ class SiteSupport:
         loop = asyncio.get_running_loop()
         registration = self._session.registration
         # The count of sessions, and the last answered heartbeat, when the agent was last seen without a
-        # master.
-        lost_session = registration.sessions
+        # master. The count is None until then.
+        lost_session: int | None = None
         lost_acknowledged_ns = registration.acknowledged_ns
         release_at = 0.0
         while True:

@@ -167,7 +167,7 @@ def test_a_cut_loses_nothing_and_restarts_nothing(
     with clients.running():
         start_local_clients(cluster, clients, ips)
         for site, node in CLIENT_AT.items():
-            # A fifth of these requests cross the link, and may fail until the node has noticed the cut.
+            # A fifth of these requests cross the link, and may fail as the cut begins and ends.
             clients.start(f"{site} spread tcp", node, partial(get, ips["web"]))
             clients.start(f"{site} spread udp", node, lambda: exchange(ips["web"], seconds=1).decode())
         clients.start("objects", "", write_object, pause_seconds=2.0)
@@ -193,6 +193,7 @@ def test_a_cut_loses_nothing_and_restarts_nothing(
                 restart_agent(cluster, node)
         time.sleep(max(cut_at + seconds - time.monotonic(), 0))
         check_default_service(cluster, ips, CLIENT_AT[cut_site])
+        healed_at = time.monotonic()
         cluster.network.heal_site("home")
         until(partial(pod_states, cluster), lambda found: found == before)
 
@@ -200,7 +201,7 @@ def test_a_cut_loses_nothing_and_restarts_nothing(
     print("failures:", [(name, f"{at - cut_at:.1f} s", why) for name, at, why in clients.failures])
     for name, at, why in clients.failures:
         # A write that is not acknowledged may fail, as during an election.
-        assert name == "objects" or ("spread" in name and at < noticed_at), (name, why)
+        assert name == "objects" or ("spread" in name and not noticed_at < at < healed_at), (name, why)
     assert all(clients.answers.values())
     stored = {each["metadata"]["name"] for each in cluster.read("configmaps")["items"]}
     assert clients.answers["objects"].keys() <= stored
@@ -229,6 +230,7 @@ def test_a_slow_lossy_link_and_new_addresses_evict_nothing(cluster: SitesCluster
     start(cluster, masters)
     deploy(cluster)
     before = pod_states(cluster)
+    events = node_events(cluster)
 
     def count_logged(text: str) -> int:
         return sum(cluster.log_of(master_on(machine)).count(text) for machine in masters)
@@ -251,7 +253,7 @@ def test_a_slow_lossy_link_and_new_addresses_evict_nothing(cluster: SitesCluster
     # A leader on the VM loses its role once, to a master at home.
     assert elections <= 1
     assert pod_states(cluster) == before
-    assert node_events(cluster) == []
+    assert node_events(cluster) == events
 
 
 @pytest.mark.exhaustive
