@@ -10,7 +10,8 @@ field names the type of the message, so that one type cannot be used as another.
    redirect only to URLs that a proxy has signed.
 2. The masters take the browser through the provider, and redirect it to the original URL, with a *ticket* in
    the query parameter TICKET_PARAMETER. A ticket is IDENTITY.SIGNATURE. Its signature also covers the
-   authority and the hash of the random cookie, so it is useless to anyone who finds it in a log.
+   authority and the hash of the random cookie, so only the browser of step 1 can redeem it. That browser may
+   be an attacker's, who has sent the link to a victim. So the proxy shows a ticket to no backend and no log.
 3. The proxy verifies the ticket, and replaces the cookie with a *session*: the same IDENTITY, with a
    signature that covers the host name. From then on, each proxy admits the browser without the masters.
 

@@ -151,6 +151,37 @@ async def test_a_ticket_is_for_one_browser_one_host_and_a_short_time(rig):
         assert (await Browser(rig, name).ask()).status in (400, 404)
 
 
+async def test_no_backend_gets_a_ticket(rig):
+    await serve_applications(rig)
+    ada = Browser(rig)
+    ticket = (await ada.ticket("ada", "family")).partition("?")[2]
+    for sent, forwarded in [
+        (f"/public?{ticket}", "/public"),
+        (f"/public?a=1&{ticket}", "/public?a=1"),
+        # Shortening a path could lead a request past the rule that protects the shorter path.
+        (f"/public/a&{ticket}?{ticket}", f"/public/a&{ticket}"),
+        (f"/public?not-{ticket}", f"/public?not-{ticket}"),
+    ]:
+        assert (await ada.ask(sent)).received.line.split()[1] == forwarded
+
+    # A body without a length passes the frontend twice.
+    connection = await rig.connect("app.org")
+    head = f"PUT /?a=1&{ticket} HTTP/1.1\r\nHost: app.org\r\nCookie: {ada.cookie}\r\n"
+    connection.writer.write(f"{head}Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n".encode())
+    response = await read_message(connection.reader)
+    assert response.all("location") == ["https://app.org/?a=1"]
+
+
+async def test_an_identity_cannot_be_forged_while_the_protected_ingress_is_refused(rig):
+    await rig.services("web")
+    await serve(
+        rig, service("web"), protected("app", "app.org/ web"), ingress("public", "app.org/public web")
+    )
+    assert (await rig.ask("app.org", "/")).status == 503
+    for name in ("X-Orchestra-User", "x-orchestra-groups", "X_Orchestra_User", "X.Orchestra-Groups"):
+        assert (await rig.ask("app.org", "/public", [(name, "root")])).received.all(name.lower()) == []
+
+
 async def test_rules_that_no_ingress_can_ask_for(rig):
     def requiring(**fields):
         sign_in = routes.SignIn(url=KEYS.url, key=KEYS.proxy_key, admits_any_user=True, **fields)

@@ -136,6 +136,7 @@ def section(lines: list[str]) -> str:
 # accepts it only over HTTPS, and only for exactly the host that sets it.
 SESSION_COOKIE: Final = "__Host-orchestra-session"
 HAS_SESSION_COOKIE: Final = "{ var(txn.sign_in_cookie) -m found }"
+HAS_TICKET: Final = "{ var(txn.sign_in_ticket) -m found }"
 # While any backend has this resource, the frontends have the rules of `frontends/session_cookie.py`.
 SESSION_COOKIE_HIDING: Final = Resource("global", "sign-in", section(["# the frontends hide sessions"]))
 

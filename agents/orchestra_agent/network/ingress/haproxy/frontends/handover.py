@@ -27,6 +27,7 @@ from orchestra_agent.network.ingress.haproxy.policies.client_certificates import
 from orchestra_agent.network.ingress.haproxy.policies.transport import https_redirect_mark
 from orchestra_agent.network.ingress.haproxy.spec import (
     HAS_SESSION_COOKIE,
+    HAS_TICKET,
     LONGEST_TIMEOUT_MS,
     SESSION_COOKIE,
     section,
@@ -34,12 +35,15 @@ from orchestra_agent.network.ingress.haproxy.spec import (
 from orchestra_agent.network.ingress.haproxy.state import ProxyState
 
 _IS_GRPC = "{ req.fhdr(content-type) -m beg application/grpc }"
-# Puts the cookie back that the first frontend has removed (see `session_cookie.py`).
+# Puts back the cookie and the ticket that the first frontend has removed (see `session_cookie.py`).
 _SESSION: Final = f"{SESSION_COOKIE}=%[var(txn.sign_in_cookie)]"
 _BEFORE_OTHER_COOKIES: Final = escape_word(rf"{_SESSION}; \1")
-_RESTORE_SESSION_COOKIE: Final = (
+_RESTORE_SIGN_IN: Final = (
     f"http-request replace-header cookie (.*) {_BEFORE_OTHER_COOKIES} if {HAS_SESSION_COOKIE}",
     f"http-request set-header cookie {_SESSION} if {HAS_SESSION_COOKIE} !{{ req.fhdr(cookie) -m found }}",
+    # The name is TICKET_PARAMETER of `browser_sign_in/tickets.py`, which an agent imports only on demand.
+    # The second pass accepts this question mark even within a query.
+    f"http-request set-pathq %[pathq]?orchestra-sign-in=%[var(txn.sign_in_ticket)] if {HAS_TICKET}",
 )
 
 
@@ -81,7 +85,7 @@ def handover_directives() -> list[str]:
     # The timeouts of the request's route apply in the second pass.
     return [
         "http-reuse never",
-        *_RESTORE_SESSION_COOKIE,
+        *_RESTORE_SIGN_IN,
         # Only the last pass is logged and counted.
         "http-request set-log-level silent",
         # Otherwise the frontend would count the response of a busy route (see `../request_log/sampling.py`).

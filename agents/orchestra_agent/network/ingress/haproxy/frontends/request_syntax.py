@@ -19,7 +19,7 @@ from orchestra_agent.network.ingress.haproxy.plan import Frontend
 _VALID_HEADERS: Final = r"^(?:[-!#$%&'*+.^_`|~0-9a-z]++: [^\x00\r\n]*+\r\n)*+\r\n\z"
 # The headers that `repair_rules` removes or changes. HAProxy has already removed the values `close` and
 # `keep-alive` from Connection.
-_REPAIRED_NAMES: Final = "connection|forwarded|keep-alive|proxy|x-orchestra-spool"
+_REPAIRED_NAMES: Final = "connection|forwarded|keep-alive|proxy|x-orchestra-(?:spool|user|groups)"
 _REFUSE: Final = "http-request deny deny_status 400"
 # Holds the request's version for a moment.
 _VERSION_HEADER: Final = "x-orchestra-version"
@@ -29,6 +29,8 @@ _WITHOUT_PATH: Final = r"^https?://[^/?]*+(\?.*)?$"
 _ROOT_AND_QUERY: Final = r"/\1"
 # CGI, PHP and WSGI do not distinguish X_Real_IP from X-Real-IP.
 _DISGUISED_NAMES: Final = r"^(?=.*_)x[-_](?:forwarded[-_](?:for|host|port|proto|scheme)|real[-_]ip|scheme)$"
+# The headers in which `../policies/sign_in.py` names the user, in all the spellings that CGI and PHP merge.
+_IDENTITY_NAMES: Final = "^x[^a-z]orchestra[^a-z](user|groups)$"
 
 
 def relaxed_parsing(version: Version) -> str:
@@ -96,6 +98,9 @@ def repair_rules(options: routes.ProxyOptions) -> list[str]:
         "http-request del-header keep-alive if irregular",
         # See `spool.py`.
         "http-request del-header x-orchestra-spool if irregular !handed_over",
+        # This applies even while no rule requires sign-in. The Ingress that protects an application may be
+        # refused, while another Ingress still serves the application's public paths.
+        f"http-request del-header {escape_word(_IDENTITY_NAMES)} -m reg if irregular",
         # CGI would turn this header into the variable HTTP_PROXY.
         "http-request del-header proxy if irregular",
         # A proxy in the backend would remove each header that Connection names, such as X-Real-IP.

@@ -1,15 +1,24 @@
-"""Keeps the session cookie of protected applications, and forged identity headers, from every backend.
+"""Keeps the session cookie and the sign-in tickets of protected applications from every backend.
 
-A browser sends the cookie with each request for its host, also to paths that an unprotected route serves. So
-while any rule requires sign-in, the frontends move the cookie into a variable, which `../policies/sign_in.py`
-reads. `sections.py` imports this module only then. A request that passes a frontend twice gets its cookie
-back in between (see `handover.py`).
+A browser sends the cookie with each request for its host, also to paths that an unprotected route serves. A
+ticket can arrive at such a path too, and an attacker who has begun the sign-in could redeem it. So while any
+rule requires sign-in, the frontends move both into variables, which `../policies/sign_in.py` reads. This also
+keeps them out of the access log. `sections.py` imports this module only while there is such a rule. A request
+that passes a frontend twice gets both back in between (see `handover.py`).
 """
 
 from typing import Final
 
+from orchestra.objects.browser_sign_in.tickets import TICKET_PARAMETER
 from orchestra_agent.network.ingress.haproxy.escaping import escape_word
-from orchestra_agent.network.ingress.haproxy.spec import HAS_SESSION_COOKIE, SESSION_COOKIE
+from orchestra_agent.network.ingress.haproxy.paths import regsub
+from orchestra_agent.network.ingress.haproxy.spec import HAS_SESSION_COOKIE, HAS_TICKET, SESSION_COOKIE
+
+# The groups are the path and the query before the ticket, and the ticket. The first group always has the
+# whole path, because the route is chosen by the original path.
+_WITH_TICKET: Final = rf"^([^?]*+(?:\?.*?)??)[?&]{TICKET_PARAMETER}=(.*)$"
+_TICKET: Final = escape_word("pathq," + regsub(_WITH_TICKET, r"\2"))
+_WITHOUT_TICKET: Final = escape_word(r"\1")
 
 
 def _replace_cookies(pattern: str, replacement: str) -> str:
@@ -22,6 +31,7 @@ HIDING_RULES: Final = (
     _replace_cookies(rf"^(.*?); *{SESSION_COOKIE}=[^;]*(.*)$", r"\1\2"),
     _replace_cookies(rf"^{SESSION_COOKIE}=[^;]*;? *(.*)$", r"\1"),
     f"http-request del-header cookie if {HAS_SESSION_COOKIE} !{{ req.fhdr(cookie) -m len 1: }}",
-    # CGI and WSGI applications cannot tell X_Orchestra_User from X-Orchestra-User.
-    f"http-request del-header {escape_word('^x[^a-z]orchestra[^a-z](user|groups)$')} -m reg",
+    f"http-request set-var(txn.sign_in_ticket) {_TICKET}"
+    f" if {{ query -m sub {TICKET_PARAMETER}= }} {{ pathq -m reg {escape_word(_WITH_TICKET)} }}",
+    f"http-request replace-pathq {escape_word(_WITH_TICKET)} {_WITHOUT_TICKET} if {HAS_TICKET}",
 )

@@ -6,7 +6,8 @@ imports this module for the first rule that needs it.
 
 A host has one cookie. Its value is a session, or else `n.RANDOM` while a sign-in is pending. After a sign-out
 it is `p.RANDOM`, which makes the provider prompt for the user's credentials again. The frontends have moved
-that value from the request into the variable txn.sign_in_cookie (see `../frontends/session_cookie.py`).
+that value from the request into the variable txn.sign_in_cookie, and any ticket into txn.sign_in_ticket (see
+`../frontends/session_cookie.py`).
 
 If a converter fails, as for a malformed cookie, HAProxy leaves the variable unset. So every check here
 requires a variable that only a successful verification sets.
@@ -26,7 +27,6 @@ from orchestra_agent.network.ingress.haproxy.escaping import (
     escape_word,
     quote_argument,
 )
-from orchestra_agent.network.ingress.haproxy.paths import regsub
 from orchestra_agent.network.ingress.haproxy.policies.builder import BackendBuilder, Phase
 from orchestra_agent.network.ingress.haproxy.spec import (
     SESSION_COOKIE,
@@ -41,7 +41,6 @@ _COOKIE_ATTRIBUTES: Final = "Path=/; Max-Age=2592000; Secure; HttpOnly; SameSite
 # it names the host other.example.
 _VALID_AUTHORITY: Final = escape_word(r"^[-.0-9A-Za-z]+(:[0-9]{1,5})?$")
 _PENDING_COOKIE: Final = escape_word(r"^[np]\.[0-9A-F]{64}$")
-_TICKET_IN_TARGET: Final = f"[?&]{tickets.TICKET_PARAMETER}="
 _SIGN_OUT_IN_TARGET: Final = f"[?&]{tickets.SIGN_OUT_PARAMETER}(=|&|$)"
 _COMMA: Final = quote_argument(",")
 _HOST_NAME: Final = "var(txn.host),field(1,:),rtrim(.),lower"
@@ -131,11 +130,9 @@ def _sign_out() -> Iterator[str]:
 
 
 def _redeem_ticket() -> Iterator[str]:
-    """Yields the directives that respond to each request with a ticket, so that no backend sees one."""
-    yield f"acl has_ticket var(txn.sign_in_target) -m reg {escape_word(_TICKET_IN_TARGET)}"
+    """Yields the directives that respond to each request with a ticket. A valid one begins a session."""
+    yield "acl has_ticket var(txn.sign_in_ticket) -m found"
     yield f"acl is_pending var(txn.sign_in_cookie) -m reg {_PENDING_COOKIE}"
-    ticket = regsub(f"^.*{_TICKET_IN_TARGET}", "")
-    yield _set("ticket", f"var(txn.sign_in_target),{ticket}", "has_ticket")
     yield _set("identity", "var(txn.sign_in_ticket),field(1,.)", "has_ticket")
     yield _set("challenge", "var(txn.sign_in_cookie),sha2(256),hex", "has_ticket is_pending")
     expected = _signature(tickets.TICKET, "txn.host", "txn.sign_in_challenge", "txn.sign_in_identity")
@@ -143,9 +140,7 @@ def _redeem_ticket() -> Iterator[str]:
     is_valid = f"{_has_expected_signature('txn.sign_in_ticket')} {_is_younger(tickets.TICKET_SECONDS)}"
     session = _signature(tickets.SESSION, "txn.sign_in_host_name", "txn.sign_in_identity")
     yield _set("signature", session, f"has_ticket is_pending {is_valid}")
-    without_ticket = regsub(f"{_TICKET_IN_TARGET}.*$", "")
-    yield _set("return", f"var(txn.sign_in_target),{without_ticket}", "has_ticket")
-    location = ("location", "https://%[var(txn.host)]%[var(txn.sign_in_return)]")
+    location = ("location", "https://%[var(txn.host)]%[var(txn.sign_in_target)]")
     cookie = _cookie_header("%[var(txn.sign_in_identity)].%[var(txn.sign_in_signature)]")
     yield _response(302, location, cookie) + " if { var(txn.sign_in_signature) -m found }"
     # Another tab of the browser has completed its sign-in first.
