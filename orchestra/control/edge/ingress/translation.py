@@ -269,6 +269,11 @@ class _Translator:
                 for rule, ranked in zip(rules, https_rules, strict=True)
                 for each in redirects.https_redirects(rule, ranked, self._settings)
             ]
+        if settings.is_dashboard:
+            # A page of any other route could read the tokens of the dashboard's users. Protection alone would
+            # leave older routes and trusted namespaces their paths. ACME challenges arrive over HTTP.
+            rules = [each._replace(tier=Tier.CHALLENGE) for each in rules]
+            https_rules = [each.ranked() for each in rules]
         if settings.backend_protocol == "AUTO_HTTP":
             rules = [each._replace(rule=_with_https_backends(each.rule)) for each in rules]
             https_rules = [each.ranked() for each in rules]

@@ -23,7 +23,7 @@ _NEEDS_NORMALIZING: Final = re.compile(r"[%\\]|//")
 class Tier(IntEnum):
     """The first criterion of a rule's precedence: a lower tier comes first, whatever its rules match."""
 
-    # The answers to ACME HTTP-01 challenges.
+    # The answers to ACME HTTP-01 challenges, and the published dashboard's rule for HTTPS.
     CHALLENGE = 0
     # Ordinary rules.
     ROUTE = 1

@@ -104,6 +104,15 @@ def test_the_dashboard_leads_only_to_its_own_path_on_verified_masters():
         assert (rule.answer.status, reason in refusal) == (503, True)
 
 
+@pytest.mark.parametrize("path", ["/sign-in/callback web Exact", "/main.js web"])
+def test_an_older_route_gets_no_requests_at_the_dashboards_host(path):
+    older = ingress("older", f"dash.org{path}")
+    newer = dashboard()
+    newer.metadata.creationTimestamp.seconds = older.metadata.creationTimestamp.seconds + 1
+    rule, _ = served(f"https://dash.org{path.split()[0]}", older, newer, root_ca())
+    assert rule.source == "Ingress/kube-system/orchestra-dashboard"
+
+
 async def test_the_keys_follow_the_provider_and_the_dashboard():
     provider = ""
 
