@@ -62,8 +62,10 @@ def _route_to_masters(reader: AnnotationReader, settings: IngressSettings) -> No
         reader.refusals.append(
             "The dashboard is published only by a cluster with access control. Run `orchestra cluster secure`"
         )
-    # With HTTP/2, all requests share a few connections. HAProxy 2.6 then sometimes reports a request that a
-    # master has handled as refused (REFUSED_STREAM), and the browser repeats it, even a POST.
+    # HTTP/2 is off because of a bug in HAProxy 2.6.12. If a browser cancels a request before HAProxy has sent
+    # it, HAProxy sends RST_STREAM for stream 0, and the master has to close the connection (RFC 9113 §6.4).
+    # HAProxy reports the other requests of that connection as refused (REFUSED_STREAM), although the master
+    # may have handled them. The browser then repeats them, even a POST.
     tls = routes.BackendTls(authorities=authorities.encode(), server_name=CLUSTER_TLS_NAME, no_http2=True)
     settings.backend.tls.CopyFrom(tls)
 
