@@ -216,7 +216,9 @@ class Launch:
         await mesh.readmit_agents()
         # Restart agents with the masters' current addresses. If no master has just moved, this restarts only
         # the agents that are stopped or not Ready, since they may have been offline during an earlier move.
+        members = [each for each in fleet.working if each.facts.is_in_mesh]
         await redirect_agents(fleet, all_agents=have_moved)
+        await mesh.explain_failures(members)
         masters = [each for each in fleet.remotes if MASTER in _missing_roles(each)]
         if is_new:
             # The first master should be one that the other sites reach without the mesh.

@@ -95,20 +95,31 @@ class MeshJoin:
                 await fleet.run_on_each(wave, lambda each: invite(fleet, each))
                 # The first invitation starts the mesh, and only then can a master move into it.
                 await self._move_masters()
-            await fleet.run_on_each(wave, self._join_or_explain)
+            await fleet.run_on_each(wave, self.join_agent)
+            await self.explain_failures(wave)
             waiting = [each for each in waiting if each not in wave]
         await self._move_masters(ask_always=True)
 
-    async def _join_or_explain(self, remote: RemoteHost) -> None:
+    async def explain_failures(self, remotes: Sequence[RemoteHost]) -> None:
+        """Prints why the other nodes have no path to those of these hosts that have failed."""
+        failed = [each for each in remotes if each.failure]
+        if not failed:
+            return
         try:
-            await self.join_agent(remote)
-        except OrchestraError as error:
             status = await read_status(self.fleet.cluster)
-            paths = (path for member in status["members"] for path in member["paths"])
-            cause = max((path["problem"] for path in paths if path["member"] == remote.name), default="")
-            if cause:
-                raise OrchestraError(f"{error}: {cause}") from error
-            raise
+        except OrchestraError as error:
+            self.fleet.print_line(
+                f"warning: the cluster does not report the paths between its sites: {error}"
+            )
+            return
+        problems = {
+            path["member"]: f"{member['name']} has no path to it: {path['problem']}"
+            for member in status["members"]
+            for path in member["paths"]
+            if path["problem"]
+        }
+        for remote in failed:
+            remote.show_note(problems.get(remote.name, ""))
 
     def _members(self) -> list[RemoteHost]:
         return [each for each in self.fleet.working if each.installed.has_joined(AGENT) and each.is_member]
