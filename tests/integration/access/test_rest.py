@@ -35,7 +35,7 @@ WHO = "/apis/authentication.k8s.io/v1/selfsubjectreviews"
 TOKENS = "/apis/authentication.k8s.io/v1/tokenreviews"
 ACCESS = "/apis/authorization.k8s.io/v1"
 DEFAULT = "/api/v1/namespaces/default"
-PUBLIC = {"/version", "/healthz", "/livez", "/readyz"}
+PUBLIC = {"/version", "/healthz", "/livez", "/readyz", "/openid/v1/sign-in"}
 METHODS = ("GET", "POST", "PUT", "PATCH", "DELETE")
 EXTRA = "authentication.kubernetes.io/"
 
@@ -154,7 +154,7 @@ async def test_the_table_holds(tmp_path, who, made_routes):
                 )
 
 
-async def test_no_route_but_health_and_version_answers_a_stranger(tmp_path, made_routes):
+async def test_only_the_public_routes_answer_a_stranger(tmp_path, made_routes):
     async with secure_master(tmp_path / "m1", "--caller-requests=0") as master:
         authorities = await master.owner.authorities()
         await Rest(master, Credentials()).status("GET", "/version")

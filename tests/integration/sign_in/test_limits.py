@@ -17,7 +17,7 @@ from orchestra.objects.kinds import CONFIG_MAP
 from orchestra.pb import access_v1_pb2 as pb
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.security.access.calls import CALLER_ADDRESS
-from orchestra.security.access.oidc import flows
+from orchestra.security.access.oidc import fetching, flows
 from orchestra.security.access.oidc.fetching import ProviderError
 from tests.waiting import until
 
@@ -84,6 +84,8 @@ async def test_a_flood_of_sign_ins_is_limited_and_does_not_delay_renewals(master
         await provider.update()
         return provider.requests["/token"] - requests_before
 
+    # A request that timed out would free its connection for the renewal.
+    monkeypatch.setattr(fetching, "REQUEST_SECONDS", HOUR)
     monkeypatch.setattr(sign_in, "_SIGN_INS_PER_SECOND", 5)
     service = sign_in.SignInService(master.backend.gate, list)
 
