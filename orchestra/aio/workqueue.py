@@ -46,7 +46,8 @@ class WorkQueue(Generic[K]):
         # The number of `retry()` calls for each key since `forget()`.
         self._failures: dict[K, int] = {}
         # The pending `add_after()` of each key.
-        self._timers: dict[K, asyncio.TimerHandle] = {}
+        # Each timer with its time. For a very short delay, uvloop returns a handle that does not know it.
+        self._timers: dict[K, tuple[asyncio.Handle, float]] = {}
         self._waiters: deque[asyncio.Future[None]] = deque()
         self._closed = False
         self._retry_initial_ms = retry_initial_ms
@@ -95,12 +96,12 @@ class WorkQueue(Generic[K]):
             return
         loop = asyncio.get_running_loop()
         when = loop.time() + seconds
-        timer = self._timers.get(key)
-        if timer is not None:
-            if timer.when() <= when:
+        if key in self._timers:
+            timer, due_at = self._timers[key]
+            if due_at <= when:
                 return
             timer.cancel()
-        self._timers[key] = loop.call_at(when, self._on_timer, key)
+        self._timers[key] = (loop.call_at(when, self._on_timer, key), when)
 
     def _on_timer(self, key: K) -> None:
         self._timers.pop(key, None)
@@ -167,7 +168,7 @@ class WorkQueue(Generic[K]):
     def close(self) -> None:
         """Drops all waiting keys, and makes every `get()` raise MailboxClosed. Safe to call twice."""
         self._closed = True
-        for timer in self._timers.values():
+        for timer, _ in self._timers.values():
             timer.cancel()
         self._timers.clear()
         self._ready.clear()

@@ -72,6 +72,7 @@ class ClientCall:
         "_compresses",
         "_connection",
         "_deadline",
+        "_deadline_at",
         "_error",
         "_messages",
         "_metadata",
@@ -123,9 +124,13 @@ class ClientCall:
         self._wrote_all = False
         # The `request` that was passed to `begin`, while the call waits for a free stream.
         self._request: Any = None
-        self._deadline: asyncio.TimerHandle | None = None
+        self._deadline: asyncio.Handle | None = None
+        # When `_deadline` is due. For a very short delay, uvloop returns a handle that does not know it.
+        self._deadline_at = 0.0
         if timeout is not None:
-            self._deadline = asyncio.get_running_loop().call_later(max(0.0, timeout), self._expire)
+            loop = asyncio.get_running_loop()
+            self._deadline_at = loop.time() + timeout
+            self._deadline = loop.call_later(max(0.0, timeout), self._expire)
 
     # The public methods from here to `end` are for `Http2Channel` and `ClientConnection`.
 
@@ -289,7 +294,7 @@ class ClientCall:
     def on_reset(self, code: ErrorCode) -> None:
         """Handles a reset of the stream, which ends the call without a status from the server."""
         if code is ErrorCode.CANCEL and self._deadline is not None:
-            left = self._deadline.when() - asyncio.get_running_loop().time()
+            left = self._deadline_at - asyncio.get_running_loop().time()
             if left < _TIMER_TOLERANCE_SECONDS:
                 # The server enforces the deadline too, and its timer has fired first.
                 self._expire()

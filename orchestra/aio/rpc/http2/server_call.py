@@ -40,6 +40,7 @@ class ServerCall:
         "_closed",
         "_compresses",
         "_deadline",
+        "_deadline_at",
         "_first_message",
         "_has_request_ended",
         "_has_sent_headers",
@@ -92,7 +93,9 @@ class ServerCall:
         self._status: tuple[Code, str] | None = None
         # The metadata that the handler wants to send with the status.
         self._trailing: Metadata = ()
-        self._deadline: asyncio.TimerHandle | None = None
+        self._deadline: asyncio.Handle | None = None
+        # When `_deadline` is due. For a very short delay, uvloop returns a handle that does not know it.
+        self._deadline_at = 0.0
 
     # The connection calls these.
 
@@ -100,6 +103,7 @@ class ServerCall:
         """Starts the deadline's timer, and the handler if the method streams its requests."""
         loop = self.connection.loop
         if self.request_headers.timeout_seconds is not None:
+            self._deadline_at = loop.time() + self.request_headers.timeout_seconds
             self._deadline = loop.call_later(self.request_headers.timeout_seconds, self._expire)
         if self.method.streams_requests:
             self.task = asyncio.Task(self._run_streaming(self), loop=loop, name=self.request_headers.path)
@@ -310,7 +314,7 @@ class ServerCall:
     def time_remaining(self) -> float | None:
         if self._deadline is None:
             return None
-        return max(0.0, self._deadline.when() - self.connection.loop.time())
+        return max(0.0, self._deadline_at - self.connection.loop.time())
 
     def peer(self) -> str:
         return peer_of(self.connection.transport)
