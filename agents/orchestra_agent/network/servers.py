@@ -159,7 +159,7 @@ class NetworkServers:
         """Returns the addresses and ports that the nftables rules translate to the DNS server."""
         vpn_addresses = {}
         if self._vpn_cidr is not None:
-            from orchestra.objects.network import vpn
+            from orchestra.objects.network.wireguard import vpn
 
             version = layout.families[0].version
             address = vpn.gateway_address(self._vpn_cidr, version)

@@ -11,7 +11,7 @@ from typing import Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.objects import names
-from orchestra.objects.network.vpn import VPN_MTU
+from orchestra.objects.network.wireguard.vpn import VPN_MTU
 from orchestra.pb import vpn_v1_pb2 as pb
 
 # Which of the client's DNS queries go to the cluster.

@@ -1,7 +1,7 @@
 """Implements `orchestra certificate dns`, which manages the DNS zones for ACME DNS-01 challenges.
 
-Each zone is a Secret in kube-system, whose format `objects/network/dns_zones.py` defines. Credentials come
-from a file, standard input or a prompt, and never from the command line. No message repeats them.
+Each zone is a Secret in kube-system, whose format `objects/network/dns01/dns_zones.py` defines. Credentials
+come from a file, standard input or a prompt, and never from the command line. No message repeats them.
 `certificate.py` registers the commands.
 """
 
@@ -18,7 +18,7 @@ from orchestra.cli.flags import NO_HEADERS, Flag
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import SECRET
-from orchestra.objects.network import dns_providers, dns_zones
+from orchestra.objects.network.dns01 import dns_providers, dns_zones
 from orchestra.objects.network.host_arguments import host_and_path
 from orchestra.objects.network.https import DNS_ZONE_SECRET_TYPE
 from orchestra.objects.syntax.encodings import decode_text

@@ -28,7 +28,7 @@ _OUTSIDE: Final = ("192.0.2.255:9", "[2001:db8::1]:9")
 
 def _text_argument(session: Session, name: str) -> str:
     """Returns the command's only argument, or its standard input if that argument is "-"."""
-    from orchestra.objects.network.invitations import BYTES_MAX
+    from orchestra.objects.network.wireguard.invitations import BYTES_MAX
 
     text = session.single_argument(name)
     return sys.stdin.buffer.read(BYTES_MAX).decode(errors="replace") if text == "-" else text
@@ -46,7 +46,7 @@ def _explain_errors(data_dir: Path) -> Iterator[None]:
 
 def _request(session: Session) -> int:
     from orchestra.objects.names import dns_subdomain
-    from orchestra.objects.network.invitations import request_text
+    from orchestra.objects.network.wireguard.invitations import request_text
     from orchestra.pb.sites_v1_pb2 import InviteRequest
     from orchestra_agent.network.mesh import keys
     from orchestra_agent.node import uplink
@@ -86,7 +86,7 @@ def _request(session: Session) -> int:
 
 
 async def _invite(session: Session) -> int:
-    from orchestra.objects.network.invitations import invitation_text, parse_request
+    from orchestra.objects.network.wireguard.invitations import invitation_text, parse_request
 
     request = parse_request(_text_argument(session, "REQUEST"))
     if session.options.ttl < 1:
@@ -105,7 +105,7 @@ async def _invite(session: Session) -> int:
 
 
 def _accept(session: Session) -> int:
-    from orchestra.objects.network.invitations import parse_invitation
+    from orchestra.objects.network.wireguard.invitations import parse_invitation
     from orchestra_agent.network.mesh import files, keys
 
     invitation = parse_invitation(_text_argument(session, "INVITATION"))

@@ -18,7 +18,7 @@ from orchestra.cli.printing.wireguard_config import DNS_MODES, config_text, qr_c
 from orchestra.cli.session import Session
 from orchestra.objects import names
 from orchestra.objects.network.sites import is_private
-from orchestra.objects.network.vpn import KEY_BYTES, VPN_PORT
+from orchestra.objects.network.wireguard.vpn import KEY_BYTES, VPN_PORT
 from orchestra.objects.printers.ages import human_duration
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.pb import vpn_v1_pb2 as pb

@@ -36,8 +36,8 @@ from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.kinds import DEPLOYMENT, KINDS
 from orchestra.objects.manifests import load_documents
 from orchestra.objects.network import sites
-from orchestra.objects.network.invitations import parse_invitation, parse_request
 from orchestra.objects.network.ranges import ranges_of
+from orchestra.objects.network.wireguard.invitations import parse_invitation, parse_request
 from orchestra.objects.selectors import parse_label_selector
 from orchestra.objects.syntax.yaml_writer import yaml_text
 from orchestra.pb import etcd_rpc_pb2 as etcd

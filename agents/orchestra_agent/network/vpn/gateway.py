@@ -19,7 +19,7 @@ from orchestra.base.log import get_logger
 from orchestra.linux import netlink
 from orchestra.linux.rtnetlink import Route, Rtnetlink
 from orchestra.linux.wireguard import KEY_BYTES, PeerState, WantedPeer
-from orchestra.objects.network import vpn
+from orchestra.objects.network.wireguard import vpn
 from orchestra.pb import vpn_v1_pb2 as pb
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import VPN_DEVICE_PREFIX, FamilyRanges, NetworkLayout

@@ -16,7 +16,7 @@ from collections.abc import Iterator, Mapping
 from ipaddress import IPv4Network
 from typing import Final, NamedTuple
 
-from orchestra.objects.network import vpn
+from orchestra.objects.network.wireguard import vpn
 from orchestra_agent.network.addressing.layout import (
     DNS_PORT,
     POD_DEVICE_PREFIX,

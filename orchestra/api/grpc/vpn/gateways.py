@@ -10,9 +10,9 @@ from typing import Final
 from orchestra.base.errors import BadRequest, PreconditionFailed
 from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.objects import names
-from orchestra.objects.network import vpn
 from orchestra.objects.network.ranges import ClusterRanges
 from orchestra.objects.network.sites import is_private
+from orchestra.objects.network.wireguard import vpn
 from orchestra.objects.pods.isolation import IDS_LABEL
 from orchestra.objects.pods.network import gives_pods_addresses
 from orchestra.objects.validation.addresses import ip_problem

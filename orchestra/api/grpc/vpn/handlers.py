@@ -19,8 +19,8 @@ from orchestra.base.errors import ApiError, BadRequest, NotFound, PreconditionFa
 from orchestra.objects import names
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
-from orchestra.objects.network import vpn
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
+from orchestra.objects.network.wireguard import vpn
 from orchestra.pb import core
 from orchestra.pb import vpn_v1_pb2 as pb
 from orchestra.security.access.authn.vpn_records import Owner, VpnRecords

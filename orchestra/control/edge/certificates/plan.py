@@ -50,7 +50,7 @@ from orchestra.control.edge.certificates.rate_limits import (
     Records,
     StateRecord,
 )
-from orchestra.objects.network.dns_zones import DnsZone
+from orchestra.objects.network.dns01.dns_zones import DnsZone
 from orchestra.objects.network.https import is_covered_by_wildcard
 
 # The key of the wait that applies to all orders.

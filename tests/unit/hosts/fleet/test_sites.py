@@ -19,8 +19,8 @@ from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.sites import topology
 from orchestra.hosts.fleet.sites.status import pair_that_needs, path_problems
 from orchestra.hosts.fleet.sites.topology import SurveyedHost
-from orchestra.objects.network import invitations
 from orchestra.objects.network.sites import is_public
+from orchestra.objects.network.wireguard import invitations
 from orchestra.pb import mesh_v1_pb2 as mesh
 
 BOTH = frozenset(("master", "agent"))

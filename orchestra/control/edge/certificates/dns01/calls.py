@@ -17,7 +17,7 @@ import requests
 
 from orchestra.control.edge.certificates.dns01.contract import DnsError, Provider, Refused
 from orchestra.control.edge.certificates.dns01.nameservers import NameServers
-from orchestra.objects.network.dns_providers import RFC2136, ROUTE53
+from orchestra.objects.network.dns01.dns_providers import RFC2136, ROUTE53
 
 _MESSAGE_CHARS_MAX: Final = 400
 # The options that are no credentials, and that make a message useful.

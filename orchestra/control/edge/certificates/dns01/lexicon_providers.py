@@ -15,7 +15,7 @@ from lexicon.config import ConfigResolver
 from lexicon.interfaces import Provider
 
 from orchestra.control.edge.certificates.dns01.contract import DnsError, Refused
-from orchestra.objects.network.dns_providers import DUCKDNS
+from orchestra.objects.network.dns01.dns_providers import DUCKDNS
 
 # The library defaults to Gandi's XML-RPC API, which does not manage the zones of Gandi's LiveDNS.
 _DEFAULTS: Final = {"gandi": {"api_protocol": "rest"}}

@@ -25,7 +25,7 @@ import dns.resolver
 from dns.rdatatype import RdataType
 
 from orchestra.control.edge.certificates.dns01.contract import DnsError
-from orchestra.objects.network.dns_zones import parse_server
+from orchestra.objects.network.dns01.dns_zones import parse_server
 from orchestra.objects.network.https import is_in_domain
 
 _QUERY_SECONDS: Final = 2

@@ -15,7 +15,7 @@ import dns.tsig
 import dns.update
 
 from orchestra.control.edge.certificates.dns01.contract import REQUEST_SECONDS, TTL, DnsError, Refused
-from orchestra.objects.network.dns_zones import TSIG_ALGORITHMS, parse_server
+from orchestra.objects.network.dns01.dns_zones import TSIG_ALGORITHMS, parse_server
 
 _RCODE_CAUSES: Final = {
     dns.rcode.REFUSED: "its update policy does not let the key change this record",

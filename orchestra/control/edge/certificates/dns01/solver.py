@@ -21,8 +21,8 @@ from orchestra.control.edge.certificates.acme_client import AcmeCall, AcmeConnec
 from orchestra.control.edge.certificates.acme_state import RecordStore
 from orchestra.control.edge.certificates.dns01.zone_index import ZoneIndex
 from orchestra.control.edge.certificates.rate_limits import DAY, WEEK, StateRecord, host_set_hash
-from orchestra.objects.network.dns_providers import DUCKDNS
-from orchestra.objects.network.dns_zones import DnsZone
+from orchestra.objects.network.dns01.dns_providers import DUCKDNS
+from orchestra.objects.network.dns01.dns_zones import DnsZone
 from orchestra.store.objects import ObjectStore
 
 log = get_logger("certificates")

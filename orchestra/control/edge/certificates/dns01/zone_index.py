@@ -6,8 +6,8 @@
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from orchestra.objects.network import dns_zones
-from orchestra.objects.network.dns_zones import DnsZone
+from orchestra.objects.network.dns01 import dns_zones
+from orchestra.objects.network.dns01.dns_zones import DnsZone
 from orchestra.objects.network.https import DNS_ZONE_SECRET_TYPE
 from orchestra.pb import core
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE

@@ -13,8 +13,13 @@ from orchestra.base.log import get_logger
 from orchestra.control.edge.certificates.acme_client import AcmeError
 from orchestra.control.edge.certificates.dns01.solver import DnsSolver
 from orchestra.objects.copying import copy_of
-from orchestra.objects.network import dns_zones
-from orchestra.objects.network.dns_zones import TEST_ANNOTATION, TEST_FAILED, TEST_PASSED, TEST_REQUESTED
+from orchestra.objects.network.dns01 import dns_zones
+from orchestra.objects.network.dns01.dns_zones import (
+    TEST_ANNOTATION,
+    TEST_FAILED,
+    TEST_PASSED,
+    TEST_REQUESTED,
+)
 from orchestra.objects.network.https import DNS_ZONE_SECRET_TYPE
 from orchestra.pb import core
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE

@@ -8,7 +8,7 @@ from orchestra.control.edge.certificates import acme_client, acme_orders
 from orchestra.control.edge.certificates.acme_client import AcmeError
 from orchestra.control.edge.tls_secrets import check_tls_secret
 from orchestra.objects.kinds import INGRESS, SECRET
-from orchestra.objects.network.dns_zones import TEST_ANNOTATION, TEST_REQUESTED
+from orchestra.objects.network.dns01.dns_zones import TEST_ANNOTATION, TEST_REQUESTED
 from orchestra.objects.network.https import (
     DEFAULT_CERTIFICATE_SECRET,
     DNS_ZONE_SECRET_TYPE,

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from orchestra.base.records import dataclass
 from orchestra.objects.names import dns_subdomain
-from orchestra.objects.network import dns_providers
+from orchestra.objects.network.dns01 import dns_providers
 from orchestra.objects.network.https import is_in_domain
 
 # An annotation of the Secret. A user sets it to TEST_REQUESTED. The certificate controller then adds and

@@ -1,0 +1,1 @@
+"""The DNS providers and zones through which certificates are obtained with the ACME challenge DNS-01."""
