@@ -1,11 +1,13 @@
 """Reads and changes the rules of policy routing, as `ip rule` does. All functions raise OSError.
 
 The node agent uses such rules to send the packets for other nodes' addresses through WireGuard, except for
-WireGuard's own packets. Only rules with the protocol number ORCHESTRA_PROTOCOL are read or deleted.
+WireGuard's own packets, and to stop the VPN's packets if no nftables rule has checked them. Only rules with
+the protocol number ORCHESTRA_PROTOCOL are read or deleted.
 
 Source: ip-rule(8), linux/fib_rules.h. The constants have the kernel's names without their prefix.
 """
 
+import os
 import socket
 import struct
 import sys
@@ -25,6 +27,7 @@ _GETRULE = 34
 _IIFNAME = 3
 _GOTO = 4
 _PRIORITY = 6
+_FWMASK = 16
 _PROTOCOL = 21
 _IP_PROTO = 22
 _SPORT_RANGE = 23
@@ -33,13 +36,14 @@ _DPORT_RANGE = 24
 _ACT_TO_TBL = 1
 _ACT_GOTO = 2
 _ACT_NOP = 3
+_ACT_BLACKHOLE = 6
 # struct fib_rule_hdr: family, table and action.
 _HEADER: Final = struct.Struct("=BxxxBxxBxxxx")
 _PORT_RANGE: Final = struct.Struct("=HH")
 
 
 class Rule(NamedTuple):
-    """A routing rule. With neither `table` nor `goto`, it is only the target of a `goto`."""
+    """A routing rule. Without `table`, `goto` or `drops`, it is only the target of a `goto`."""
 
     # AF_INET or AF_INET6.
     family: int
@@ -49,17 +53,21 @@ class Rule(NamedTuple):
     table: int = 0
     # The priority of the rule at which the evaluation continues for matching packets.
     goto: int = 0
+    # Whether matching packets are dropped.
+    drops: bool = False
     # The remaining fields select packets. Their defaults match all.
     ip_protocol: int = 0
     source_port: int = 0
     destination_port: int = 0
-    # Whether only the machine's own packets match, and not forwarded ones.
-    is_local_only: bool = False
+    # The name of the device on which the packet has arrived. "lo" selects the machine's own packets.
+    input_device: str = ""
+    # A bit mask. Only packets whose mark has none of these bits match.
+    without_mark: int = 0
 
 
-def set_rules(kernel: Netlink, wanted: Collection[Rule]) -> None:
-    """Adds the `wanted` rules that are missing, in their order, and deletes Orchestra's other rules."""
-    present = read_rules(kernel)
+def set_rules(kernel: Netlink, priorities: range, wanted: Collection[Rule]) -> None:
+    """Adds the missing `wanted` rules in their order, and deletes Orchestra's others within `priorities`."""
+    present = {rule for rule in read_rules(kernel) if rule.priority in priorities}
     for rule in wanted:
         if rule not in present:
             kernel.request(_NEWRULE, _encode(rule), CREATE)
@@ -71,7 +79,7 @@ def read_rules(kernel: Netlink) -> set[Rule]:
     """Returns Orchestra's rules."""
     rules = set()
     for body in kernel.request(_GETRULE, bytes(_HEADER.size), DUMP):
-        family, table, _ = _HEADER.unpack_from(body)
+        family, table, action = _HEADER.unpack_from(body)
         values = decode_attributes(body, _HEADER.size)
         if family in (socket.AF_INET, socket.AF_INET6) and _number(values, _PROTOCOL) == ORCHESTRA_PROTOCOL:
             rule = Rule(
@@ -79,10 +87,12 @@ def read_rules(kernel: Netlink) -> set[Rule]:
                 _number(values, _PRIORITY),
                 table,
                 _number(values, _GOTO),
-                _number(values, _IP_PROTO),
+                drops=action == _ACT_BLACKHOLE,
+                ip_protocol=_number(values, _IP_PROTO),
                 source_port=_number(values, _SPORT_RANGE, size=2),
                 destination_port=_number(values, _DPORT_RANGE, size=2),
-                is_local_only=_IIFNAME in values,
+                input_device=os.fsdecode(values.get(_IIFNAME, b"").rstrip(b"\0")),
+                without_mark=_number(values, _FWMASK),
             )
             rules.add(rule)
     return rules
@@ -92,9 +102,16 @@ def _number(values: dict[int, bytes], attribute: int, size: int = 4) -> int:
     return int.from_bytes(values.get(attribute, b"")[:size], sys.byteorder)
 
 
+def _action(rule: Rule) -> int:
+    if rule.table:
+        return _ACT_TO_TBL
+    if rule.goto:
+        return _ACT_GOTO
+    return _ACT_BLACKHOLE if rule.drops else _ACT_NOP
+
+
 def _encode(rule: Rule) -> bytes:
-    action = _ACT_TO_TBL if rule.table else _ACT_GOTO if rule.goto else _ACT_NOP
-    body = _HEADER.pack(rule.family, rule.table, action) + encode_attribute(_PRIORITY, rule.priority)
+    body = _HEADER.pack(rule.family, rule.table, _action(rule)) + encode_attribute(_PRIORITY, rule.priority)
     body += encode_attribute(_PROTOCOL, bytes((ORCHESTRA_PROTOCOL,)))
     if rule.goto:
         body += encode_attribute(_GOTO, rule.goto)
@@ -103,6 +120,9 @@ def _encode(rule: Rule) -> bytes:
     for attribute, port in ((_SPORT_RANGE, rule.source_port), (_DPORT_RANGE, rule.destination_port)):
         if port:
             body += encode_attribute(attribute, _PORT_RANGE.pack(port, port))
-    if rule.is_local_only:
-        body += encode_attribute(_IIFNAME, "lo")
+    if rule.input_device:
+        body += encode_attribute(_IIFNAME, rule.input_device)
+    if rule.without_mark:
+        # The value with which the masked mark is compared defaults to 0.
+        body += encode_attribute(_FWMASK, rule.without_mark)
     return body

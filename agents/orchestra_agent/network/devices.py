@@ -46,7 +46,10 @@ from orchestra_agent.network.addressing.layout import (
     GATEWAY_DEVICE_PREFIX,
     HOST_NAMESPACE_NUMBER,
     MESH_ONLY_TABLE,
+    MESH_RULE_PRIORITIES,
     POD_INTERFACE,
+    VPN_RULE_PRIORITIES,
+    VPN_UNCHECKED_TABLE,
     KernelNames,
     NetworkLayout,
     mac_of,
@@ -285,14 +288,15 @@ def remove_mesh(names: KernelNames) -> None:
     has_table = nftables.has_table(0, names.mesh_table)
     with Rtnetlink() as kernel:
         kernel.delete_link(names.mesh_device)
-        _remove_mesh_routes(kernel, names)
+        _remove_policy_routes(kernel, names, (MESH_ONLY_TABLE, BYPASSABLE_TABLE), MESH_RULE_PRIORITIES)
     if has_table:
         nftables.commit([f"delete table inet {names.mesh_table}"])
 
 
-def _remove_mesh_routes(kernel: Rtnetlink, names: KernelNames) -> None:
-    """Removes a node's routes from the mesh's tables, and with the last routes there the routing rules."""
-    tables = (MESH_ONLY_TABLE, BYPASSABLE_TABLE)
+def _remove_policy_routes(
+    kernel: Rtnetlink, names: KernelNames, tables: tuple[int, ...], rule_priorities: range
+) -> None:
+    """Removes a node's routes from these routing tables, and with the last routes there the routing rules."""
     routes = [
         each for each in kernel.routes() if each.protocol == ORCHESTRA_PROTOCOL and each.table in tables
     ]
@@ -301,16 +305,17 @@ def _remove_mesh_routes(kernel: Rtnetlink, names: KernelNames) -> None:
     if own and own == routes:
         from orchestra.linux.routing_rules import set_rules
 
-        set_rules(kernel, ())
+        set_rules(kernel, rule_priorities, ())
     for route in own:
         kernel.delete_route(route)
 
 
 @netns.in_pod_network
 def remove_vpn(names: KernelNames) -> None:
-    """Removes the device of the VPN for laptops and phones, and only then the table that restricts them."""
+    """Removes the device of the VPN for laptops and phones, and only then the rules that restrict them."""
     with Rtnetlink() as kernel:
         kernel.delete_link(names.vpn_device)
+        _remove_policy_routes(kernel, names, (VPN_UNCHECKED_TABLE,), VPN_RULE_PRIORITIES)
     if nftables.has_table(0, names.vpn_table):
         nftables.commit([f"delete table inet {names.vpn_table}"])
 

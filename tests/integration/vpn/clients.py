@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import pytest
 import yaml
 from dnslib import DNSRecord
 
@@ -213,3 +214,22 @@ def source_ranges(cluster: SitesCluster) -> list[str]:
 def vpn_leftovers(cluster: SitesCluster, machine: str) -> list[str]:
     listed = cluster.run(machine, "ip", "-br", "link") + cluster.run(machine, "nft", "list", "tables")
     return [line for line in listed.splitlines() if "orchc" in line or "orchestra-vpn" in line]
+
+
+def assert_cut_off_without_the_table(cluster: SitesCluster, laptop: Laptop, pod: str, pod_ip: str) -> None:
+    """Deletes the table on the gateway `vm`, whose agent must be stopped, and tries a pod and the machine."""
+    with cluster.network.entered("vm"):
+        on_machine = socket.create_server(("", 9000))
+    with cluster.in_pod(pod):
+        in_pod = socket.socket(type=socket.SOCK_DGRAM)
+    with cluster.network.entered("laptop"):
+        sender = socket.socket(type=socket.SOCK_DGRAM)
+    with on_machine, in_pod, sender:
+        in_pod.bind(("", 9000))
+        in_pod.settimeout(SILENCE_SECONDS)
+        cluster.run("vm", "nft", "delete", *vpn_leftovers(cluster, "vm")[-1].split())
+        sender.sendto(b"x", (pod_ip, 9000))
+        with pytest.raises(TimeoutError):
+            laptop.connect(laptop.dns_server, 9000, SILENCE_SECONDS).close()
+        with pytest.raises(TimeoutError):
+            in_pod.recv(1)

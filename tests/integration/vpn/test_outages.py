@@ -12,6 +12,7 @@ from tests.integration.sites_cluster import POD_PORT, SitesCluster, is_ready, ma
 from tests.integration.vpn.clients import (
     CAFE,
     SILENCE_SECONDS,
+    assert_cut_off_without_the_table,
     cluster_ip,
     command,
     create_user,
@@ -32,7 +33,7 @@ pytestmark = [needs_sites, needs("wg", "wg-quick")]
 def test_the_gateway_survives_outages_and_is_removed_by_a_reset(tmp_path: Path) -> None:
     with SitesCluster(tmp_path, [PublicMachine("vm"), CAFE]) as cluster:
         cluster.up(["vm"], ["vm"])
-        run_app(cluster, "web", "vm")
+        pod_ip = run_app(cluster, "web", "vm")
         web = cluster_ip(cluster, "web")
         forbidden = cluster_ip(cluster, "kubernetes")
         ada = create_user(cluster, "ada")
@@ -58,6 +59,7 @@ def test_the_gateway_survives_outages_and_is_removed_by_a_reset(tmp_path: Path) 
             assert laptop.is_refused(forbidden, 443)
 
             cluster.stop("vm")
+            assert_cut_off_without_the_table(cluster, laptop, "web", pod_ip)
             cluster.run(
                 "vm",
                 sys.executable,
@@ -69,6 +71,7 @@ def test_the_gateway_survives_outages_and_is_removed_by_a_reset(tmp_path: Path) 
                 f"--data-dir={tmp_path / 'vm'}",
             )
             assert vpn_leftovers(cluster, "vm") == []
+            assert "fwmark" not in cluster.run("vm", "ip", "rule")
             assert not (tmp_path / "vm").exists()
 
 

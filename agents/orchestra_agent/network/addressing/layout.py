@@ -43,6 +43,13 @@ VXLAN_PORT: Final = 4789
 # The numbers of the mesh's two routing tables. `mesh/routes.py` explains them.
 MESH_ONLY_TABLE: Final = 207
 BYPASSABLE_TABLE: Final = 208
+# The priorities of the mesh's routing rules. They are close to that of the main table (32766), so the rules
+# of other programs come first.
+MESH_RULE_PRIORITIES: Final = range(32700, 32705)
+# The routing table and the priorities of the rules that `vpn/routes.py` explains. These rules come early, so
+# that no rule of another program routes a packet past them.
+VPN_UNCHECKED_TABLE: Final = 209
+VPN_RULE_PRIORITIES: Final = range(100, 102)
 # How long the kernel tracks a TCP connection that only one peer has closed. This is kube-proxy's default.
 CLOSE_WAIT_SECONDS: Final = 3600
 # The maximum number of pod addresses on one node, however large its pod CIDR is. That many fit in a /22.

@@ -62,11 +62,6 @@ class WireGuardDevice:
             self._control().change(changes)
         return bool(changes)
 
-    def remove(self) -> None:
-        """Deletes the device with its addresses and routes. That also ends wireguard-go."""
-        with Rtnetlink() as kernel:
-            kernel.delete_link(self.name)
-
     def _find(self, kernel: Rtnetlink) -> Link | None:
         with devices.ignore_missing_device():
             return kernel.link(self.name)

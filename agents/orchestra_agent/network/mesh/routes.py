@@ -21,13 +21,15 @@ from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.linux.routing_rules import Rule, set_rules
 from orchestra.linux.rtnetlink import ORCHESTRA_PROTOCOL, UNREACHABLE, Route, Rtnetlink, family_of
 from orchestra.objects.network.sites import MESH_PORT
-from orchestra_agent.network.addressing.layout import BYPASSABLE_TABLE, MESH_ONLY_TABLE, KernelNames
+from orchestra_agent.network.addressing.layout import (
+    BYPASSABLE_TABLE,
+    MESH_ONLY_TABLE,
+    MESH_RULE_PRIORITIES,
+    KernelNames,
+)
 from orchestra_agent.network.mesh.members import MeshPlan
 
 SSH_PORT: Final = 22
-# The priority of the first rule. It is close to that of the main table (32766), so the rules of other
-# programs come first.
-_PRIORITY: Final = 32700
 
 
 def sync_routes(names: KernelNames, plan: MeshPlan, link: int) -> None:
@@ -51,7 +53,7 @@ def sync_routes(names: KernelNames, plan: MeshPlan, link: int) -> None:
         for route in own:
             if (route.to, route.table, route.metric) not in replaced:
                 kernel.delete_route(route)
-        set_rules(kernel, wanted_rules(plan))
+        set_rules(kernel, MESH_RULE_PRIORITIES, wanted_rules(plan))
 
 
 def wanted_routes(names: KernelNames, plan: MeshPlan, link: int) -> Iterator[Route]:
@@ -79,11 +81,11 @@ def wanted_routes(names: KernelNames, plan: MeshPlan, link: int) -> Iterator[Rou
 def wanted_rules(plan: MeshPlan) -> list[Rule]:
     """Returns the rules, in an order in which adding them one by one never diverts an exempt packet."""
     addresses = (plan.address, *plan.private_addresses, *plan.public_addresses, *plan.same_site_addresses)
-    end = _PRIORITY + 4
+    wireguard, mesh_only, control, bypassable, end = MESH_RULE_PRIORITIES
     rules = []
     for family in sorted(set(map(family_of, addresses))):
-        udp = Rule(family, _PRIORITY, goto=end, ip_protocol=socket.IPPROTO_UDP, is_local_only=True)
-        tcp = Rule(family, _PRIORITY + 2, goto=end, ip_protocol=socket.IPPROTO_TCP)
+        udp = Rule(family, wireguard, goto=end, ip_protocol=socket.IPPROTO_UDP, input_device="lo")
+        tcp = Rule(family, control, goto=end, ip_protocol=socket.IPPROTO_TCP)
         rules += [
             Rule(family, end),
             udp._replace(source_port=MESH_PORT),
@@ -91,6 +93,6 @@ def wanted_rules(plan: MeshPlan) -> list[Rule]:
         ]
         for port in dict.fromkeys((SSH_PORT, *plan.control_ports)):
             # A pod's reply from such a port still needs the tunnel, because it has the pod's address.
-            rules += [tcp._replace(destination_port=port), tcp._replace(source_port=port, is_local_only=True)]
-        rules += [Rule(family, _PRIORITY + 1, MESH_ONLY_TABLE), Rule(family, _PRIORITY + 3, BYPASSABLE_TABLE)]
+            rules += [tcp._replace(destination_port=port), tcp._replace(source_port=port, input_device="lo")]
+        rules += [Rule(family, mesh_only, MESH_ONLY_TABLE), Rule(family, bypassable, BYPASSABLE_TABLE)]
     return rules

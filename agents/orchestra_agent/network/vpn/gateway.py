@@ -2,7 +2,7 @@
 
 `loader.py` passes the leading master's configuration to `VpnGateway`. The device and the table keep working
 while the agent restarts. The gateway fails closed: the table is written before the device is created, and the
-device is deleted if the table cannot be written.
+device is deleted if the table cannot be written. `routes.py` covers a table that another program deletes.
 """
 
 import asyncio
@@ -17,19 +17,19 @@ from google.protobuf.message import DecodeError
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
 from orchestra.linux import netlink
-from orchestra.linux.rtnetlink import Route, Rtnetlink
+from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.linux.wireguard import KEY_BYTES, PeerState, WantedPeer
 from orchestra.objects.network.wireguard import vpn
 from orchestra.pb import vpn_v1_pb2 as pb
 from orchestra_agent.network import devices
-from orchestra_agent.network.addressing.layout import VPN_DEVICE_PREFIX, FamilyRanges, NetworkLayout
+from orchestra_agent.network.addressing.layout import FamilyRanges, NetworkLayout
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.mesh.device import WireGuardDevice
 from orchestra_agent.network.mesh.keys import KeyPair
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.network.services.catalog import ServiceKey
-from orchestra_agent.network.vpn import destinations, files, table
+from orchestra_agent.network.vpn import destinations, files, routes, table
 from orchestra_agent.node.address import source_address
 from orchestra_agent.settings import AgentSettings
 
@@ -157,7 +157,7 @@ class VpnGateway:
         table_name = self._names.vpn_table.encode()
 
         def notified(notification: bytes) -> None:
-            # `nft flush ruleset` would leave the clients unrestricted, so that must be noticed at once.
+            # `nft flush ruleset` cuts the clients off, so that must be noticed at once.
             if not notification or table_name in notification:
                 self.wake()
 
@@ -268,12 +268,12 @@ class VpnGateway:
             tuple(each.destinations for each in accesses),
         )
         try:
-            await self._write_table(content, now)
             key = await self._load_key()
+            await self._write_table(content, now)
         except OSError:
             self._written = None
             self._peers = []
-            await in_thread(self._device.remove)
+            await in_thread(devices.remove_vpn, self._names)
             raise
         in_device = await in_thread(self._configure_device, key, content, peers)
         self._peers = [
@@ -294,7 +294,7 @@ class VpnGateway:
         if exists and (self._keeps_inherited_table or content == self._written):
             return
         if not exists:
-            await in_thread(_check_range_is_free, content.cidr)
+            await in_thread(routes.check_range_is_free, content.cidr)
         await in_thread(nftables.commit, table.replace_commands(content, now_seconds))
         self._written = content
 
@@ -306,6 +306,7 @@ class VpnGateway:
         versions = [family.version for family in content.families]
         addresses = [vpn.gateway_address(cidr, version) for version in versions]
         link = self._device.ensure(key.private, addresses, vpn.VPN_MTU)
+        routes.sync_routes(content, link.ifindex)
         wanted = {
             peer.public_key: WantedPeer(
                 frozenset(ip_network(vpn.client_address(cidr, peer.address, each)) for each in versions)
@@ -315,25 +316,4 @@ class VpnGateway:
         state = self._device.read()
         if self._device.set_peers(wanted, state):
             state = self._device.read()
-        with Rtnetlink() as kernel:
-            for version in versions:
-                network = vpn.client_range(cidr, version)
-                next_hop = kernel.next_hop(network[-1])
-                if next_hop is None or next_hop.link != link.ifindex:
-                    kernel.set_route(Route(network, link.ifindex))
         return state.peers
-
-
-def _check_range_is_free(cidr: IPv4Network) -> None:
-    """Raises OSError if the clients' range overlaps one of the machine's networks. It blocks."""
-    with Rtnetlink() as kernel:
-        vpn_links = {link.ifindex for link in kernel.links() if link.name.startswith(VPN_DEVICE_PREFIX)}
-        for route in kernel.routes():
-            if route.link in vpn_links or route.to.version != 4 or not route.to.overlaps(cidr):
-                continue
-            # A wider route through a router does not mean that these addresses are in use there.
-            if route.to.prefixlen >= cidr.prefixlen or (route.via is None and route.to.prefixlen >= 8):
-                raise OSError(
-                    f"the clients' range {cidr} overlaps its network {route.to}: set another with "
-                    "`orchestra vpn gateway --cidr`"
-                )

@@ -28,6 +28,10 @@ from orchestra_agent.network.vpn.destinations import Destination
 
 # This chain always has rules, unless another program has flushed the table.
 MAIN_CHAIN: Final = "received"
+# The bit in a packet's mark without which the routing rules of `routes.py` stop it. kube-proxy, the CNI
+# plugins and Tailscale use higher bits.
+CHECKED_MARK: Final = 0x1000
+_SET_MARK: Final = f"meta mark set meta mark | {CHECKED_MARK:#x}"
 _VERSIONS: Final = (4, 6)
 _ICMP_ERROR: Final = "meta l4proto { 1, 58 } ct state related"
 _PING: Final = {4: "icmp type echo-request", 6: "icmpv6 type echo-request"}
@@ -113,6 +117,7 @@ def _declarations() -> str:
         # After connection tracking (-200), and before the chains of Services (-150 and -100).
         chain {MAIN_CHAIN} {{ type filter hook prerouting priority -160; }}
         chain to_machine {{ type filter hook input priority -10; }}
+        chain from_machine {{ type route hook output priority -140; }}
         # After NetworkPolicies (0), which so see the client's address, and before the SNAT of Services (100).
         chain leaving {{ type nat hook postrouting priority 90; }}
         chain sent {{ type filter hook postrouting priority 110; }}
@@ -126,6 +131,7 @@ def _rules(content: TableContent) -> Iterator[tuple[str, str]]:
     """Yields each rule with its chain, in order."""
     device = f'"{content.names.vpn_device}"'
     yield "passed", "meta priority set none accept"
+    yield MAIN_CHAIN, f"iifname {device} {_SET_MARK}"
     for family in content.families:
         yield from _family_rules(content, family, device)
     yield MAIN_CHAIN, f"iifname {device} drop"
@@ -156,6 +162,7 @@ def _family_rules(content: TableContent, family: FamilyRanges, device: str) -> I
     yield MAIN_CHAIN, f"iifname {device} meta priority set {ip} saddr {clients} goto from_client"
     # NetworkPolicies and the machine's firewall may trust the clients' addresses.
     yield MAIN_CHAIN, f'iifname != "lo" {ip} saddr {vpn.client_range(content.cidr, version)} drop'
+    yield "from_machine", f"{ip} daddr {vpn.client_range(content.cidr, version)} {_SET_MARK}"
     yield "sent", f"oifname {device} meta priority set {ip} daddr {clients} goto to_client"
 
     # Clients only get replies. Nothing in the cluster can open a connection to them.
