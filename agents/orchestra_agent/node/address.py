@@ -23,6 +23,7 @@ from orchestra.linux.rtnetlink import ADDRESS_CHANGES, ROUTE_CHANGES, is_about_v
 from orchestra.objects.network.sites import MESH_PORT
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.node.data_dir import MESH_ADDRESS_FILE, MESH_FOLDER
+from orchestra_agent.node.uplink import OUTSIDE
 from orchestra_agent.node.uplink import describe as describe_uplink
 
 log = get_logger("agent.address")
@@ -182,12 +183,18 @@ class NodeAddress:
         if self._configured:
             return self._configured if is_assigned(self._configured) else ""
         found = await asyncio.to_thread(source_address, self._masters)
+        if found and found == self.mesh_address:
+            # A master on this machine advertises the mesh address, so another route has to be looked up.
+            found = await asyncio.to_thread(source_address, [*self._remote_masters(), f"{OUTSIDE}:0"])
         if found:
             return found
         # No route to a master, or no DNS: keep the previous address if the machine still has it. But `local`
         # also starts as 127.0.0.1 if no address is known, which must not count as a previous address.
         is_placeholder = self.local == LOOPBACK and not self._on_loopback
         return self.local if not is_placeholder and is_assigned(self.local) else ""
+
+    def _remote_masters(self) -> list[str]:
+        return [each for each in self._masters if each.rpartition(":")[0] != self.mesh_address]
 
     async def _set_address(self, found: str) -> None:
         # If none is found, `local` stays: if the machine gets it back, sockets that are bound to it work

@@ -14,7 +14,7 @@ from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.pb import agent_v1_pb2 as wire
 
 # An address in a range for documentation, which only a default route leads to. Nothing is sent to it.
-_OUTSIDE: Final = IPv4Address("192.0.2.255")
+OUTSIDE: Final = IPv4Address("192.0.2.255")
 _DISCARD_PORT: Final = 9
 # How often the ARP table is read while the router's entry is being resolved, and the pause before each read.
 _RESOLVE_READS: Final = 10
@@ -36,7 +36,7 @@ def describe(address: str, public_address: str = "", *, resolve: bool = True) ->
         if own is None:
             return uplink
         uplink.interface = f"{ip}/{own.prefix_length}"
-        hop = kernel.next_hop(_OUTSIDE)
+        hop = kernel.next_hop(OUTSIDE)
         if hop is not None and hop.link == own.link and hop.router is not None:
             router = str(hop.router)
             uplink.router_mac = _mac_of(router) or (_resolve(router) if resolve else b"")

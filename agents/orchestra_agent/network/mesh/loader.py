@@ -14,6 +14,7 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.addressing.topology import Topology
+from orchestra_agent.network.services.frontends import parse_ip
 from orchestra_agent.node.address import NodeAddress
 from orchestra_agent.node.data_dir import MESH_FOLDER, MESH_INVITATION_FILE
 from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
@@ -59,11 +60,14 @@ class MeshLoader:
 
     def encrypted_nodes(self) -> set[str]:
         """Returns the names of the nodes whose pods this node may reach only through the mesh."""
-        # Nodes on loopback share one machine, so their packets cross no network.
-        if self._address.is_on_loopback:
-            return set()
         on_mesh_address = self._mesh.nodes_on_mesh_address if self._mesh is not None else ()
-        return self._topology.encrypted_nodes(self._settings.name, on_mesh_address)
+        encrypted = self._topology.encrypted_nodes(self._settings.name, on_mesh_address)
+        if not self._address.is_on_loopback:
+            return encrypted
+        # Nodes on loopback share one machine, so their packets cross no network. But a node is also on
+        # loopback while its machine has no address yet, and must not route to other machines in plaintext.
+        addresses = {node.name: parse_ip(node.address) for node in self._topology.nodes.values()}
+        return encrypted - {name for name, ip in addresses.items() if ip is None or ip.is_loopback}
 
     def uplink(self) -> wire.Uplink:
         """Returns what the node reports about its connection."""

@@ -8,7 +8,7 @@ machine's local traffic or the cluster's own ranges.
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Interface, ip_network
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.linux.wireguard import KEY_BYTES, Endpoint
@@ -19,6 +19,8 @@ from orchestra_agent.network.addressing.topology import Topology
 from orchestra_agent.network.services.frontends import parse_ip
 
 Interface = IPv4Interface | IPv6Interface
+# DHCP needs this address.
+_BROADCAST: Final = IPv4Address("255.255.255.255")
 
 
 class Peer(NamedTuple):
@@ -74,6 +76,14 @@ class MeshPlan(NamedTuple):
         """This node's counterpart of `Peer.probe_address`."""
         return self.address + 1
 
+    def without_ipv6(self) -> "MeshPlan":
+        """Returns the plan without the IPv6 addresses of other machines."""
+        return self._replace(
+            private_addresses=frozenset(ip for ip in self.private_addresses if ip.version == 4),
+            public_addresses=frozenset(ip for ip in self.public_addresses if ip.version == 4),
+            same_site_addresses=frozenset(ip for ip in self.same_site_addresses if ip.version == 4),
+        )
+
 
 def nodes_on_mesh_address(mesh: pb.Mesh) -> set[str]:
     """Returns the names of the nodes whose InternalIP is their mesh address."""
@@ -103,7 +113,7 @@ def plan_mesh(mesh: pb.Mesh, name: str, topology: Topology, interface: Interface
         other: ip
         for other, ip in _unique_addresses(mesh, topology, on_mesh_address)
         if not (ip.is_loopback or ip.is_link_local or ip.is_multicast or ip.is_unspecified)
-        and ip != interface.ip
+        and ip not in (interface.ip, _BROADCAST)
         and not any(ip in each for each in reserved)
         # At another site, an address in this machine's network belongs to a different machine than here.
         and (other in same_site or not is_private(ip) or ip not in interface.network)
@@ -114,7 +124,7 @@ def plan_mesh(mesh: pb.Mesh, name: str, topology: Topology, interface: Interface
     for member in mesh.members:
         if member.name == name:
             continue
-        address = IPv4Address(member.address)
+        address = _mesh_address(member, cidr)
         networks: set[IpNetwork] = {IPv4Network(address), *pod_cidrs.get(member.name, ())}
         if member.name in routable:
             networks.add(ip_network(routable[member.name]))
@@ -136,7 +146,7 @@ def plan_mesh(mesh: pb.Mesh, name: str, topology: Topology, interface: Interface
     return MeshPlan(
         name,
         cidr,
-        IPv4Address(own.address),
+        _mesh_address(own, cidr),
         own.uses_mesh_address,
         interface.ip,
         tuple(peers),
@@ -147,6 +157,13 @@ def plan_mesh(mesh: pb.Mesh, name: str, topology: Topology, interface: Interface
         encrypted_cidrs=frozenset(each for other in encrypted for each in pod_cidrs.get(other, ())),
         closed_cidrs=frozenset(cluster_cidrs if encrypts_all else ()),
     )
+
+
+def _mesh_address(member: pb.Member, cidr: IPv4Network) -> IPv4Address:
+    address = IPv4Address(member.address)
+    if address not in cidr or int(address) % 2:
+        raise ValueError(f"the mesh address {address} of {member.name} is not an even address in {cidr}")
+    return address
 
 
 def _unique_addresses(
@@ -187,4 +204,6 @@ def _endpoints(member: pb.Member, is_same_site: bool, interface: Interface) -> t
     endpoints = [each for each in map(Endpoint.parse, member.endpoints) if each is not None]
     # A user may have assigned the machines of one network to different sites.
     endpoints += [each for each in at_local if not is_private(each.ip) or each.ip in interface.network]
-    return tuple(dict.fromkeys(endpoints))
+    # Routers may connect the private networks of two sites. That is only a last resort, because trying an
+    # address that is usually unreachable would slow hole punching down.
+    return tuple(dict.fromkeys(endpoints or at_local))

@@ -7,10 +7,11 @@ kernel when the agent exits, so pods stay connected while it restarts.
 
 import asyncio
 import contextlib
+import math
 import random
 import time
 from collections.abc import Callable
-from ipaddress import IPv4Address, ip_interface
+from ipaddress import IPv4Address, IPv4Network, ip_interface
 from typing import Final
 
 from orchestra.aio.waiting import in_thread
@@ -41,6 +42,8 @@ _RETRY_SECONDS: Final = 5.0
 _REPAIR_PAUSE_SECONDS: Final = 1.0
 # A rotation waits until the masters have had the node's next key for this long, so that all nodes have it.
 _KEY_PROPAGATION_SECONDS: Final = 5.0
+# After the keys could not be generated or saved, the next attempt waits for this long.
+_KEY_RETRY_SECONDS: Final = 60.0
 # The announcement of a rotation gets no reply, so it is sent this many times, with this pause after each.
 _ANNOUNCEMENTS: Final = 3
 _ANNOUNCEMENT_PAUSE_SECONDS: Final = 0.02
@@ -48,6 +51,10 @@ _ANNOUNCEMENT_PAUSE_SECONDS: Final = 0.02
 _ETHERNET_MTU: Final = 1500
 # The kernel turns IPv6 off on a device whose MTU is smaller than this.
 _IPV6_MTU_MIN: Final = 1280
+
+
+class _RangeInUse(OSError):
+    """Another device of the machine has an address in the mesh's range."""
 
 
 class NodeMesh:
@@ -76,6 +83,8 @@ class NodeMesh:
         self._keys: keys.NodeKeys | None = None
         # Since when the masters' message has these keys, by the event loop's clock; None if it has others.
         self._keys_published_at: float | None = None
+        # When the keys have last failed to be generated or saved, by the same clock.
+        self._keys_failed_at = -math.inf
         # None while this node is not a member.
         self._finder: PathFinder | None = None
         # The socket, with the ifindex and the address to which it is bound. None without a working device.
@@ -124,9 +133,14 @@ class NodeMesh:
 
         A failure is stored in `error`, and `run` retries.
         """
-        async with self._lock:
-            self._mesh = mesh
-            await self._sync()
+        try:
+            async with self._lock:
+                self._mesh = mesh
+                await self._sync()
+        except asyncio.CancelledError:
+            # The caller's session with a master has ended. The next one may need the rest of this setup.
+            self._repair_needed.set()
+            raise
         self._step_needed.set()
 
     async def run(self) -> None:
@@ -197,14 +211,19 @@ class NodeMesh:
                 self._finder.probe_all(now)
             self._finder.set_plan(plan, now)
         finder = self._finder
-        link = 0
         try:
             if self._keys is None:
                 self._keys = await in_thread(keys.load_or_create, self._settings.data_dir)
             link = await in_thread(self._ensure_device, plan, self._keys.current.private)
-        finally:
+        except _RangeInUse:
+            # Dropping the whole range would cut the machine off from that network, and any masters in it.
+            await in_thread(self._write_routes, plan._replace(cidr=IPv4Network(plan.address)), 0)
+            raise
+        except OSError:
             # Without a device, the routes and the table drop the packets that would need it.
-            await in_thread(self._write_routes, plan, link)
+            await in_thread(self._write_routes, plan, 0)
+            raise
+        await in_thread(self._write_routes, plan, link)
         if self._socket is None or self._socket_binding != (link, plan.probe_address):
             self.close()
             self._socket = ProbeSocket(self._device.name, plan.probe_address, self._on_probe)
@@ -223,7 +242,10 @@ class NodeMesh:
                     continue
                 name = kernel.link(each.link).name
                 if name != self._device.name:
-                    raise OSError(f"the mesh's range {plan.cidr} overlaps the address {each.ip} of {name}")
+                    raise _RangeInUse(
+                        f"the mesh's range {plan.cidr} overlaps the address {each.ip} of {name}: "
+                        "give that device an address outside the range"
+                    )
                 # The node has been given another mesh address.
                 kernel.delete_link(name)
                 break
@@ -240,11 +262,15 @@ class NodeMesh:
         if not is_assigned(str(plan.local_address)):
             # A route cannot have a source address that the machine lacks.
             plan = plan._replace(local_address=plan.address)
-        routes.sync_routes(self._names, plan, link)
-        commands = guard.guard_commands(self._names, plan)
-        if commands != self._guard_commands or not self._has_guard():
-            nftables.commit(commands)
-            self._guard_commands = commands
+        try:
+            # The kernel rejects IPv6 routes if IPv6 is turned off.
+            routes.sync_routes(self._names, plan if is_assigned("::1") else plan.without_ipv6(), link)
+        finally:
+            # If a route is missing, only the table keeps its packets from leaving in plaintext.
+            commands = guard.guard_commands(self._names, plan)
+            if commands != self._guard_commands or not self._has_guard():
+                nftables.commit(commands)
+                self._guard_commands = commands
 
     def _has_guard(self) -> bool:
         return nftables.has_rules(0, self._names.mesh_table, guard.CHAIN)
@@ -286,7 +312,17 @@ class NodeMesh:
         finder = self._finder
         if finder is None or self._socket is None:
             return
-        await self._rotate_if_due(finder, self._socket)
+        now = asyncio.get_running_loop().time()
+        if now - self._keys_failed_at > _KEY_RETRY_SECONDS:
+            try:
+                await self._rotate_if_due(finder, self._socket)
+            except OSError as error:
+                # For example, the disk is full. The present keys still work, so the probes must go on.
+                log.warning("cannot rotate or save the node's WireGuard keys", why=error)
+                self._keys_failed_at = now
+                # If the new keys are saved already, the repair gives them to the device.
+                self._repair_needed.set()
+                self._on_change()
         await self._apply_paths(finder)
         # Sending comes last, so that the time of the other work does not count as latency.
         for receiver, probe in finder.due_probes(asyncio.get_running_loop().time()):

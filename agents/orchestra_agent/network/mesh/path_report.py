@@ -3,10 +3,15 @@
 `node_mesh.py` imports it when a master asks. It does no I/O.
 """
 
+from typing import Final
+
 from orchestra.objects.network.sites import MESH_PORT, is_private
 from orchestra.pb import mesh_v1_pb2 as pb
 from orchestra_agent.network.mesh.members import MeshPlan, Peer
 from orchestra_agent.network.mesh.paths import PathFinder, Route
+
+# A relay can report any number, and the sum must fit into `Path.latency_us`.
+_LATENCY_US_MAX: Final = 60_000_000
 
 
 def describe_paths(finder: PathFinder, has_public_address: bool) -> list[pb.Path]:
@@ -33,7 +38,7 @@ def _describe(finder: PathFinder, route: Route, is_public: bool) -> pb.Path:
         second_part = relay.neighbours.get(int(tunnel.peer.address), pb.Neighbour())
         path.kind = pb.Path.KIND_RELAYED
         path.relay = relay.peer.name
-        path.latency_us = round(relay.latency * 1e6) + second_part.latency_us
+        path.latency_us = round(relay.latency * 1e6) + min(second_part.latency_us, _LATENCY_US_MAX)
     else:
         path.problem = _problem(finder.plan, tunnel.peer, is_public)
     return path

@@ -159,11 +159,13 @@ class PathFinder:
             tunnel.on_reply(probe, now, self._interval)
             return None, tunnel.is_up != was_up or (bool(self._wanted()) and self._choose_paths())
         if probe.new_key:
+            if probe.new_key != tunnel.peer.next_key:
+                # The device does not know this key, so no handshake with it is to be expected.
+                return None, False
             self._rotations[tunnel.peer.address] = (probe.new_key, now + _ROTATION_WAIT_SECONDS)
             return None, True
         if tunnel.is_down:
-            # The peer switches to the direct path when it gets this reply, so this node has to follow at
-            # once.
+            # The peer switches to the direct path when it gets this reply, so this node must follow at once.
             tunnel.probe_at = now
         reply = pb.Probe(id=probe.id, is_reply=True)
         if probe.wanted:

@@ -8,10 +8,14 @@ import pytest
 from orchestra.linux.wireguard import DeviceState, PeerState
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import mesh_v1_pb2 as pb
+from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.addressing.topology import Topology
 from orchestra_agent.network.mesh import keys
+from orchestra_agent.network.mesh.loader import MeshLoader
 from orchestra_agent.network.mesh.members import MeshPlan, plan_mesh
 from orchestra_agent.network.mesh.paths import PathFinder
+from orchestra_agent.node.address import NodeAddress
+from orchestra_agent.settings import AgentSettings
 
 SITES = wire.ClusterNetwork.ENCRYPTION_SITES
 ALL = wire.ClusterNetwork.ENCRYPTION_ALL
@@ -64,6 +68,7 @@ def test_the_setting_decides_whether_the_own_site_is_encrypted(encryption, on_la
         "10.96.0.1",
         "10.244.0.5",
         "10.95.0.2",
+        "255.255.255.255",
         "x",
     ],
 )
@@ -71,6 +76,27 @@ def test_another_site_cannot_claim_a_local_or_a_cluster_address(address):
     plan = plan_of(("pc", "office", address))
     assert routed(plan) == [set(), set(), set()]
     assert set(map(str, plan.peers[0].networks)) == {"10.95.0.4/32", "10.244.1.0/24"}
+
+
+def test_a_private_address_at_another_site_is_tried_if_no_other_endpoint_is_known():
+    (peer,) = plan_of(("pc", "office", "10.0.0.2")).peers
+    assert list(map(str, peer.endpoints)) == ["10.0.0.2:7072"]
+
+
+@pytest.mark.parametrize(("address", "encrypted"), [("127.0.0.2", set()), ("192.168.1.11", {"pi2"})])
+def test_a_node_on_loopback_routes_in_plaintext_only_within_its_machine(tmp_path, address, encrypted):
+    topology = topology_of([("pi", "home", "127.0.0.1"), ("pi2", "home", address)], ALL)
+    settings = AgentSettings("pi", [], tmp_path)
+    loader = MeshLoader(settings, KernelNames(1), topology, NodeAddress("", []), print, print)
+    assert loader.encrypted_nodes() == encrypted
+
+
+@pytest.mark.parametrize(("key", "is_awaited"), [(NEXT, True), (b"x" * 32, False)])
+def test_only_the_announcement_of_the_next_key_makes_the_agent_poll_the_device(key, is_awaited):
+    finder = PathFinder(plan_of(("vm", "vm", "203.0.113.5")), 0, random.Random(0))
+    finder.due_probes(0)
+    finder.on_probe(finder.plan.peers[0].probe_address, pb.Probe(new_key=key), 0)
+    assert finder.is_step_due(0) == is_awaited
 
 
 def test_an_address_that_two_members_claim_leads_to_neither():
