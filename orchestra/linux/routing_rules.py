@@ -12,8 +12,10 @@ import socket
 import struct
 import sys
 from collections.abc import Collection
+from ipaddress import ip_network
 from typing import Final, NamedTuple
 
+from orchestra.linux.ip import IpNetwork
 from orchestra.linux.netlink import CREATE, DUMP, Netlink, decode_attributes, encode_attribute
 from orchestra.linux.rtnetlink import ORCHESTRA_PROTOCOL
 
@@ -24,6 +26,7 @@ _NEWRULE = 32
 _DELRULE = 33
 _GETRULE = 34
 # Attributes.
+_DST = 1
 _IIFNAME = 3
 _GOTO = 4
 _PRIORITY = 6
@@ -37,8 +40,8 @@ _ACT_TO_TBL = 1
 _ACT_GOTO = 2
 _ACT_NOP = 3
 _ACT_BLACKHOLE = 6
-# struct fib_rule_hdr: family, table and action.
-_HEADER: Final = struct.Struct("=BxxxBxxBxxxx")
+# struct fib_rule_hdr: family, the destination's prefix length, table and action.
+_HEADER: Final = struct.Struct("=BBxxBxxBxxxx")
 _PORT_RANGE: Final = struct.Struct("=HH")
 
 
@@ -56,6 +59,7 @@ class Rule(NamedTuple):
     # Whether matching packets are dropped.
     drops: bool = False
     # The remaining fields select packets. Their defaults match all.
+    to: IpNetwork | None = None
     ip_protocol: int = 0
     source_port: int = 0
     destination_port: int = 0
@@ -79,7 +83,7 @@ def read_rules(kernel: Netlink) -> set[Rule]:
     """Returns Orchestra's rules."""
     rules = set()
     for body in kernel.request(_GETRULE, bytes(_HEADER.size), DUMP):
-        family, table, action = _HEADER.unpack_from(body)
+        family, prefix, table, action = _HEADER.unpack_from(body)
         values = decode_attributes(body, _HEADER.size)
         if family in (socket.AF_INET, socket.AF_INET6) and _number(values, _PROTOCOL) == ORCHESTRA_PROTOCOL:
             rule = Rule(
@@ -88,6 +92,7 @@ def read_rules(kernel: Netlink) -> set[Rule]:
                 table,
                 _number(values, _GOTO),
                 drops=action == _ACT_BLACKHOLE,
+                to=ip_network((values[_DST], prefix), strict=False) if _DST in values else None,
                 ip_protocol=_number(values, _IP_PROTO),
                 source_port=_number(values, _SPORT_RANGE, size=2),
                 destination_port=_number(values, _DPORT_RANGE, size=2),
@@ -111,10 +116,15 @@ def _action(rule: Rule) -> int:
 
 
 def _encode(rule: Rule) -> bytes:
-    body = _HEADER.pack(rule.family, rule.table, _action(rule)) + encode_attribute(_PRIORITY, rule.priority)
+    prefix = rule.to.prefixlen if rule.to is not None else 0
+    body = _HEADER.pack(rule.family, prefix, rule.table, _action(rule)) + encode_attribute(
+        _PRIORITY, rule.priority
+    )
     body += encode_attribute(_PROTOCOL, bytes((ORCHESTRA_PROTOCOL,)))
     if rule.goto:
         body += encode_attribute(_GOTO, rule.goto)
+    if rule.to is not None:
+        body += encode_attribute(_DST, rule.to.network_address.packed)
     if rule.ip_protocol:
         body += encode_attribute(_IP_PROTO, bytes((rule.ip_protocol,)))
     for attribute, port in ((_SPORT_RANGE, rule.source_port), (_DPORT_RANGE, rule.destination_port)):

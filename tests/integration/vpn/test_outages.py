@@ -32,6 +32,8 @@ pytestmark = [needs_sites, needs("wg", "wg-quick")]
 
 def test_the_gateway_survives_outages_and_is_removed_by_a_reset(tmp_path: Path) -> None:
     with SitesCluster(tmp_path, [PublicMachine("vm"), CAFE]) as cluster:
+        # The reverse path filter consults the VPN's routing rules too.
+        cluster.run("vm", "sh", "-c", "echo 1 > /proc/sys/net/ipv4/conf/all/rp_filter")
         cluster.up(["vm"], ["vm"])
         pod_ip = run_app(cluster, "web", "vm")
         web = cluster_ip(cluster, "web")

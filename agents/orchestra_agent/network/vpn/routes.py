@@ -1,12 +1,15 @@
 """Writes the routes to the VPN's clients, and routing rules that cut them off if the nftables table is gone.
 
 Another program may delete that table while the agent is stopped, as `nft flush ruleset` does. So the table
-sets a bit in the mark of the clients' packets, and two routing rules stop the packets that lack it:
+sets a bit in the mark of the packets from and to clients, and routing rules stop the packets that lack it:
 
-1. A packet from a client is dropped instead of being forwarded.
-2. This machine's own packet to a client is routed to the pods' gateway device, which leads nowhere. If the
+1. This machine's own packet to a client is routed to the pods' gateway device, which leads nowhere. If the
    table marks the packet, the kernel routes it again. A blackhole route would not do, because sending would
    fail before the table sees the packet.
+2. Any other packet to a client is dropped. In IPv4, this rule also makes the reverse path filter drop a
+   packet from a client instead of forwarding it.
+3. IPv6 has no such filter, so a further rule drops the packets from the device. In IPv4 that rule would make
+   other devices' reverse path filters, which ignore the mark, drop the replies.
 
 The kernel delivers packets for its own addresses before it consults these rules. So without the table, a
 client can still send datagrams to this machine, but it gets no reply, and cannot open a TCP connection.
@@ -18,6 +21,7 @@ from ipaddress import IPv4Network
 from orchestra.linux.routing_rules import Rule, set_rules
 from orchestra.linux.rtnetlink import MAIN_TABLE, Route, Rtnetlink, family_of
 from orchestra.objects.network import vpn
+from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import (
     VPN_DEVICE_PREFIX,
     VPN_RULE_PRIORITIES,
@@ -29,7 +33,9 @@ from orchestra_agent.network.vpn.table import CHECKED_MARK, TableContent
 def sync_routes(content: TableContent, link: int) -> None:
     """Adds the missing routes and rules. `link` is the ifindex of the WireGuard device. Raises: OSError."""
     names = content.names
-    from_clients, to_clients = VPN_RULE_PRIORITIES
+    # Makes the device's reverse path filter look up a packet's source with the packet's mark.
+    devices.ensure_sysctl(f"ipv4/conf/{names.vpn_device}/src_valid_mark", 1)
+    first, later = VPN_RULE_PRIORITIES
     rules = []
     with Rtnetlink() as kernel:
         present = {(route.to, route.link, route.table) for route in kernel.routes()}
@@ -43,11 +49,13 @@ def sync_routes(content: TableContent, link: int) -> None:
                 kernel.set_route(route._replace(table=VPN_UNCHECKED_TABLE))
             if (clients, link, MAIN_TABLE) not in present:
                 kernel.set_route(Route(clients, link))
-            unchecked = Rule(family_of(clients), from_clients, without_mark=CHECKED_MARK)
+            unchecked = Rule(family_of(clients), later, without_mark=CHECKED_MARK)
             rules += [
-                unchecked._replace(input_device=names.vpn_device, drops=True),
-                unchecked._replace(priority=to_clients, input_device="lo", table=VPN_UNCHECKED_TABLE),
+                unchecked._replace(priority=first, to=clients, input_device="lo", table=VPN_UNCHECKED_TABLE),
+                unchecked._replace(to=clients, drops=True),
             ]
+            if family.version == 6:
+                rules.append(unchecked._replace(input_device=names.vpn_device, drops=True))
         set_rules(kernel, VPN_RULE_PRIORITIES, rules)
 
 

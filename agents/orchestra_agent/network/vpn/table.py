@@ -117,6 +117,8 @@ def _declarations() -> str:
         # After connection tracking (-200), and before the chains of Services (-150 and -100).
         chain {MAIN_CHAIN} {{ type filter hook prerouting priority -160; }}
         chain to_machine {{ type filter hook input priority -10; }}
+        # After the reverse translation of replies (-100), which restores the client's address.
+        chain translated {{ type filter hook prerouting priority -90; }}
         chain from_machine {{ type route hook output priority -140; }}
         # After NetworkPolicies (0), which so see the client's address, and before the SNAT of Services (100).
         chain leaving {{ type nat hook postrouting priority 90; }}
@@ -162,7 +164,8 @@ def _family_rules(content: TableContent, family: FamilyRanges, device: str) -> I
     yield MAIN_CHAIN, f"iifname {device} meta priority set {ip} saddr {clients} goto from_client"
     # NetworkPolicies and the machine's firewall may trust the clients' addresses.
     yield MAIN_CHAIN, f'iifname != "lo" {ip} saddr {vpn.client_range(content.cidr, version)} drop'
-    yield "from_machine", f"{ip} daddr {vpn.client_range(content.cidr, version)} {_SET_MARK}"
+    for chain in ("translated", "from_machine"):
+        yield chain, f"{ip} daddr {vpn.client_range(content.cidr, version)} {_SET_MARK}"
     yield "sent", f"oifname {device} meta priority set {ip} daddr {clients} goto to_client"
 
     # Clients only get replies. Nothing in the cluster can open a connection to them.
