@@ -74,6 +74,12 @@ def _pod_address(sites: Sites, pod: str) -> str:
     return str(sites.cluster.read("pod", pod)["status"]["podIP"])
 
 
+def _create_pod_in_machine(sites: Sites) -> None:
+    pod = sites.cluster.pod("pi", "pi")
+    pod["spec"]["containers"][0]["command"][0] = "python3"
+    sites.cluster.apply(pod)
+
+
 def _greeting_in_machine(sites: Sites, address: str, port: int = POD_PORT) -> list[str]:
     """Does what `SitesCluster.greeting` does, from the virtual machine's pod."""
     connect = f"timeout {_CONNECT_SECONDS} bash -c 'head -1 </dev/tcp/{address}/{port}'"
@@ -149,9 +155,7 @@ def connects(sites: Sites) -> str:
     cluster = sites.cluster
     cluster.up([], _OTHER_NODES)
     cluster.run_pods(*_OTHER_NODES)
-    pod = cluster.pod("pi", "pi")
-    pod["spec"]["containers"][0]["command"][0] = "python3"
-    cluster.apply(pod)
+    _create_pod_in_machine(sites)
     _until_connected(sites)
     devices = json.loads(sites.machine.run("ip -json link show type wireguard"))
     expect(any(devices), "the machine does not use the kernel's WireGuard")
@@ -231,8 +235,12 @@ def restarts(sites: Sites) -> str:
 def reboots(sites: Sites) -> str:
     """Reboot"""
     key = _wg(sites, "pi", "public-key")
+    # A node's shutdown removes its pods, and no controller would replace this one.
+    sites.cluster.cli("delete", "pod", "pi")
     sites.machine.shut_down()
     sites.machine.power_on()
+    _until(sites, "the node is not ready", lambda: is_ready(sites.cluster.read("node", "pi")))
+    _create_pod_in_machine(sites)
     _until_connected(sites)
     expect(_wg(sites, "pi", "public-key") == key, "the node has another key")
     return "pods connect again, with the same key"
