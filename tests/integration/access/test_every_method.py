@@ -84,7 +84,7 @@ async def test_a_user_without_roles_learns_only_about_itself(master):
         path.rpartition("/")[2] for (_, path), code in found.items() if code is Code.OK and path not in HEALTH
     }
     # An empty transaction touches no key, and an empty list of claims names none.
-    # The overview and the history leave out all that it may not list.
+    # The overview and the history leave out all that it may not list. ListClients has only its own VPN clients.
     assert answered == {
         "WhoAmI",
         "CanI",
@@ -100,6 +100,7 @@ async def test_a_user_without_roles_learns_only_about_itself(master):
         "Overview",
         "History",
         "Claims",
+        "ListClients",
     }
     unread = {
         path.rpartition("/")[0]
@@ -111,6 +112,7 @@ async def test_a_user_without_roles_learns_only_about_itself(master):
         "/orchestra.api.v1.Objects",
         "/orchestra.insight.v1.Insight",
         "/orchestra.streams.v1.Streams",
+        "/orchestra.vpn.v1.Vpn",
         "/etcdserverpb.Auth",
     }
 
