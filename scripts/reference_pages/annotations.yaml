@@ -167,8 +167,8 @@ sections:
       by: the masters, or you
       means: >-
         The node's *site*: a group of machines that reach each other without NAT over a private network. The
-        traffic between sites is encrypted. The masters set this label when a node registers, and keep a value
-        that you have set.
+        traffic between sites is encrypted. Unless the encryption is `off`, the masters set this label when a
+        node registers. They keep a value that you have set.
     orchestra.dev/uplink:
       where: Node
       by: the masters

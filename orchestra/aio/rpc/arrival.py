@@ -1,7 +1,8 @@
 """The addresses of an agent's connection to a master, from which the leader derives the node's site.
 
 A master or a process that passes an agent's session on to the leader adds these addresses to the call as the
-metadata ARRIVAL, because the leader sees only the connection of the relay.
+metadata ARRIVAL, because the leader sees only the connection of the relay. An agent could send that metadata
+too. It would gain nothing, because it may also name its own site and its public address.
 """
 
 from typing import Final, NamedTuple

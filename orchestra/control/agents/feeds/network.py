@@ -18,8 +18,8 @@ from orchestra.control.agents.delivery.shared_table import ALL_PODS, ALWAYS_NEW
 from orchestra.control.agents.mesh.placement import site_of
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
-from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
-from orchestra.objects.network.sites import ALL, SITES, is_public
+from orchestra.objects.network.ranges import ENCRYPTION, KUBERNETES, ranges_of, service_networks
+from orchestra.objects.network.sites import ALL, SITE_LABEL, SITES, is_public
 from orchestra.objects.pods.isolation import IDS_LABEL
 from orchestra.objects.pods.network import (
     NETWORK_LABEL,
@@ -60,7 +60,7 @@ def answers_probes(node: core.Node) -> bool:
     return is_ready and not is_old and gives_pods_addresses(node)
 
 
-def _network_of(node: core.Node, why_no_cidrs: str = "") -> agent.OrderedObject:
+def _network_of(node: core.Node, site: str, why_no_cidrs: str = "") -> agent.OrderedObject:
     labels = node.metadata.labels
     network = agent.NodeNetwork(
         name=node.metadata.name,
@@ -79,7 +79,7 @@ def _network_of(node: core.Node, why_no_cidrs: str = "") -> agent.OrderedObject:
         is_leaving=node.metadata.HasField("deletionTimestamp")
         or any(taint.key == _SCALED_DOWN_TAINT for taint in node.spec.taints),
         has_host_namespace=has_host_namespace(node),
-        site=site_of(node),
+        site=site,
         is_excluded_from_load_balancers=_EXCLUDED_LABEL in labels,
     )
     for each in node.status.addresses:
@@ -123,7 +123,15 @@ class NetworkFeed:
             and why != session.why_no_cidrs
         ):
             session.why_no_cidrs = why
-            session.outbox.push(_key(name), _encode_update(_network_of(node, why)))
+            session.outbox.push(_key(name), _encode_update(_network_of(node, self._site_of(node), why)))
+
+    def _site_of(self, node: core.Node) -> str:
+        """Returns a node's site. While traffic is encrypted, the removal of the label must not expose it."""
+        label = node.metadata.labels.get(SITE_LABEL, "")
+        default = None if label else self._cidrs.get("", KUBERNETES)
+        if default is not None and default.metadata.annotations.get(ENCRYPTION) in _ENCRYPTIONS:
+            return site_of(node)
+        return label
 
     def _cidr_changed(self, old: networking.ServiceCIDR | None, new: networking.ServiceCIDR | None) -> None:
         # The ServiceCIDR named "kubernetes" also has the cluster's pod ranges and domain, in annotations.
@@ -147,7 +155,7 @@ class NetworkFeed:
         # `latest` returns `new`, or `old` if the Node was deleted.
         name = latest(old, new).metadata.name
         if new is not None and new.spec.podCIDRs:
-            update = _encode_update(_network_of(new))
+            update = _encode_update(_network_of(new, self._site_of(new)))
             has_changed = self._rounds.put(_key(name), update, int(new.metadata.resourceVersion))
         else:
             update = _encode_update(

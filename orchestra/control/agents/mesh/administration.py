@@ -92,7 +92,8 @@ async def status(assigner: SiteAssigner, queries: UsageQueries) -> pb.MeshStatus
     locations = {each.member.name: placement.Location.decode(each.uplink) for each in stored.members}
     answer.findings.extend(findings.mesh_findings(answer, locations, await assigner.masters()))
     if assigner.nodes_need_mesh():
-        outside = [each for each in assigner.nodes.list() if each.metadata.name not in locations]
+        real = switching.real_nodes(assigner.nodes.list())
+        outside = [each for each in real if each.metadata.name not in locations]
         answer.findings.extend(findings.outsider_findings(outside, len(locations)))
     if assigner.mesh is not None and assigner.mesh.error:
         answer.findings.add(
@@ -122,6 +123,9 @@ async def set_encryption(
     if wanted != previous:
         if why := switching.refusal(wanted, assigner.nodes.list(), stored, is_forced=request.force):
             raise PreconditionFailed(why)
+        if wanted != sites.OFF:
+            # This comes first, so that the agents know all sites when they begin to encrypt.
+            await assigner.add_missing_labels()
         with writing_as(EXEMPT):
             await assigner.objects.mutate(
                 SERVICE_CIDR,

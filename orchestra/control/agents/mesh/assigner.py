@@ -7,6 +7,7 @@ an agent's stream to the leading master.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -83,7 +84,7 @@ class SiteAssigner:
         """Subscribes to the informers."""
         self._unsubscribe = [
             self.nodes.subscribe(self._node_changed),
-            self.cidrs.subscribe(lambda old, new: self._changed()),
+            self.cidrs.subscribe(lambda old, new: self._setting_changed()),
         ]
 
     def stop(self) -> None:
@@ -98,7 +99,7 @@ class SiteAssigner:
     def encryption(self) -> str:
         """The cluster's setting: "off", "sites" or "all"."""
         default = self.cidrs.get("", KUBERNETES)
-        return sites.OFF if default is None else default.metadata.annotations.get(ENCRYPTION, sites.OFF)
+        return sites.OFF if default is None else default.metadata.annotations.get(ENCRYPTION) or sites.OFF
 
     def nodes_need_mesh(self) -> bool:
         """Whether the setting and the Nodes call for a mesh. An invitation is a further reason for one."""
@@ -115,7 +116,7 @@ class SiteAssigner:
                 if stored is not None:
                     await self.started_mesh().adopt(stored)
                 self._is_loaded = True
-                self._changed()
+                self._setting_changed()
 
     def started_mesh(self) -> "MeshManager":
         """Returns the manager of the mesh, which the first call starts. Raises: Unavailable."""
@@ -140,6 +141,18 @@ class SiteAssigner:
         else:
             self.index.put(name, placement.site_of(node), placement.location_of(node))
         self._changed()
+
+    def _setting_changed(self) -> None:
+        is_running = self._is_loaded and not self._is_stopped
+        if is_running and self.encryption != sites.OFF and self._nodes_without_label():
+            # Its next pass adds the labels, even if the cluster needs no mesh.
+            self.started_mesh()
+        self._changed()
+
+    def _nodes_without_label(self) -> list[str]:
+        """Returns the nodes whose site is only in their annotation."""
+        unlabeled = (each for each in self.nodes.list() if not each.metadata.labels.get(sites.SITE_LABEL))
+        return [each.metadata.name for each in unlabeled if placement.site_of(each)]
 
     def _changed(self) -> None:
         if self._is_loaded and not self._is_stopped and (self.mesh is not None or self.nodes_need_mesh()):
@@ -185,6 +198,9 @@ class SiteAssigner:
             self._old_agents[name] = session
         if not has_uplink and self.encryption == sites.OFF:
             return no_site
+        if not has_uplink and not is_real:
+            # Wherever its process runs, it must not become a site. So it counts as on the master's machine.
+            session.arrival = session.arrival._replace(source="127.0.0.1")
         label = register.labels.get(sites.SITE_LABEL, "")
         location = self._locate(session, register.uplink, await self.masters())
         node = self.nodes.get("", name)
@@ -204,7 +220,29 @@ class SiteAssigner:
             session.uplink.CopyFrom(register.uplink)
             session.has_own_site_label = bool(label)
         self._changed()
-        return partial(_write_site, location=location, own_label=label)
+        return partial(self._write_site, location=location, own_label=label)
+
+    def _write_site(self, node: core.Node, location: Location, own_label: str) -> bool:
+        """Writes the site into a Node. `own_label` is the site from the agent's flag --labels, or ""."""
+        # Several values of the label delay evictions and change where Services send connections. An upgraded
+        # cluster, whose encryption is off, must not get that only because its nodes have public addresses.
+        # A new cluster's first nodes may register before its setting is stored.
+        is_off = self.encryption == sites.OFF and self.cidrs.get("", KUBERNETES) is not None
+        has_changed = placement.write_location(node, location, adds_label=not is_off)
+        if own_label:
+            node.metadata.labels[sites.SITE_LABEL] = own_label
+        return has_changed
+
+    async def add_missing_labels(self) -> None:
+        """Labels the Nodes that have registered while the encryption was off. Raises: ApiError."""
+
+        def add_label(node: core.Node) -> None:
+            if site := placement.site_of(node):
+                node.metadata.labels[sites.SITE_LABEL] = site
+
+        for name in self._nodes_without_label():
+            with writing_as(EXEMPT), suppress(NotFound):
+                await self.objects.mutate(NODE, "", name, add_label)
 
     def _locate(self, session: AgentSession, uplink: agent.Uplink, masters: set[str]) -> Location:
         """Returns the new evidence about a session's node, with the site that the masters choose for it."""
@@ -254,11 +292,9 @@ class SiteAssigner:
             return
         session.uplink = agent.Uplink()
         session.uplink.CopyFrom(uplink)
-        if uplink.interface != before.interface and session.arrival.source != session.arrival.destination:
-            # The connection was made from the former address, and says nothing about the new network.
-            is_loopback = session.arrival.source.startswith("127.") or session.arrival.source == "::1"
+        if placement.is_outdated(session.arrival, before.interface, uplink.interface):
             is_in_mesh = self.mesh is not None and self.mesh.site_at(session.arrival.source, other_than="")
-            if not is_loopback and not is_in_mesh:
+            if not is_in_mesh:
                 session.arrival = Arrival()
         self._update_later(session, 0)
         self._changed()
@@ -289,7 +325,7 @@ class SiteAssigner:
         self.index.put(session.node, own_label or _site_after(node, location), location)
         try:
             with writing_as(EXEMPT):
-                write = partial(_write_site, location=location, own_label=own_label)
+                write = partial(self._write_site, location=location, own_label=own_label)
                 await self.objects.mutate(NODE, "", session.node, write)
         except NotFound:
             log.debug("a node was deleted before its site was updated", node=session.node)
@@ -305,11 +341,3 @@ def _site_after(node: core.Node | None, location: Location) -> str:
         return location.site
     site = placement.site_of(node)
     return location.site if site == placement.location_of(node).site else site
-
-
-def _write_site(node: core.Node, location: Location, own_label: str) -> bool:
-    """Writes the site into a Node. `own_label` is the site from the agent's flag --labels, or ""."""
-    has_changed = placement.write_location(node, location)
-    if own_label:
-        node.metadata.labels[sites.SITE_LABEL] = own_label
-    return has_changed

@@ -22,7 +22,7 @@ from orchestra.control.agents.delivery.shared_table import ALWAYS_NEW
 from orchestra.control.agents.mesh import members
 from orchestra.control.agents.mesh.placement import Location
 from orchestra.objects.kinds import SERVICE_CIDR
-from orchestra.objects.network import ranges
+from orchestra.objects.network import ranges, sites
 from orchestra.objects.network.sites import MESH_KEY
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import mesh_v1_pb2 as mesh
@@ -200,6 +200,8 @@ class MeshManager:
         """
         async with self._writing:
             facts = await self.facts()
+            if facts.encryption != sites.OFF:
+                await self._assigner.add_missing_labels()
             draft = pb.StoredMesh()
             draft.CopyFrom(self.stored)
             if not draft.cidr and (starts_mesh or self._assigner.nodes_need_mesh()):

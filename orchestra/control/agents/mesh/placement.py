@@ -125,15 +125,38 @@ def observe(
     source = _ip(arrival.source)
     # The gRPC engine grpcio does not know the destination.
     destination = _ip(arrival.destination)
-    if source is None or (mesh is not None and source in mesh):
+    if source is None:
+        return seen
+    if seen.address is not None and seen.address.is_loopback and not source.is_loopback:
+        # An agent that has started without a network still reports 127.0.0.1, which is no evidence.
+        seen = seen._replace(interface="")
+    if mesh is not None and source in mesh:
         return seen
     if not is_private(source):
         seen = seen._replace(public=str(source))
-        if arrival.source in masters:
+        if arrival.source in masters and source != destination:
             return seen._replace(masters=arrival.source)
-    if source == destination or source.is_loopback or _is_private_path(seen, source, destination or source):
-        return seen._replace(masters=_masters_network(arrival, masters))
-    return seen
+    if source == destination or source.is_loopback:
+        if _is_proxied(seen, arrival, masters):
+            # The source is the proxy's address, and not the machine's.
+            return seen._replace(public="")
+    elif not _is_private_path(seen, source, destination or source):
+        return seen
+    return seen._replace(masters=_masters_network(arrival, masters))
+
+
+def _is_proxied(seen: Location, arrival: Arrival, masters: Collection[str]) -> bool:
+    """Whether a connection from the master's own machine belongs to a machine elsewhere on the internet.
+
+    A reverse proxy or an SSH tunnel has that effect. It is noticed only if the agent has a public IPv4
+    address, because any private address may also be one of the master's machine.
+    """
+    address = seen.address
+    if address is None or address.version != 4 or is_private(address):
+        return False
+    # A master that listens only on the loopback interface serves the agents on its own machine.
+    has_remote_agents = any(not ip.is_loopback for ip in map(_ip, masters) if ip is not None)
+    return has_remote_agents and str(address) not in (*masters, arrival.destination)
 
 
 def _is_private_path(seen: Location, source: Ip, destination: Ip) -> bool:
@@ -188,6 +211,18 @@ def has_moved(before: Location, now: Location) -> bool:
     if before.network != now.network:
         return True
     return bool(before.router and now.router) and (not now.outside or now.outside != before.outside)
+
+
+def is_outdated(arrival: Arrival, former_interface: str, interface: str) -> bool:
+    """Whether a connection was made from a machine's former address, and so is no evidence any more."""
+    source = _ip(arrival.source)
+    if source is None or source.is_loopback or arrival.source == arrival.destination:
+        return False
+    former = _ip(former_interface.partition("/")[0])
+    # An agent may connect a moment before it notices the address from which it does so.
+    if former is None or former.is_loopback:
+        return False
+    return _ip(interface.partition("/")[0]) not in (former, source)
 
 
 def updated(before: Location, now: Location) -> Location:
@@ -270,14 +305,18 @@ def _site_names(node: str) -> Iterator[str]:
         yield f"{base}-{number}"
 
 
-def write_location(node: core.Node, location: Location) -> bool:
-    """Stores the evidence and the site in a Node, but keeps a user's label. Returns whether it changed."""
+def write_location(node: core.Node, location: Location, *, adds_label: bool) -> bool:
+    """Stores the evidence and the site in a Node, but keeps a user's label. Returns whether it changed.
+
+    Without `adds_label`, a Node that lacks the label has its site only in the annotation.
+    """
     labels = node.metadata.labels
     text = location.encode()
     label = labels.get(SITE_LABEL)
-    if label and node.metadata.annotations.get(UPLINK_ANNOTATION) == text:
+    needs_label = adds_label and not label
+    if not needs_label and node.metadata.annotations.get(UPLINK_ANNOTATION) == text:
         return False
-    if not label or label == location_of(node).site:
+    if needs_label or label == location_of(node).site:
         labels[SITE_LABEL] = location.site
     node.metadata.annotations[UPLINK_ANNOTATION] = text
     return True

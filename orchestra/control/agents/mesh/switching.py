@@ -34,14 +34,15 @@ def why_no_mesh(nodes: Sequence[core.Node]) -> str:
     return _old_agents(nodes)
 
 
-def _real(nodes: Sequence[core.Node]) -> list[core.Node]:
+def real_nodes(nodes: Sequence[core.Node]) -> list[core.Node]:
+    """Leaves out the simulated nodes, which have no traffic."""
     return [each for each in nodes if each.metadata.labels.get(RUNTIME_LABEL, "simulated") != "simulated"]
 
 
 def _old_agents(nodes: Sequence[core.Node]) -> str:
     old = [
         each.metadata.name
-        for each in _real(nodes)
+        for each in real_nodes(nodes)
         if orchestra_version_of(each.status.nodeInfo.kubeletVersion).startswith(("0.3.", "0.4.", "0.5."))
     ]
     if old:
@@ -50,7 +51,7 @@ def _old_agents(nodes: Sequence[core.Node]) -> str:
 
 
 def _cannot_run_wireguard(nodes: Sequence[core.Node]) -> str:
-    real = _real(nodes)
+    real = real_nodes(nodes)
     # Only an agent that does not run as root sets IDS_LABEL.
     rootless = [each.metadata.name for each in real if IDS_LABEL in each.metadata.labels]
     if rootless:

@@ -7,8 +7,10 @@ import pytest
 
 from orchestra.aio.rpc.arrival import Arrival
 from orchestra.control.agents.mesh.assigner import PUBLIC_ADDRESS_SECONDS
-from orchestra.objects.kinds import NODE
+from orchestra.objects.kinds import NODE, SERVICE_CIDR
+from orchestra.objects.network.ranges import ENCRYPTION
 from orchestra.objects.network.sites import MESH_KEY, SITE_LABEL, UPLINK_ANNOTATION
+from orchestra.objects.pods.isolation import RUNTIME_LABEL
 from tests.unit.control.agents.mesh.machines import HOME, VM, cluster_of_sites, settle, uplink
 
 LAN_MASTER = "192.168.1.2"
@@ -34,6 +36,12 @@ LAYOUTS = {
     "master behind a forwarded port": (LAN_MASTER, "", [
         [("192.168.1.3/24", "cloud", "")], [("192.168.1.4/24", "cloud", HOME)],
     ]),
+    "tunnel to a master behind NAT": (LAN_MASTER, "", [
+        [("192.168.1.2/24", "home", "127.0.0.1"), ("192.168.1.3/24", "home", "")],
+        [(f"{VM}/24", "hoster", "127.0.0.1")],
+    ]),
+    "reverse proxy on a public master": (VM, "", [[(f"{VM}/24", "hoster", "")], [("192.0.2.9/24", "other", VM)]]),
+    "master on loopback": ("127.0.0.1", "", [[(f"{VM}/24", "hoster", "127.0.0.1"), ("127.0.0.1/32", "", "")]]),
     "ipv6 lan": ("2001:db8::2", "", [[("2001:db8::2/64", "", ""), ("2001:db8::3/64", "", "")]]),
 }  # fmt: skip
 
@@ -103,6 +111,56 @@ async def test_a_site_changes_only_when_the_machine_is_carried_away():
         pi.report()
         await settle()
         assert (vm.members["pi2"].site, vm.members["pi2"].local_address) == ("pi2", "10.1.1.5")
+
+
+async def test_a_node_that_has_started_before_its_network_stays_at_its_site():
+    async with cluster_of_sites(LAN_MASTER) as cluster:
+        await cluster.join("first", "192.168.1.3/24", "home")
+        await cluster.join("known", "10.8.0.2/24", "vpn")
+        for name, address in (("known", "10.8.0.2"), ("new", "10.9.0.2")):
+            machine = await cluster.join(name, "127.0.0.1/32", source=address)
+            machine.uplink = uplink(f"{address}/24", "vpn")
+            machine.report()
+            await settle()
+        assert set((await cluster.labels()).values()) == {"default"}
+        assert cluster.hub.sites.mesh is None
+
+
+async def test_simulated_nodes_are_at_the_masters_site_wherever_they_connect_from():
+    async with cluster_of_sites() as cluster:
+        await cluster.join("vm", f"{VM}/24", "hoster")
+        for name in ("sim1", "sim2"):
+            machine = cluster.machine(name, "", source=HOME, labels={RUNTIME_LABEL: "simulated"})
+            machine.uplink = None
+            await cluster.connect(machine)
+        assert await cluster.labels() == {"vm": "vm", "sim1": "vm", "sim2": "vm"}
+        assert cluster.hub.sites.mesh is None
+        await cluster.join("pi", "192.168.1.11/24", "home", source=HOME)
+        assert not (await cluster.status()).findings
+
+
+@pytest.mark.parametrize("other_site", ["other", "vm"])
+@pytest.mark.parametrize("is_edited", [False, True], ids=["mesh encrypt", "edited annotation"])
+async def test_the_sites_of_an_upgraded_cluster_take_effect_only_with_the_encryption(is_edited, other_site):
+    async with cluster_of_sites(encryption="") as cluster:
+        vm = await cluster.join("vm", f"{VM}/24", "hoster")
+        interface = "203.0.113.6/24" if other_site == "other" else f"{VM}/24"
+        offline = await cluster.join("other", interface, "hoster")
+        await offline.disconnect()
+        assert await cluster.labels() == {"vm": None, "other": None}
+        assert vm.sites_seen == {"vm": {""}, "other": {""}}
+        if is_edited:
+            await cluster.objects.mutate(
+                SERVICE_CIDR,
+                "",
+                "kubernetes",
+                lambda live: live.metadata.annotations.update({ENCRYPTION: "sites"}),
+            )
+            await settle()
+        else:
+            await cluster.encrypt("sites")
+        assert await cluster.labels() == {"vm": "vm", "other": other_site}
+        assert vm.sites_seen == {"vm": {"", "vm"}, "other": {"", other_site}}
 
 
 async def test_the_users_label_wins_and_its_removal_exposes_nothing():
