@@ -348,7 +348,8 @@ class AgentParts:
 
     def start_site_support(self) -> None:
         """Starts that component's tasks, if it is needed and they do not run yet."""
-        if not self._has_site_tasks and (sites := self.load_site_support()) is not None:
+        sites = self.load_site_support()
+        if sites is not None and not self._has_site_tasks:
             self._has_site_tasks = True
             self.supervisor.start("sites", sites.run)
             self.supervisor.start("sites-first-probes", sites.probe_until_synced)

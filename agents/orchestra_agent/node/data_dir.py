@@ -20,8 +20,8 @@ FILES_UMASK = 0o022
 # namespace that it can share with the user's other agents. The file has the id by which they find that
 # namespace, so that a restarted agent joins the same one again.
 NETWORK_FILE = "network"
-# The folder with the node's WireGuard keys, and two of its files: an invitation to the mesh between sites, and
-# the node's mesh address if that is its InternalIP.
+# The folder with the node's WireGuard keys, and two of its files: an invitation to the mesh between sites,
+# and the node's mesh address if that is its InternalIP.
 MESH_FOLDER = "mesh"
 MESH_INVITATION_FILE = "invitation"
 MESH_ADDRESS_FILE = "node-address"
