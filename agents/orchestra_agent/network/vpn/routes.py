@@ -20,7 +20,7 @@ from ipaddress import IPv4Network
 
 from orchestra.linux.routing_rules import Rule, set_rules
 from orchestra.linux.rtnetlink import MAIN_TABLE, Route, Rtnetlink, family_of
-from orchestra.objects.network import vpn
+from orchestra.objects.network.wireguard import vpn
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import (
     VPN_DEVICE_PREFIX,
