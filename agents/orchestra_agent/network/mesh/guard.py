@@ -14,6 +14,7 @@ from orchestra.objects.network.sites import MESH_PORT
 from orchestra_agent.network.addressing.layout import POD_DEVICE_PREFIX, VPN_DEVICE_PREFIX, KernelNames
 from orchestra_agent.network.mesh.members import MeshPlan
 from orchestra_agent.network.mesh.routes import SSH_PORT
+from orchestra_agent.network.netfilter.base_rules import family_keyword
 
 # The UDP port on which agents exchange probes, inside the tunnel.
 PROBE_PORT: Final = 7073
@@ -26,6 +27,7 @@ def guard_commands(names: KernelNames, plan: MeshPlan) -> list[str]:
     device = f'"{names.mesh_device}"'
     machines = map(ip_network, plan.private_addresses | plan.public_addresses | plan.same_site_addresses)
     tcp_ports = ", ".join(map(str, dict.fromkeys((SSH_PORT, *plan.control_ports))))
+    to_own_pods = "\n".join(f"{family_keyword(each.version)} daddr {each} return" for each in plan.own_cidrs)
     table = f"""table inet {names.mesh_table} {{
     # The addresses that exist only behind the tunnel.
     {_sets("encrypted", (plan.cidr, *plan.encrypted_cidrs))}
@@ -47,10 +49,13 @@ def guard_commands(names: KernelNames, plan: MeshPlan) -> list[str]:
     }}
     # A relay passes packets on unchanged, and may get them in the middle of a connection.
     chain from_mesh {{
+        # This spares most packets the route lookup.
+        {to_own_pods}
         fib daddr oifname {device} notrack
     }}
     chain forwarded {{
         type filter hook forward priority 0;
+        ct state established return
         # Other nodes must not use this one as a router into its LAN or to the internet.
         iifname {device} oifname != "orch*" goto only_translated
         # Nor must the machines of this LAN use it as a router into the mesh, except through Services.
@@ -67,8 +72,8 @@ def guard_commands(names: KernelNames, plan: MeshPlan) -> list[str]:
     chain {CHAIN} {{
         type filter hook postrouting priority 0;
         oifname {device} return
-        oifname "lo" return
         oifname "{POD_DEVICE_PREFIX}*" return
+        oifname "lo" return
         ip daddr @encrypted4 drop
         ip6 daddr @encrypted6 drop
         ip daddr @machines4 goto to_machine

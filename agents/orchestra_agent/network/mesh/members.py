@@ -66,6 +66,9 @@ class MeshPlan(NamedTuple):
     public_addresses: frozenset[Ip]
     same_site_addresses: frozenset[Ip]
     control_ports: tuple[int, ...]
+    # The pod CIDRs of the whole cluster, and those of this node.
+    cluster_cidrs: tuple[IpNetwork, ...]
+    own_cidrs: tuple[IpNetwork, ...]
     # The pod CIDRs whose packets must be encrypted.
     encrypted_cidrs: frozenset[IpNetwork]
     # If all traffic is encrypted: the cluster's pod ranges, which then accept nothing from the LAN.
@@ -154,6 +157,8 @@ def plan_mesh(mesh: pb.Mesh, name: str, topology: Topology, interface: Interface
         public_addresses=frozenset(ip for ip in remote if not is_private(ip)),
         same_site_addresses=frozenset(routable[other] for other in routable.keys() & encrypted & same_site),
         control_ports=tuple(sorted({port for port in mesh.control_ports if 0 < port < 0xFFFF})),
+        cluster_cidrs=tuple(cluster_cidrs),
+        own_cidrs=tuple(pod_cidrs.get(name, ())),
         encrypted_cidrs=frozenset(each for other in encrypted for each in pod_cidrs.get(other, ())),
         closed_cidrs=frozenset(cluster_cidrs if encrypts_all else ()),
     )

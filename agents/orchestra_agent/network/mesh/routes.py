@@ -3,7 +3,7 @@
 The routes to pods are in `routing/peers.py`. The addresses of machines need policy routing, because
 WireGuard's own packets go to the same addresses, and must not enter the tunnel. The rules, in their order:
 
-1. WireGuard's packets skip the remaining rules.
+1. WireGuard's packets, and those for pods, skip the remaining rules.
 2. The first table has the mesh's range and the private addresses at other sites.
 3. SSH and the connections to the masters skip the remaining rule. They are encrypted anyway, and this way a
    node reaches a master with a public address even while UDP is blocked.
@@ -86,8 +86,11 @@ def wanted_rules(plan: MeshPlan) -> list[Rule]:
     for family in sorted(set(map(family_of, addresses))):
         udp = Rule(family, wireguard, goto=end, ip_protocol=socket.IPPROTO_UDP, input_device="lo")
         tcp = Rule(family, control, goto=end, ip_protocol=socket.IPPROTO_TCP)
+        # Most packets are for pods. Their routes are in the main table, and skipping the rules saves time.
+        pod_cidrs = (each for each in plan.cluster_cidrs if family_of(each) == family)
         rules += [
             Rule(family, end),
+            *(Rule(family, wireguard, goto=end, to=each) for each in pod_cidrs),
             udp._replace(source_port=MESH_PORT),
             udp._replace(destination_port=MESH_PORT),
         ]
