@@ -19,6 +19,8 @@ from orchestra.base.addresses import CLUSTER_TLS_NAME, LOCAL_API_HOST, host_port
 # Every master's certificate has these hosts. A kubeconfig with a forwarder verifies remote masters as
 # 127.0.0.1, and so does a client that reaches a master through an SSH tunnel.
 _HOSTS_OF_EVERY_MASTER: Final = (CLUSTER_TLS_NAME, LOCAL_API_HOST, "localhost", "127.0.0.1", "::1")
+# A credential and a Node may have got their timestamps from different masters, whose clocks differ.
+_CLOCK_SKEW_SECONDS: Final = 10
 
 
 class KnownHosts(NamedTuple):
@@ -42,6 +44,9 @@ class Requester(NamedTuple):
     # In a cluster with several sites: the hosts of the master that has the node's name. The source address
     # says nothing there, because the node may connect through NAT or through the mesh.
     own_master: Collection[str] = ()
+    # How many seconds after the creation of its Node the machine has joined. It is negative for a machine
+    # that has registered the Node itself.
+    joined_after_seconds: int = 0
 
 
 def canonical(host: str) -> str:
@@ -99,8 +104,17 @@ def _master_host_refusal(host: str, node: Requester, known: KnownHosts) -> str:
         return "clients verify the cluster's API by it"
     if not node.is_marked:
         return "it belongs to a master, and the node lacks the label node-role.kubernetes.io/control-plane"
-    if host not in node.own_master and not is_near_master(node.source, known.masters):
+    if is_near_master(node.source, known.masters):
+        return ""
+    if host not in node.own_master:
         return f"it belongs to a master, and the node connects from {node.source}"
+    # The label is the only evidence left. A revoked node's Node keeps it, and any machine with a join token
+    # can join under that name.
+    if node.joined_after_seconds > _CLOCK_SKEW_SECONDS:
+        return (
+            "it belongs to a master, and the node's label may be meant for an earlier machine of this name: "
+            "delete the Node, and label it again when it has registered"
+        )
     return ""
 
 

@@ -13,6 +13,7 @@ from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE
 from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.objects.nodes import is_marked_as_master
+from orchestra.pb import core
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.filters.gate import Gate
@@ -72,9 +73,14 @@ async def issue(
     )
     own_master = set[str]()
     masters = gate.keys.trust.masters
-    if name in masters and len({each.metadata.labels.get(SITE_LABEL) for each in nodes.list()} - {None}) > 1:
+    if name in masters and _has_several_sites(nodes.list()):
         own_master = canonical_set((name, *masters[name].hosts))
-    requester = Requester(source_of(peer), is_marked_as_master(node), own_master)
+    requester = Requester(
+        source=source_of(peer),
+        is_marked=is_marked_as_master(node),
+        own_master=own_master,
+        joined_after_seconds=credential.created_seconds - node.metadata.creationTimestamp.seconds,
+    )
     address = canonical(address)
     refusals = {
         name: name_refusal(name, requester, known),
@@ -92,3 +98,7 @@ async def issue(
     return pb.ServingCertificate(
         certificate=certificate + chain, expiration_seconds=_LIFETIME_SECONDS, omissions=omissions
     )
+
+
+def _has_several_sites(nodes: Iterable[core.Node]) -> bool:
+    return len({each.metadata.labels.get(SITE_LABEL) for each in nodes} - {None}) > 1

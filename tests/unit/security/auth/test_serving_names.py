@@ -51,6 +51,13 @@ def test_the_node_of_a_master_behind_nat_gets_only_that_masters_hosts():
     assert "lacks the label" in address_refusal("10.0.0.1", behind_nat._replace(is_marked=False), KNOWN)
 
 
+def test_a_machine_that_joins_under_the_name_of_a_masters_revoked_node_does_not_inherit_its_hosts():
+    successor = Requester("203.0.113.9", True, own_master={"10.0.0.1", "m1"}, joined_after_seconds=60)
+    assert "an earlier machine" in address_refusal("10.0.0.1", successor, KNOWN)
+    assert "an earlier machine" in name_refusal("m1", successor, KNOWN)
+    assert address_refusal("10.0.0.1", successor._replace(source="10.0.0.1"), KNOWN) == ""
+
+
 @pytest.mark.parametrize("address", ["10.96.0.1", "10.0.0.100", "127.0.0.1", "::1", "127.77.255.1"])
 def test_no_node_gets_an_address_by_which_pods_or_kubeconfigs_verify_the_api(address):
     for source in (address, "127.0.0.1"):
