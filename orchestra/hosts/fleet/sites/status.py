@@ -10,16 +10,22 @@ from typing import TYPE_CHECKING, cast
 
 from orchestra.hosts.fleet.cluster_client import SshClusterClient
 from orchestra.hosts.fleet.ssh.shell import CommandFailed
+from orchestra.objects.network.sites import OFF
 
 if TYPE_CHECKING:
     from orchestra.objects.findings.mesh_status import MeshData
 
 
 async def read_status(cluster: SshClusterClient) -> "MeshData":
-    """Returns the result of `orchestra mesh status`. Raises: OrchestraError."""
+    """Returns the result of `orchestra mesh status`. Raises: OrchestraError.
+
+    For masters of a release without the mesh, it returns a status with the encryption off.
+    """
     try:
         printed = await cluster.run("mesh", "status", "-o", "json")
     except CommandFailed as error:
+        if "unknown command" in error.result.err:
+            return {"encryption": OFF, "cidr": "", "sites": {}, "members": [], "findings": []}
         # The command also fails if it has found a broken path.
         printed = error.result.out
         if not printed.startswith("{"):

@@ -22,7 +22,6 @@ from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.sites import topology
 from orchestra.hosts.fleet.sites.status import read_status
 from orchestra.hosts.fleet.sites.topology import Answers, Probe, SurveyedHost
-from orchestra.hosts.fleet.ssh.shell import CommandFailed
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.network import sites
@@ -44,7 +43,11 @@ class Survey(NamedTuple):
 async def survey_hosts(fleet: FleetOperation) -> Survey:
     """Sets the `place` of each host that has not failed. It changes nothing on the hosts."""
     remotes = fleet.working
-    hosts = await asyncio.gather(*map(_describe, remotes))
+    hosts = [_describe(each) for each in remotes]
+    # A name may take seconds to resolve, and hosts that are known to share a LAN do not need that.
+    if len(set(topology.group_by_lan(hosts))) > 1:
+        dialled = await asyncio.gather(*map(_dialled_address, remotes))
+        hosts = [host._replace(dialled_address=each) for host, each in zip(hosts, dialled, strict=True)]
     lans = topology.group_by_lan(hosts)
     has_several_lans = len(set(lans)) > 1
     answers = await _send(remotes, hosts, topology.plan_probes(hosts, lans)) if has_several_lans else {}
@@ -80,19 +83,17 @@ async def _is_encryption_off(fleet: FleetOperation, requested: set[str]) -> bool
         return False
     try:
         return (await read_status(fleet.cluster))["encryption"] == sites.OFF
-    except CommandFailed as error:
-        # Releases before 0.6.0 have no mesh, and no command for it.
-        return "unknown command" in str(error)
     except OrchestraError:
         # No master runs. The launch starts them, and then asks again.
         return False
 
 
-async def _describe(remote: RemoteHost) -> SurveyedHost:
+def _describe(remote: RemoteHost) -> SurveyedHost:
+    """Returns what is known about a host without I/O, which leaves out its `dialled_address`."""
     host = remote.host
     installed = remote.installed
     joined = frozenset(filter(installed.has_joined, installed.roles))
-    target, port = remote.shell.destination
+    _, port = remote.shell.destination
     return SurveyedHost(
         name=remote.name,
         address=remote.own_address if _is_ip(remote.own_address) else remote.facts.address,
@@ -100,7 +101,6 @@ async def _describe(remote: RemoteHost) -> SurveyedHost:
         purpose=MachinePurpose(host.roles, joined, {MASTER: host.master, AGENT: host.agent}),
         site_label=remote.site_label,
         given_address=str(host.agent.get(PUBLIC_ADDRESS, "")),
-        dialled_address=await _dialled_address(target, remote),
         is_standard_port=port == _SSH_PORT,
         detected_address=installed.detected_address,
         advertised=installed.address if MASTER in joined else "",
@@ -115,8 +115,9 @@ def _is_ip(text: str) -> bool:
     return True
 
 
-async def _dialled_address(target: str, remote: RemoteHost) -> str:
+async def _dialled_address(remote: RemoteHost) -> str:
     """Returns the IP address of the host name that SSH has dialled, or "" if this computer cannot tell."""
+    target, _ = remote.shell.destination
     if not target or _is_ip(target):
         return target
     addresses = []
