@@ -4,6 +4,7 @@ import asyncio
 
 from orchestra.control.edge.proxies import REPORT_SECONDS
 from orchestra.objects.kinds import NODE
+from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.unit.control.edge.leader import ingress, leading
 from tests.waiting import until
@@ -44,3 +45,32 @@ async def test_the_report_deadlines_of_a_deleted_node_are_forgotten():
             await asyncio.sleep(1)
             assert not proxies._is_overdue
             await agent.disconnect()
+
+
+async def test_with_several_sites_an_ingress_lists_only_public_addresses_if_there_is_one():
+    async def place(name, site, address):
+        def change(node):
+            node.metadata.labels[SITE_LABEL] = site
+            return True
+
+        def change_status(node):
+            node.status.addresses[0].address = address
+            return True
+
+        await leader.objects.mutate(NODE, "", name, change)
+        await leader.objects.mutate(NODE, "", name, change_status, subresource="status")
+
+    async def wait_for(*addresses):
+        await until(lambda: leader.addresses("web"), lambda listed: sorted(listed) == list(addresses))
+
+    async with leading() as leader:
+        await leader.join("pi")
+        await leader.join("vm")
+        await leader.create(ingress("web", "a.org/ web"))
+        await place("pi", "home", "192.168.1.11")
+        await place("vm", "home", "203.0.113.5")
+        await wait_for("192.168.1.11", "203.0.113.5")
+        await place("vm", "cloud", "203.0.113.5")
+        await wait_for("203.0.113.5")
+        await place("vm", "cloud", "10.0.0.5")
+        await wait_for("10.0.0.5", "192.168.1.11")
