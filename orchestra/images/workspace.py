@@ -19,8 +19,9 @@ from orchestra.images.oci.digests import digest_of
 
 # The subfolders of the cache. `orchestra uninstall` deletes them.
 CacheKind = Literal[
-    "debian", "layers", "libraries", "packages", "programs", "pythons", "rattler", "releases", "wheels"
-]
+    "debian", "haproxies", "layers", "libraries", "packages", "programs", "pythons", "rattler", "releases",
+    "wheels",
+]  # fmt: skip
 
 
 class BuildWorkspace:

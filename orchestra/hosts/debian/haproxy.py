@@ -26,4 +26,6 @@ HAPROXY: Final = DebianProgram(
     launcher=_LAUNCHER_SCRIPT,
     version_flag="-v",
     megabytes=20,
+    # Earlier releases have filled this folder, and a computer that is offline has no other HAProxy.
+    cache_kind="haproxies",
 )

@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.debian.archive import DebianArchive, download
 from orchestra.hosts.debian.packages import files_of
-from orchestra.images.workspace import BuildWorkspace
+from orchestra.images.workspace import BuildWorkspace, CacheKind
 
 # Maps Linux's name of each supported architecture to Debian's.
 ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "armhf"}
@@ -51,6 +51,8 @@ class DebianProgram(NamedTuple):
     version_flag: str
     # The approximate size of the download, including Debian's index.
     megabytes: int
+    # The subfolder of the cache that has the packed program.
+    cache_kind: CacheKind = "programs"
 
     @property
     def target_paths(self) -> dict[str, str]:
@@ -146,7 +148,7 @@ def _cache_path(program: DebianProgram, arch: str, workspace: BuildWorkspace, de
     # `workspace.cache_path` touches the path that it returns, to mark it as recently used. The packed file is
     # one level below that path, because its own modification time must record the last check for updates.
     key = (arch, debian.url, program.launcher, program.target_paths)
-    return workspace.cache_path("programs", key) / f"{program.package}.tar.gz"
+    return workspace.cache_path(program.cache_kind, key) / f"{program.package}.tar.gz"
 
 
 def _packed_name(program: DebianProgram, package_list: bytes) -> str:
