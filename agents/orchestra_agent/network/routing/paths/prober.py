@@ -112,7 +112,7 @@ class PathProber:
         if path is None or self.transport is None:
             return
         # A node that has not learned yet that the path is encrypted must not get a reply through VXLAN.
-        if path.is_encrypted and probe.kind is not ProbeKind.AGENT_PING:
+        if path.is_encrypted and probe.kind not in (ProbeKind.AGENT_PING, ProbeKind.WITNESS_PING):
             return
         self._probes_received[path.node] += 1
         if probe.kind is ProbeKind.USE_TUNNEL:

@@ -321,9 +321,13 @@ async def test_the_probes_of_an_earlier_run_are_forgotten(start):
     assert earlier.token not in prober._pending
 
 
-async def test_only_an_agent_without_a_session_answers_as_a_witness(start):
+@pytest.mark.parametrize("is_encrypted", [False, True])
+async def test_only_an_agent_without_a_session_answers_as_a_witness(start, is_encrypted):
     # n3 has no agent, but its kernel answers pings.
     network = start(2, others=1)
+    for node in network.nodes.values():
+        others = [each._replace(is_encrypted=is_encrypted) for each in network.paths if each != node.path]
+        node.checks.set_paths({each.pod_cidr: each for each in others})
     await asyncio.sleep(1)
     ask = network.nodes["n1"].checks.prober.ask
     assert await ask(["n2", "n3", "unknown"], ProbeKind.AGENT_PING) == {"n2", "n3"}
