@@ -108,12 +108,7 @@ class CrashDetector:
     def stream_broke(self, node: str, instance: str, now_ns: int, *, has_tls: bool = False) -> None:
         """Starts to wait for the spawner of an agent whose stream has ended without a Goodbye message."""
         self.cancel_wait(node)
-        call = self._calls.get(node)
-        if call is not None and call.instance == instance:
-            # The spawner's call can arrive first: a lost packet delays the end of a stream.
-            self._liveness.disconnected(
-                node, restarting_seconds=call.seconds, now_ns=now_ns, instance=instance
-            )
+        if self._report_restart_if_attended(node, instance, now_ns):
             return
         seconds = self._vouch_seconds + (TLS_SECONDS if has_tls else 0)
         timer = asyncio.get_running_loop().call_later(seconds, self._wait_expired, node)
@@ -121,7 +116,20 @@ class CrashDetector:
 
     def expect_reconnect(self, node: str, instance: str, now_ns: int) -> None:
         """Starts to wait for an agent whose session has ended although it is probably still running."""
-        self._await_return(node, instance, now_ns, now_ns)
+        self.cancel_wait(node)
+        if not self._report_restart_if_attended(node, instance, now_ns):
+            self._await_return(node, instance, now_ns, now_ns)
+
+    def _report_restart_if_attended(self, node: str, instance: str, now_ns: int) -> bool:
+        """Reports an agent as restarting if its spawner's Attend call is open, and returns whether it is.
+
+        That call can arrive before the agent's stream ends, because a lost packet delays the end of a stream.
+        """
+        call = self._calls.get(node)
+        if call is None or call.instance != instance:
+            return False
+        self._liveness.disconnected(node, restarting_seconds=call.seconds, now_ns=now_ns, instance=instance)
+        return True
 
     def agent_registered(self, node: str, instance: str, now_ns: int) -> None:
         """Notes that an agent has sent Register, the first message of a new session.

@@ -94,12 +94,16 @@ def _attended(detector: CrashDetector) -> "asyncio.Task[None]":
     return asyncio.create_task(detector.attend(request, 60, lambda: 250))
 
 
-async def test_a_spawner_can_call_before_the_stream_has_ended(liveness: Liveness) -> None:
+@pytest.mark.parametrize("is_between_sites", [False, True])
+async def test_a_spawner_can_call_before_the_stream_has_ended(
+    liveness: Liveness, is_between_sites: bool
+) -> None:
     detector = CrashDetector(liveness)
     call = _attended(detector)
     await asyncio.sleep(0)
     assert state(liveness).connected
-    detector.stream_broke("n1", "first", 300)
+    report_end = detector.expect_reconnect if is_between_sites else detector.stream_broke
+    report_end("n1", "first", 300)
     assert state(liveness).suspect_since_ns() == 300 + 60 * NS_PER_SECOND
     detector.expect_attend_call("n1", "first", 300)
     assert not detector._waits
