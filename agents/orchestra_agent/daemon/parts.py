@@ -335,6 +335,8 @@ class AgentParts:
 
     def _topology_changed(self, dump: Callable[[], bytes]) -> None:
         self.store.save_network(dump)
+        if self._sites is not None:
+            self._sites.topology_changed()
         self.start_site_support()
 
     def load_site_support(self) -> "SiteSupport | None":

@@ -11,7 +11,7 @@ Two small files let a restarted agent continue in the middle of a cut. They are 
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -58,7 +58,12 @@ class SiteSupport:
         self._saved_unreachable = frozenset(self._read(_UNREACHABLE_FILE).decode(errors="replace").split())
         if not session.synced.is_set():
             self._silent_since_start = self._saved_unreachable
-            self._restore_lease()
+        self._restore_lease()
+        # The nodes of this site, including this one, or None if the cluster has only one site again.
+        self._site_nodes: frozenset[str] | None = None
+        # The sets from which `_update_view` has last computed the view.
+        self._last_inputs: tuple[Collection[str] | None, ...] = ()
+        self.topology_changed()
         self._update_view()
         if not session.connected:
             self._view.keep_ready_endpoints()
@@ -91,16 +96,29 @@ class SiteSupport:
                 await self._network.sync()
             await asyncio.sleep(_TICK_SECONDS)
 
-    def _update_view(self) -> bool:
-        """Passes on this site's nodes and the unreachable nodes. Returns whether either has changed."""
+    def topology_changed(self) -> None:
+        """Finds the nodes of this site. `run` applies the result."""
         topology = self._network.topology
         site = topology.node(self._node).site
-        site_nodes = frozenset[str]()
-        unreachable = frozenset[str]()
+        self._site_nodes = None
         if topology.has_several_sites:
-            site_nodes = frozenset(
+            self._site_nodes = frozenset(
                 name for name, node in topology.nodes.items() if site and node.site == site
             )
+
+    def _update_view(self) -> bool:
+        """Passes on this site's nodes and the unreachable nodes. Returns whether either has changed."""
+        inputs = (self._site_nodes, self._network.pods.rules.unreachable_nodes, self._silent_since_start)
+        # These sets are replaced and never modified. Comparing tuples skips identical elements, so the cost
+        # of an idle call does not depend on the number of nodes.
+        is_unchanged = inputs == self._last_inputs
+        self._last_inputs = inputs
+        if is_unchanged:
+            return False
+        site_nodes = frozenset[str]()
+        unreachable = frozenset[str]()
+        if self._site_nodes is not None:
+            site_nodes = self._site_nodes
             unreachable = frozenset(self._network.pods.rules.unreachable_nodes)
         self._session.report_silent_neighbors(unreachable & site_nodes)
         unreachable |= self._silent_since_start
@@ -139,8 +157,9 @@ class SiteSupport:
         except DecodeError:
             log.warning("ignoring a damaged file", path=self._folder / _LEASE_FILE)
             return
-        if saved.boot_id and saved.boot_id == self._boot_id:
-            self.lease.restore(saved)
+        if saved.boot_id and saved.boot_id == self._boot_id and not self.lease.restore(saved):
+            # The next agent process might not be able to tell that these terms are out of date.
+            self._write(_LEASE_FILE, b"")
 
     def _read(self, name: str) -> bytes:
         try:

@@ -88,8 +88,8 @@ class Sites:
         renewer = SiteLeaseRenewer(
             session.registration, ask_witnesses, partial(self._saved.__setitem__, boot)
         )
-        if boot in self._saved:
-            renewer.restore(self._saved[boot])
+        if boot in self._saved and not renewer.restore(self._saved[boot]):
+            del self._saved[boot]
         await first_of(renewer.run(), self._report_silent_neighbors(node, session))
 
     async def _report_silent_neighbors(self, node: Node, session: MasterSession) -> None:

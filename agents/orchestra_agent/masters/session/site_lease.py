@@ -30,7 +30,7 @@ _RENEWAL_FRACTION: Final = 1 / 6
 
 
 class SiteLeaseRenewer:
-    """Extends the lease in `registration` whenever the masters' renewals stay away and the terms allow it.
+    """Extends the lease in `registration` whenever the masters' renewal is overdue and the terms allow it.
 
     ask_witnesses: returns whether one of the nodes has confirmed that it has no session.
     save: is called before each renewal, with the state that `restore` needs after a restart of the agent.
@@ -48,16 +48,20 @@ class SiteLeaseRenewer:
         # `acknowledged_ns` at the last log message, so that each cut is logged once.
         self._logged_for_ns = 0
 
-    def restore(self, saved: wire.SavedSiteLease) -> None:
-        """Resumes the site lease that an earlier agent process has saved since the machine booted."""
+    def restore(self, saved: wire.SavedSiteLease) -> bool:
+        """Resumes the site lease that an earlier agent process has saved since the machine booted.
+
+        Returns False if the leader may have changed the terms since. The caller must then discard `saved`.
+        """
         registration = self._registration
-        # A later end shows that a master has renewed the lease since, perhaps with other terms.
-        # The terms do not change while a renewal of the node's own lasts.
-        if registration.sessions or registration.lease_until_ns > saved.lease_until_ns:
-            return
+        # The leader changes the terms only after a master's renewal has outlasted the node's own. The spawner
+        # remembers the end of the lease, so a later end shows such a renewal. A new spawner reports 0.
+        if registration.sessions or not 0 < registration.lease_until_ns <= saved.lease_until_ns:
+            return False
         registration.site_lease = saved.terms
         registration.acknowledged_ns = saved.acknowledged_ns
         registration.lease_ns = saved.lease_ns
+        return True
 
     async def run(self) -> None:
         """Renews the lease when that is due, until it is cancelled."""
@@ -83,7 +87,9 @@ class SiteLeaseRenewer:
             return
         if terms.witnesses and not await self._is_confirmed(terms):
             return
-        if self._logged_for_ns != registration.acknowledged_ns:
+        # A busy master often answers a few seconds late. That is logged only if it would have stopped pods.
+        is_needed = asked_ns >= registration.stop_at_ns(registration.acknowledged_ns + registration.lease_ns)
+        if is_needed and self._logged_for_ns != registration.acknowledged_ns:
             self._logged_for_ns = registration.acknowledged_ns
             log.warning(
                 "no master renews the lease, so the node does it: at-most-one pods keep running",
