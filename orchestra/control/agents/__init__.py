@@ -8,7 +8,9 @@ heartbeats and status reports up.
 `api/grpc` accepts an agent's stream and passes it to `hub.AgentHub`, which opens a session for it and owns
 everything else in this package. Start reading there. From the top layer down:
 
-    hub, inbox            open sessions, and dispatch the messages that arrive in them
+    hub                   creates the components, and serves each session
+    opening, inbox        open a session, and dispatch the messages that arrive in it
+    site_health           handles heartbeats and broken sessions in a cluster of several sites
     restore_detection     detects that the cluster's database has been restored from a backup
     feeds/                decide which objects each agent is sent
     health/               tracks heartbeats, to detect failed agents and broken links from nodes to masters

@@ -10,6 +10,8 @@ agent and the leader. `api/grpc` passes each such stream to `AgentHub.Session`, 
 4. When the stream ends, it reports to `Liveness` (the controllers' view of which nodes are alive) whether the
    agent is expected back, or the node is *lost*: its pods are no longer assumed to run.
 
+`opening.py` has steps 1 and 2.
+
 The hub also creates and connects the components that all sessions share, above all the *feeds*. Each feed
 produces some of the updates, such as the HTTP routes. The hub runs on one event loop, and keeps its own state
 only in memory.
@@ -30,17 +32,14 @@ A node's *spawner* is the process that starts containers. It outlives the agent,
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from orchestra.aio.batches import call_in_batches
 from orchestra.aio.rpc.arrival import Arrival
 from orchestra.aio.rpc.contract import Context
-from orchestra.aio.supervisor import Supervisor
-from orchestra.aio.time_slicing import yield_if_due
-from orchestra.base.errors import BadRequest, Unavailable
+from orchestra.base.errors import Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.agents.delivery.outbox import Outbox
 from orchestra.control.agents.delivery.pod_token import PodTokenSigner, no_token
 from orchestra.control.agents.delivery.rounds import Rounds
 from orchestra.control.agents.feeds.cluster_info import WelcomeSender
@@ -49,7 +48,7 @@ from orchestra.control.agents.feeds.dispatcher import ObjectFeed
 from orchestra.control.agents.feeds.drain_notifier import DrainNotifier
 from orchestra.control.agents.feeds.image_tags import TagFeed
 from orchestra.control.agents.feeds.loads import LoadFeed
-from orchestra.control.agents.feeds.receipts import KEEPS_PODS, Receipts
+from orchestra.control.agents.feeds.receipts import Receipts
 from orchestra.control.agents.feeds.resources import ResourceFeed
 from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.control.agents.feeds.vpn import VpnFeed
@@ -61,25 +60,16 @@ from orchestra.control.agents.heartbeat_intervals import LARGE_NODES
 from orchestra.control.agents.inbox import Inbox, clamp_wait_seconds
 from orchestra.control.agents.mesh.assigner import SiteAssigner
 from orchestra.control.agents.nodes.pod_cidrs import PodCidrAllocator
-from orchestra.control.agents.nodes.registration import (
-    drop_restricted_labels,
-    is_node_up_to_date,
-    refusal_reason,
-    refused_message,
-    report_ignored_labels,
-    write_node,
-)
-from orchestra.control.agents.nodes.registration_queue import RegistrationQueue, RegistrationSlot
+from orchestra.control.agents.nodes.registration_queue import RegistrationQueue
+from orchestra.control.agents.opening import SessionOpener, stopping_error
 from orchestra.control.agents.reports.image_peers import ImagePeers
-from orchestra.control.agents.reports.node_clock import NodeClock
-from orchestra.control.agents.reports.node_status import NodeStatusWriter
-from orchestra.control.agents.reports.pods import WRITES_AT_ONCE, PodReportWriter
-from orchestra.control.agents.reports.volumes import VolumeReportWriter
+from orchestra.control.agents.reports.pods import WRITES_AT_ONCE
 from orchestra.control.agents.requests.relays import StreamRelays
 from orchestra.control.agents.requests.usage import UsageQueries
 from orchestra.control.agents.restore_detection import restore_updates
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import SessionTable
+from orchestra.control.agents.site_health import SiteHealth
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.control.controllers.framework.settings import ControllerSettings
@@ -87,24 +77,18 @@ from orchestra.control.controllers.framework.sites import Sites
 from orchestra.control.controllers.published_ports.loader import ReportHandler
 from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
 from orchestra.objects.kinds import NODE
-from orchestra.objects.pods.fencing import LEASE_MS, SITE_LEASE
+from orchestra.objects.pods.fencing import LEASE_MS
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.security.access.calls import CALLER
-from orchestra.security.auth.node_authorizer import CONNECT_AGENT
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informers
 from orchestra.store.objects import ObjectStore
 from orchestra.store.storage_capacity import CapacityTracker
 
-if TYPE_CHECKING:
-    from orchestra.control.agents.health.site_leases import SiteLeases
-
 log = get_logger("agents")
 
-# How long an agent may take to send its first message.
-REGISTER_SECONDS: Final = 10.0
 # How long the last reports of an agent that closed its session may take to be written.
 FLUSH_SECONDS: Final = 1.0
 # An agent that has disconnected for a restart counts as about to reconnect for at most this long.
@@ -160,15 +144,12 @@ class AgentHub:
         # Which nodes offer which images for other nodes to download.
         self.image_peers = ImagePeers(objects.rng)
         self._objects = objects
-        self._recorder = recorder
         self._nodes = informers.of(NODE)
-        self._site_index = sites or Sites(self._nodes, liveness, objects.clock, ControllerSettings())
-        # None until the cluster has several sites, or has had them.
-        self._site_leases: SiteLeases | None = None
+        site_index = sites or Sites(self._nodes, liveness, objects.clock, ControllerSettings())
         self._registration_queue = RegistrationQueue()
         # Builds the Welcome messages, which accept an agent and tell it the masters' addresses and the pace.
         self._welcomes = WelcomeSender(
-            master, masters, lease_ms, self._node_count, large_nodes, liveness, self._site_index
+            master, masters, lease_ms, self._node_count, large_nodes, liveness, site_index
         )
         self._sessions = SessionTable(liveness, objects.clock)
         self.service_use = service_use or ServiceUse()
@@ -197,11 +178,16 @@ class AgentHub:
         self.resources = ResourceFeed(informers, self._sessions, space or CapacityTracker())
         # Sends CSIDrivers and VolumeAttachments, and stores which CSI volumes each node uses.
         self._csi = CsiFeed(objects, informers, self._sessions)
-        self._pod_cidrs = PodCidrAllocator(objects, informers)
+        pod_cidrs = PodCidrAllocator(objects, informers)
         # Gives each node its site, and maintains the members of the mesh between the sites.
         self.sites = SiteAssigner(objects, informers, self._sessions, self.rounds)
         # Decides after a stream has broken whether the whole node is lost, or only its agent has died.
         self._crash_detector = CrashDetector(liveness, eviction_grace_ms / 1000)
+        # In a cluster of several sites: tells a dead node from a bad link, and grants site leases.
+        self._site_health = SiteHealth(
+            objects=objects, nodes=self._nodes, liveness=liveness, sites=site_index, sessions=self._sessions,
+            welcomes=self._welcomes, crash_detector=self._crash_detector, renew=self._renew_lease,
+        )  # fmt: skip
         # Lengthens the leases in a large cluster, whose agents need longer to reach a new leader.
         self.lease_extension = LeaseExtension(objects, liveness, lease_ms)
         # `check_guards` raises an error if the store shows that this master no longer leads. It is called
@@ -210,7 +196,7 @@ class AgentHub:
             objects.check_guards,
             self._welcomes.pace,
             self.lease_extension.grant,
-            lambda node: self._site_leases.granted(node) if self._site_leases else None,
+            self._site_health.site_lease,
             objects.clock.monotonic_ns,
         )
         # A receipt is a hash of the resourceVersions of a node's pods. The agent gets it from the leader, and
@@ -222,13 +208,23 @@ class AgentHub:
             drain_notifier=self._drain_notifier, resources=self.resources, routes=self.routes,
             loads=self._loads, image_peers=self.image_peers, service_use=self.service_use, recorder=recorder,
             nodes=self._nodes, published_ports=published_ports, csi=self._csi, sites=self.sites,
-            site_heartbeat=self._site_heartbeat,
+            site_heartbeat=self._site_health.record_heartbeat,
         )  # fmt: skip
         # Limits the concurrent writes of pod statuses, for all sessions together.
         self._writes = asyncio.Semaphore(WRITES_AT_ONCE)
         # Returns a function that signs ServiceAccount tokens for the pods of the calling node. The gRPC
         # server, which has the signing keys, replaces this default.
         self.token_signer: Callable[[], PodTokenSigner] = lambda: no_token
+        self._opener = SessionOpener(
+            objects=objects, informers=informers, nodes=self._nodes, recorder=recorder,
+            sessions=self._sessions, registration_queue=self._registration_queue, welcomes=self._welcomes,
+            crash_detector=self._crash_detector, sites=self.sites, pod_cidrs=pod_cidrs,
+            receipts=self._receipts, image_peers=self.image_peers, drain_notifier=self._drain_notifier,
+            rounds=self.rounds, feed=self._feed, resources=self.resources, csi=self._csi, vpn=self.vpn,
+            routes=self.routes, loads=self._loads, writes=self._writes, is_stopping=lambda: self._stopping,
+            restored_ns=lambda: self.restored_ns,
+            token_signer=lambda: self.token_signer(),  # noqa: PLW0108 - the attribute is replaced later
+        )  # fmt: skip
         self._unsubscribe: Callable[[], None] | None = None
         self._stopping = False
 
@@ -265,10 +261,9 @@ class AgentHub:
         self._drain_notifier.stop()
         self._loads.stop()
         self._leases.stop()
-        if self._site_leases is not None:
-            self._site_leases.stop()
+        self._site_health.stop()
         # In batches, so that a large cluster's sessions do not all end in one event loop iteration.
-        call_in_batches(self._sessions, lambda session: session.outbox.close(_stopping_error()))
+        call_in_batches(self._sessions, lambda session: session.outbox.close(stopping_error()))
 
     def _node_count(self) -> int:
         """Returns the number of nodes, or of queued registrations if greater: their Nodes may not exist."""
@@ -340,9 +335,7 @@ class AgentHub:
         """
         # Whether the agent authenticated with its node's TLS certificate, which grants only a node's rights.
         has_certificate = bool(CALLER.get().user.node)
-        opened = await self._open(
-            await _first_message(requests), self._objects.clock.wall_ns(), has_certificate
-        )
+        opened = await self._opener.open(requests, has_certificate)
         if isinstance(opened, agent.MasterMessage):
             yield opened
             return
@@ -355,7 +348,7 @@ class AgentHub:
         session.origin = context.origin() if context is not None and not relay else None
         try:
             async with session:
-                answer = await self._begin(session, register)
+                answer = await self._opener.begin(session, register)
                 # Frees the Register message, which may be large. This generator runs until the session ends.
                 del opened, register
                 if answer.HasField("refused"):
@@ -369,147 +362,6 @@ class AgentHub:
                 await self._flush(session)
         finally:
             self._close_session(session, has_tls=has_certificate)
-
-    async def _open(
-        self, first: agent.AgentMessage, received_ns: int, has_certificate: bool
-    ) -> tuple[AgentSession, agent.Register] | agent.MasterMessage:
-        """Checks an agent, waits for its turn to register, and reserves its node's name.
-
-        Returns the new session with the agent's Register message, or the message that refuses the agent.
-        """
-        clock = NodeClock()
-        register = first.register
-        await yield_if_due()
-        # Converts the message's timestamps from the node's clock to this master's.
-        clock.translate_received(first, received_ns)
-        # The caller needs the permission to act as the agent of this node.
-        await CALLER.get().require(CONNECT_AGENT._replace(name=register.name))
-        if refused := refusal_reason(register, is_restricted=has_certificate):
-            return refused_message(register, refused)
-        # In a large cluster, a new agent is told to reconnect through a master that it picks at random.
-        if redirect := self._welcomes.redirect_to_any_master(register):
-            return redirect
-        self._crash_detector.agent_registered(
-            register.name, register.instance, self._objects.clock.monotonic_ns()
-        )
-        # The slot is this agent's turn to register. Releasing it lets a waiting agent proceed.
-        slot = await self._registration_queue.acquire()
-        try:
-            await yield_if_due()
-            if self._stopping:
-                raise _stopping_error()
-            if refused := await self._sessions.reserve_name(register):
-                slot.release()
-                return self._name_taken(register, refused)
-        except BaseException:
-            slot.release()
-            raise
-        session = self._new_session(register, clock, slot, has_certificate)
-        # `takes_tokens` says that the agent supports ServiceAccount tokens inside the updates of its pods.
-        if register.takes_tokens:
-            session.sign_pod_token = self.token_signer()
-        if not register.prepares_claims:
-            session.is_too_old_for = self._needs_prepared_claims
-        self._sessions.add(session)
-        # This is repeated because the agent's previous stream may have broken during the waits above.
-        self._crash_detector.agent_registered(
-            session.node, session.instance, self._objects.clock.monotonic_ns()
-        )
-        return session, register
-
-    def _needs_prepared_claims(self, pod: core.Pod) -> bool:
-        """Whether an agent without DRA would start this pod without its devices. If so, records an Event."""
-        is_new = not pod.status.HasField("startTime") and not pod.metadata.HasField("deletionTimestamp")
-        if not pod.spec.resourceClaims or not is_new:
-            return False
-        message = f"The agent of the node {pod.spec.nodeName} is too old for ResourceClaims: upgrade it"
-        self._recorder.record(pod, "Warning", "FailedPrepareDynamicResources", message)
-        return True
-
-    def _name_taken(self, register: agent.Register, why: str) -> agent.MasterMessage:
-        """Returns the refusal for an agent whose node name is in use, with an Event if the user must act."""
-        # True if the connected agent with this name is certainly alive, so two machines run under one name.
-        displaced = self._sessions.is_displaced(register)
-        node = self._nodes.get("", register.name) if displaced else None
-        if node is not None:
-            self._recorder.record(node, "Warning", "NodeNameTaken", why)
-        return refused_message(register, why, taken=True, displaced=displaced)
-
-    def _new_session(
-        self, register: agent.Register, clock: NodeClock, slot: RegistrationSlot, has_certificate: bool
-    ) -> AgentSession:
-        node = register.name
-        objects = self._objects
-        return AgentSession(
-            register,
-            clock,
-            slot,
-            Supervisor(f"session/{node}", rng=objects.rng),
-            # The bookmark identifies the state of the shared objects that the agent has from an earlier
-            # session, so that it is sent only the later changes.
-            Outbox(node, self.rounds, register.bookmark if register.HasField("bookmark") else None),
-            PodReportWriter(objects, self._feed.pods, node, self._writes, is_restricted=has_certificate),
-            partial(NodeStatusWriter, objects, node),
-            partial(VolumeReportWriter, objects, self.informers, self._recorder, node, self.restored_ns),
-        )
-
-    async def _begin(self, session: AgentSession, register: agent.Register) -> agent.MasterMessage:
-        """Writes the Node, assigns its pod CIDRs and queues the initial snapshot.
-
-        Returns the Welcome message, or a refusal if the API rejects the Node.
-        """
-        node = session.node
-        await self._nodes.wait_revision(self._objects.store.revision)
-        await yield_if_due()
-        ignored_labels = drop_restricted_labels(register) if session.has_certificate else {}
-        write_site = await self.sites.place(session, register)
-        if isinstance(write_site, str):
-            return refused_message(register, write_site)
-        if not is_node_up_to_date(self._nodes.get("", node), register, write_site):
-            refused = await write_node(self._objects, register, write_site)
-            if refused:
-                return refused_message(register, refused)
-        if ignored_labels:
-            await report_ignored_labels(self._objects, self._recorder, node, ignored_labels)
-        if why := await self._pod_cidrs.assign(register):
-            log.warning("node waits for a pod range", node=node, why=why)
-            # Sends the agent the reason why its node has no pod CIDRs yet.
-            explain_wait = partial(self._feed.network.explain_wait, node)
-            explain_wait(why)
-            session.tasks.start("ranges", lambda: self._pod_cidrs.assign_later(register, explain_wait))
-        # Waits for the informers to catch up. An outdated snapshot could lack a pod that the agent already
-        # runs, and the agent would stop that pod.
-        await self._csi.wait_current(self._objects.store.revision)
-        await self._feed.wait_current(self._objects.store.revision)
-        await yield_if_due()
-        if register.pods:
-            session.pod_reports.enqueue(register.pods)
-        self.image_peers.record_report(node, register.images)
-        self._drain_notifier.drains.session_opened(node)
-        # The update that tells the agent of a recent restore from a backup, or nothing if there was none.
-        restore_notice = restore_updates(self.restored_ns, self._objects.clock.wall_ns())
-        keeps_pods = self._receipts.is_valid(register)
-        self.resources.session_opened(session, register)
-        self._csi.session_opened(session)
-        self.vpn.update_agent(session)
-        routes = self.routes.snapshot(node)
-        # Queues the NetworkPolicies that the node's pods need.
-        self._feed.policies.send_all(node)
-        snapshot = self._feed.snapshot(node, keeps_pods=keeps_pods)
-        # The notice is sent before all other updates. An update's key identifies it in the outbox.
-        for key, update in restore_notice.items():
-            session.outbox.push_ahead(key, update)
-        # KEEPS_PODS is the update that tells the agent to keep the pods that it has.
-        keep_pods_notice = KEEPS_PODS if keeps_pods else {}
-        # After a restore, the agent may not resume from its bookmark, and is sent all shared objects.
-        session.outbox.begin({**snapshot, **keep_pods_notice, **routes}, may_resume=not restore_notice)
-        # The agent may have missed the news that some of its pods are drained.
-        drained_uids = self._drain_notifier.drains.drained_on(node)
-        self._drain_notifier.notify([(node, uid) for uid in drained_uids])
-        self._loads.session_opened(node)
-        # An agent that presents a receipt also sends the total number of its pods, in `pod_count`.
-        log.info("agent connected", node=node, pods=register.pod_count or len(register.pods))
-        return self._welcomes.first_welcome(session, is_receipt_accepted=keeps_pods)
 
     def _may_lack_pods(self, node: str) -> bool:
         """Whether a node may be missing one of its pods, even if its outbox is empty.
@@ -552,7 +404,7 @@ class AgentHub:
         self._drain_notifier.notify(newly_drained)
         if session.synced and not self._stopping:
             now_ns = self._objects.clock.monotonic_ns()
-            if session.is_agent_expected or self._may_be_link_fault(session):
+            if session.is_agent_expected or self._site_health.may_be_link_fault(session):
                 # The agent has already opened a newer session, or the stream broke at a forwarding master or
                 # on its way between two sites.
                 self._crash_detector.expect_reconnect(node, session.instance, now_ns)
@@ -571,38 +423,7 @@ class AgentHub:
             log.info("agent disconnected", node=node)
         session.end()
 
-    def _may_be_link_fault(self, session: AgentSession) -> bool:
-        """Whether a session may have ended because of a slow or broken link between two sites."""
-        has_broken = not session.is_closed_by_peer and session.restarting_seconds is None
-        return (
-            has_broken
-            and self._site_index.are_several
-            and not self._site_index.is_reported_silent(session.node)
-        )
-
-    def _site_heartbeat(self, node: str, heartbeat: agent.Heartbeat) -> None:
-        """Handles the fields of a heartbeat that concern a cluster of several sites."""
-        if self._site_leases is None:
-            # After the removal of the second site, the site leases must still be revoked.
-            found = self._nodes.get("", node) if heartbeat.asked_ns else None
-            if not self._site_index.are_several and (
-                found is None or SITE_LEASE not in found.metadata.annotations
-            ):
-                return
-            from orchestra.control.agents.health.site_leases import SiteLeases
-
-            self._site_leases = SiteLeases(
-                self._objects, self._nodes, self.liveness, self._site_index, self._renew
-            )
-        self._site_leases.record_heartbeat(node, heartbeat.heard_ns)
-        for neighbor in self._site_index.record_heartbeat(node, heartbeat):
-            # A node that its neighbor does not reach gets the short timeouts of a cluster of one site.
-            if (session := self._sessions.get(neighbor)) is not None:
-                self._welcomes.set_keepalive(session)
-            elif self._site_index.is_reported_silent(neighbor):
-                self._crash_detector.node_is_silent(neighbor)
-
-    def _renew(self, node: str) -> None:
+    def _renew_lease(self, node: str) -> None:
         if (session := self.session(node)) is not None:
             self._inbox.renew_lease(session)
 
@@ -617,21 +438,4 @@ class AgentHub:
             self.liveness.mark_leaving(name)
             session.outbox.close(Unavailable("the Node object was deleted: dial again to register"))
         self.liveness.forget(name)
-        if self._site_leases is not None:
-            self._site_leases.forget(name)
-
-
-def _stopping_error() -> Unavailable:
-    return Unavailable("the master is stopping: dial again", retry_after_ms=100)
-
-
-async def _first_message(requests: AsyncIterator[agent.AgentMessage]) -> agent.AgentMessage:
-    """Returns a session's first message, which must be Register. Raises: BadRequest, TimeoutError."""
-    try:
-        async with asyncio.timeout(REGISTER_SECONDS):
-            message = await anext(requests)
-    except StopAsyncIteration:
-        raise BadRequest("the session ended before a Register came") from None
-    if message.WhichOneof("message") != "register":
-        raise BadRequest("the first message of a session has to be Register")
-    return message
+        self._site_health.forget(name)

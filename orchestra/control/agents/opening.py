@@ -1,0 +1,253 @@
+"""Opens the session of a node's agent. `hub.py` calls it for each new stream, and explains the terms.
+
+`SessionOpener.open` checks the agent's Register message, and reserves the node's name. `SessionOpener.begin`
+then writes the Node object, and queues the initial snapshot: all objects that the agent needs.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from functools import partial
+from typing import Final
+
+from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.time_slicing import yield_if_due
+from orchestra.base.errors import BadRequest, Unavailable
+from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
+from orchestra.control.agents.delivery.outbox import Outbox
+from orchestra.control.agents.delivery.pod_token import PodTokenSigner
+from orchestra.control.agents.delivery.rounds import Rounds
+from orchestra.control.agents.feeds.cluster_info import WelcomeSender
+from orchestra.control.agents.feeds.csi import CsiFeed
+from orchestra.control.agents.feeds.dispatcher import ObjectFeed
+from orchestra.control.agents.feeds.drain_notifier import DrainNotifier
+from orchestra.control.agents.feeds.loads import LoadFeed
+from orchestra.control.agents.feeds.receipts import KEEPS_PODS, Receipts
+from orchestra.control.agents.feeds.resources import ResourceFeed
+from orchestra.control.agents.feeds.routes import RouteFeed
+from orchestra.control.agents.feeds.vpn import VpnFeed
+from orchestra.control.agents.health.crash_detection import CrashDetector
+from orchestra.control.agents.mesh.assigner import SiteAssigner
+from orchestra.control.agents.nodes.pod_cidrs import PodCidrAllocator
+from orchestra.control.agents.nodes.registration import (
+    drop_restricted_labels,
+    is_node_up_to_date,
+    refusal_reason,
+    refused_message,
+    report_ignored_labels,
+    write_node,
+)
+from orchestra.control.agents.nodes.registration_queue import RegistrationQueue, RegistrationSlot
+from orchestra.control.agents.reports.image_peers import ImagePeers
+from orchestra.control.agents.reports.node_clock import NodeClock
+from orchestra.control.agents.reports.node_status import NodeStatusWriter
+from orchestra.control.agents.reports.pods import PodReportWriter
+from orchestra.control.agents.reports.volumes import VolumeReportWriter
+from orchestra.control.agents.restore_detection import restore_updates
+from orchestra.control.agents.session import AgentSession
+from orchestra.control.agents.sessions import SessionTable
+from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.pb import core
+from orchestra.security.access.calls import CALLER
+from orchestra.security.auth.node_authorizer import CONNECT_AGENT
+from orchestra.store.events import Recorder
+from orchestra.store.informer import Informer, Informers
+from orchestra.store.objects import ObjectStore
+
+log = get_logger("agents")
+
+# How long an agent may take to send its first message.
+REGISTER_SECONDS: Final = 10.0
+
+
+@dataclass(frozen=True, slots=True)
+class SessionOpener:
+    """Accepts or refuses agents. Its fields are the hub's components, which `AgentHub.__init__` describes."""
+
+    objects: ObjectStore
+    informers: Informers
+    nodes: Informer[core.Node]
+    recorder: Recorder
+    sessions: SessionTable
+    registration_queue: RegistrationQueue
+    welcomes: WelcomeSender
+    crash_detector: CrashDetector
+    sites: SiteAssigner
+    pod_cidrs: PodCidrAllocator
+    receipts: Receipts
+    image_peers: ImagePeers
+    drain_notifier: DrainNotifier
+    rounds: Rounds
+    # The feeds that contribute to an initial snapshot.
+    feed: ObjectFeed
+    resources: ResourceFeed
+    csi: CsiFeed
+    vpn: VpnFeed
+    routes: RouteFeed
+    loads: LoadFeed
+    # Limits the concurrent writes of pod statuses, for all sessions together.
+    writes: asyncio.Semaphore
+    # These return the current values of the hub's attributes with the same names.
+    is_stopping: Callable[[], bool]
+    restored_ns: Callable[[], int | None]
+    token_signer: Callable[[], PodTokenSigner]
+
+    async def open(
+        self, requests: AsyncIterator[agent.AgentMessage], has_certificate: bool
+    ) -> tuple[AgentSession, agent.Register] | agent.MasterMessage:
+        """Checks an agent, waits for its turn to register, and reserves its node's name.
+
+        Returns the new session with the agent's Register message, or the message that refuses the agent.
+        """
+        first = await _first_message(requests)
+        received_ns = self.objects.clock.wall_ns()
+        clock = NodeClock()
+        register = first.register
+        await yield_if_due()
+        # Converts the message's timestamps from the node's clock to this master's.
+        clock.translate_received(first, received_ns)
+        # The caller needs the permission to act as the agent of this node.
+        await CALLER.get().require(CONNECT_AGENT._replace(name=register.name))
+        if refused := refusal_reason(register, is_restricted=has_certificate):
+            return refused_message(register, refused)
+        # In a large cluster, a new agent is told to reconnect through a master that it picks at random.
+        if redirect := self.welcomes.redirect_to_any_master(register):
+            return redirect
+        self.crash_detector.agent_registered(
+            register.name, register.instance, self.objects.clock.monotonic_ns()
+        )
+        # The slot is this agent's turn to register. Releasing it lets a waiting agent proceed.
+        slot = await self.registration_queue.acquire()
+        try:
+            await yield_if_due()
+            if self.is_stopping():
+                raise stopping_error()
+            if refused := await self.sessions.reserve_name(register):
+                slot.release()
+                return self._name_taken(register, refused)
+        except BaseException:
+            slot.release()
+            raise
+        session = self._new_session(register, clock, slot, has_certificate)
+        # `takes_tokens` says that the agent supports ServiceAccount tokens inside the updates of its pods.
+        if register.takes_tokens:
+            session.sign_pod_token = self.token_signer()
+        if not register.prepares_claims:
+            session.is_too_old_for = self._needs_prepared_claims
+        self.sessions.add(session)
+        # This is repeated because the agent's previous stream may have broken during the waits above.
+        self.crash_detector.agent_registered(
+            session.node, session.instance, self.objects.clock.monotonic_ns()
+        )
+        return session, register
+
+    def _needs_prepared_claims(self, pod: core.Pod) -> bool:
+        """Whether an agent without DRA would start this pod without its devices. If so, records an Event."""
+        is_new = not pod.status.HasField("startTime") and not pod.metadata.HasField("deletionTimestamp")
+        if not pod.spec.resourceClaims or not is_new:
+            return False
+        message = f"The agent of the node {pod.spec.nodeName} is too old for ResourceClaims: upgrade it"
+        self.recorder.record(pod, "Warning", "FailedPrepareDynamicResources", message)
+        return True
+
+    def _name_taken(self, register: agent.Register, why: str) -> agent.MasterMessage:
+        """Returns the refusal for an agent whose node name is in use, with an Event if the user must act."""
+        # True if the connected agent with this name is certainly alive, so two machines run under one name.
+        displaced = self.sessions.is_displaced(register)
+        node = self.nodes.get("", register.name) if displaced else None
+        if node is not None:
+            self.recorder.record(node, "Warning", "NodeNameTaken", why)
+        return refused_message(register, why, taken=True, displaced=displaced)
+
+    def _new_session(
+        self, register: agent.Register, clock: NodeClock, slot: RegistrationSlot, has_certificate: bool
+    ) -> AgentSession:
+        node = register.name
+        objects = self.objects
+        return AgentSession(
+            register,
+            clock,
+            slot,
+            Supervisor(f"session/{node}", rng=objects.rng),
+            # The bookmark identifies the state of the shared objects that the agent has from an earlier
+            # session, so that it is sent only the later changes.
+            Outbox(node, self.rounds, register.bookmark if register.HasField("bookmark") else None),
+            PodReportWriter(objects, self.feed.pods, node, self.writes, is_restricted=has_certificate),
+            partial(NodeStatusWriter, objects, node),
+            partial(VolumeReportWriter, objects, self.informers, self.recorder, node, self.restored_ns()),
+        )
+
+    async def begin(self, session: AgentSession, register: agent.Register) -> agent.MasterMessage:
+        """Writes the Node, assigns its pod CIDRs and queues the initial snapshot.
+
+        Returns the Welcome message, or a refusal if the API rejects the Node.
+        """
+        node = session.node
+        await self.nodes.wait_revision(self.objects.store.revision)
+        await yield_if_due()
+        ignored_labels = drop_restricted_labels(register) if session.has_certificate else {}
+        write_site = await self.sites.place(session, register)
+        if isinstance(write_site, str):
+            return refused_message(register, write_site)
+        if not is_node_up_to_date(self.nodes.get("", node), register, write_site):
+            refused = await write_node(self.objects, register, write_site)
+            if refused:
+                return refused_message(register, refused)
+        if ignored_labels:
+            await report_ignored_labels(self.objects, self.recorder, node, ignored_labels)
+        if why := await self.pod_cidrs.assign(register):
+            log.warning("node waits for a pod range", node=node, why=why)
+            # Sends the agent the reason why its node has no pod CIDRs yet.
+            explain_wait = partial(self.feed.network.explain_wait, node)
+            explain_wait(why)
+            session.tasks.start("ranges", lambda: self.pod_cidrs.assign_later(register, explain_wait))
+        # Waits for the informers to catch up. An outdated snapshot could lack a pod that the agent already
+        # runs, and the agent would stop that pod.
+        await self.csi.wait_current(self.objects.store.revision)
+        await self.feed.wait_current(self.objects.store.revision)
+        await yield_if_due()
+        if register.pods:
+            session.pod_reports.enqueue(register.pods)
+        self.image_peers.record_report(node, register.images)
+        self.drain_notifier.drains.session_opened(node)
+        # The update that tells the agent of a recent restore from a backup, or nothing if there was none.
+        restore_notice = restore_updates(self.restored_ns(), self.objects.clock.wall_ns())
+        keeps_pods = self.receipts.is_valid(register)
+        self.resources.session_opened(session, register)
+        self.csi.session_opened(session)
+        self.vpn.update_agent(session)
+        routes = self.routes.snapshot(node)
+        # Queues the NetworkPolicies that the node's pods need.
+        self.feed.policies.send_all(node)
+        snapshot = self.feed.snapshot(node, keeps_pods=keeps_pods)
+        # The notice is sent before all other updates. An update's key identifies it in the outbox.
+        for key, update in restore_notice.items():
+            session.outbox.push_ahead(key, update)
+        # KEEPS_PODS is the update that tells the agent to keep the pods that it has.
+        keep_pods_notice = KEEPS_PODS if keeps_pods else {}
+        # After a restore, the agent may not resume from its bookmark, and is sent all shared objects.
+        session.outbox.begin({**snapshot, **keep_pods_notice, **routes}, may_resume=not restore_notice)
+        # The agent may have missed the news that some of its pods are drained.
+        drained_uids = self.drain_notifier.drains.drained_on(node)
+        self.drain_notifier.notify([(node, uid) for uid in drained_uids])
+        self.loads.session_opened(node)
+        # An agent that presents a receipt also sends the total number of its pods, in `pod_count`.
+        log.info("agent connected", node=node, pods=register.pod_count or len(register.pods))
+        return self.welcomes.first_welcome(session, is_receipt_accepted=keeps_pods)
+
+
+def stopping_error() -> Unavailable:
+    """Returns the error that makes an agent dial again, because this master is giving up the lead."""
+    return Unavailable("the master is stopping: dial again", retry_after_ms=100)
+
+
+async def _first_message(requests: AsyncIterator[agent.AgentMessage]) -> agent.AgentMessage:
+    """Returns a session's first message, which must be Register. Raises: BadRequest, TimeoutError."""
+    try:
+        async with asyncio.timeout(REGISTER_SECONDS):
+            message = await anext(requests)
+    except StopAsyncIteration:
+        raise BadRequest("the session ended before a Register came") from None
+    if message.WhichOneof("message") != "register":
+        raise BadRequest("the first message of a session has to be Register")
+    return message
