@@ -150,7 +150,8 @@ class VolumeObserver:
             wall_seconds=clock.wall_ns() // NS_PER_SECOND,
             # Orchestra's node agent kills the pods with the annotation orchestra.dev/at-most-one=true once it
             # has been disconnected for this long. After that, they can safely be replaced on another node.
-            lease_ns=self._context.lease_ns_of(node, self._lost_since_ns(node) or 0),
+            lease_ns=self._context.lease_ns,
+            self_renewal_ns=self._context.sites.self_renewal_ns,
             failures=memory.failures,
             replicated_ns=memory.replicated_ns,
             is_replication_limit_reached=self.running_replications >= CONCURRENT_REPLICATIONS_MAX,

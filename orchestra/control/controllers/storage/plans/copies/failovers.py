@@ -62,7 +62,7 @@ def plan(observed: VolumeObserved) -> CopyStep:
     # A lost node may only be cut off, and still run the pods. `dead_at_ns` returns the earliest time for a
     # failover. By then, the node has been lost for the `failoverSeconds` of the volume's StorageClass, and
     # its agent has had time to stop the pods that have the annotation `orchestra.dev/at-most-one: "true"`.
-    failover_at_ns = max(each.dead_at_ns(lost_since_ns) for each in members)
+    failover_at_ns = max(each.dead_at_ns(observed.node, lost_since_ns) for each in members)
     if observed.now_ns < failover_at_ns:
         return Wait(failover_at_ns)
     copies = observed.copies()

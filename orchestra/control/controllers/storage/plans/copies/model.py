@@ -183,6 +183,9 @@ class VolumeObserved:
     full_nodes: Collection[str] = ()
     # Returns whether a node's agent has announced that it or its machine is stopping.
     is_leaving: Callable[[str], bool] = lambda node: False
+    # Returns for how long a node that was lost at the given time may renew its own lease, because its site
+    # may be cut off.
+    self_renewal_ns: Callable[[str, int], int] = lambda node, lost_since_ns: 0
     # Whether the whole control plane was shut down gracefully, and the volume's node has not connected since
     # it restarted. The node was then probably switched off on purpose too, and has not crashed.
     is_absent_after_planned_stop: bool = False
@@ -210,10 +213,11 @@ class VolumeObserved:
         """Returns a duration from the StorageClass's parameters, or its default if it is unset or invalid."""
         return (seconds_of(self.parameters.get(name, "")) or int(REPLICATED_PARAMETERS[name])) * NS_PER_SECOND
 
-    def dead_at_ns(self, lost_since_ns: int) -> int:
+    def dead_at_ns(self, node: str, lost_since_ns: int) -> int:
         """Returns when a lost node counts as *dead*: it has been lost for long enough to allow a failover."""
+        lease_ns = self.lease_ns + self.self_renewal_ns(node, lost_since_ns)
         # `safe_after_ns` adds margins to the fencing timeout, for clock drift and for killing the pods.
-        return lost_since_ns + max(self.parameter_ns(FAILOVER_SECONDS), safe_after_ns(self.lease_ns))
+        return lost_since_ns + max(self.parameter_ns(FAILOVER_SECONDS), safe_after_ns(lease_ns))
 
     @property
     def node(self) -> str:

@@ -164,7 +164,7 @@ def _place_replica(observed: VolumeObserved, copies: Copies) -> CopyStep | None:
     if lost_ns is not None:
         # `dead_at_ns` is when a node has been lost long enough for a failover, by default after two minutes.
         # Normally, wait for the replica's node until then.
-        until_ns = observed.dead_at_ns(lost_ns)
+        until_ns = observed.dead_at_ns(node, lost_ns)
         if replica_state(observed) == OWED and not _pods_on_node(observed):
             # A node drain or a shutdown may be waiting for this final copy, so choose another node soon.
             # RECONNECT_GRACE_NS is how long a node agent may need to connect to another master.

@@ -267,3 +267,26 @@ def test_a_snapshot_is_restored_elsewhere_long_after_the_node_with_its_pod_was_l
     world.ask("restore", "n2", "one")
     assert any(isinstance(world.step(), Wait) for _ in range(20))
     assert (world.copies.ended.failed, world.node) == (False, "n2")
+
+
+@pytest.mark.parametrize(
+    ("lost", "with_site_lease", "waits"),
+    [("data", "data", True), ("replica", "replica", True), ("replica", "data", False)],
+)
+def test_only_the_site_lease_of_the_lost_node_lengthens_the_wait(lost, with_site_lease, waits):
+    world = World(REPLICATED)
+    world.settle()
+    nodes = {"data": world.node, "replica": world.copies.replica_node}
+
+    def self_renewal_ns(node, lost_since_ns):
+        return 900 * S if node == nodes[with_site_lease] else 0
+
+    world.planner = lambda seen: plan(replace(seen, self_renewal_ns=self_renewal_ns))
+    world.lost[nodes[lost]] = world.now
+    # If its node is lost, the pod is replaced by one that waits for the volume.
+    world.live()
+    world.now += 800 * S
+    assert isinstance(world.step(), Wait) == waits
+    if waits:
+        world.now += 200 * S
+        assert not isinstance(world.step(), Wait)
