@@ -194,8 +194,14 @@ def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan
             elif is_deleting(pod):
                 terminating.append(pod)
             else:
-                (cut_off if is_cut_off(pod) else active).append(pod)
-        counts = counts.plus(counts_of(owner, active[batch_start:], now_ns))
+                active.append(pod)
+        batch_counts = counts_of(owner, active[batch_start:], now_ns)
+        # A pod that is cut off is not ready, so most batches need no search for one.
+        if batch_counts.ready < batch_counts.replicas and any(map(is_cut_off, active[batch_start:])):
+            cut_off += filter(is_cut_off, active[batch_start:])
+            active[batch_start:] = [pod for pod in active[batch_start:] if not is_cut_off(pod)]
+            batch_counts = counts_of(owner, active[batch_start:], now_ns)
+        counts = counts.plus(batch_counts)
         ready_time_in_future += ready_in_future(active[batch_start:], min_ready_seconds, now_ns)
         available_times.append(next_available_at(active[batch_start:], min_ready_seconds, now_ns))
     missing = 0 if deleting else wanted - counts.replicas
@@ -273,8 +279,7 @@ def _choose_pods_to_delete(
     pods_per_node = count_by_node(active) if related_by_node is None else related_by_node
     # For each pod, a sort key by which the pod to delete first comes first.
     ranks: list[tuple[int | str, ...]] = []
-    # The names of the ready pods, and for each pod the name of the pod that it stands in for, if any.
-    ready_names = set[str]()
+    # For each pod, the name of the pod that it stands in for, if any.
     originals: list[str | None] = []
     for pods in batches(active, PODS_PER_STEP):
         if ranks:
@@ -283,10 +288,12 @@ def _choose_pods_to_delete(
             deletion_rank(pod, pods_per_node.get(pod.spec.nodeName, 0), counts_as_available(pod))
             for pod in pods
         )
-        ready_names.update(pod.metadata.name for pod in pods if is_ready(pod))
         originals += (pod.metadata.annotations.get(STANDS_IN_FOR) for pod in pods)
-    # A temporary replica goes first if its original pod is back and ready.
-    order = sorted(range(len(active)), key=lambda at: (originals[at] not in ready_names, ranks[at]))
+    order = sorted(range(len(active)), key=ranks.__getitem__)
+    if any(originals):
+        # A temporary replica goes first if its original pod is back and ready. The sort is stable.
+        ready_names = {pod.metadata.name for pod in active if is_ready(pod)}
+        order.sort(key=lambda at: originals[at] not in ready_names)
     return tuple(active[at] for at in order[:count])
 
 
