@@ -86,6 +86,15 @@ class _PathState:
     # Until this time, the other node counts as one that sends packets but receives none; 0 if it does not.
     send_only_until: float = 0.0
 
+    @property
+    def is_rate_limited(self) -> bool:
+        """Whether a diagnosis has to wait for the rate limit of nodes that are not ready.
+
+        A node whose site is cut off reaches no master, and so knows of no ready node. It still has to notice
+        the loss of all other sites' nodes at once.
+        """
+        return not (self.was_ready or (self.path.is_encrypted and self.is_replying))
+
 
 def _identity(path: PeerPath) -> tuple[str, Ip, bool]:
     """Returns the properties after whose change the earlier results of a path do not apply."""
@@ -276,14 +285,14 @@ class PathChecks:
                 self._on_change()
             if (
                 state.next_diagnosis_at <= now
-                and (is_ready or self._next_unready_at <= now)
+                and (not state.is_rate_limited or self._next_unready_at <= now)
                 and cidr not in self._diagnoses
             ):
                 due.append(state)
-        # Ready nodes come first, and within each group the path that has waited longest.
-        due.sort(key=lambda state: (not state.was_ready, state.next_diagnosis_at))
+        # Paths without a rate limit come first, and within each group the path that has waited longest.
+        due.sort(key=lambda state: (state.is_rate_limited, state.next_diagnosis_at))
         for state in due[: _CONCURRENT_DIAGNOSES_MAX - len(self._diagnoses)]:
-            if not state.was_ready:
+            if state.is_rate_limited:
                 if now < self._next_unready_at:
                     break
                 self._next_unready_at = now + _UNREADY_INTERVAL_SECONDS

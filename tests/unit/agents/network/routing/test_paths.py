@@ -334,3 +334,15 @@ async def test_only_an_agent_without_a_session_answers_as_a_witness(start, is_en
     assert await ask(["n2", "n3"], ProbeKind.WITNESS_PING) == set()
     network.nodes["n2"].checks.prober.is_witness = lambda: True
     assert await ask(["n2", "n3"], ProbeKind.WITNESS_PING) == {"n2"}
+
+
+async def test_a_node_without_a_master_notices_all_nodes_of_a_cut_off_site_at_once(start):
+    network = start(1, others=3)
+    checks = network.nodes["n1"].checks
+    encrypted = [each._replace(can_route_directly=False, is_encrypted=True) for each in network.paths[1:]]
+    checks.set_paths({each.pod_cidr: each for each in encrypted})
+    await asyncio.sleep(5)
+    network.asleep = {"n2", "n3", "n4"}
+    network.drops = lambda *_: True
+    await asyncio.sleep(4)
+    assert checks.unresponsive_nodes() == network.asleep
