@@ -50,6 +50,7 @@ from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
 from orchestra_agent.node import user_ids
 from orchestra_agent.node.address import NodeAddress, is_assigned
 from orchestra_agent.node.damaged_files import move_damaged_files
+from orchestra_agent.node.data_dir import MESH_ADDRESS_FILE, MESH_FOLDER
 from orchestra_agent.node.kubelet_root import prepare_kubelet_root, unmount_kubelet_root
 from orchestra_agent.pod_model.lifecycle import instructions
 from orchestra_agent.pods.messages import exit_event
@@ -116,7 +117,7 @@ class Agent:
                 masters=settings.masters,
                 former=stored.address,
                 idle=none_running,
-                data_dir=settings.data_dir,
+                mesh_file=settings.data_dir / MESH_FOLDER / MESH_ADDRESS_FILE,
             )
             await address.find()
             # The spawner holds the proxy's listening sockets too, so they stay open while the agent restarts.

@@ -85,7 +85,8 @@ def commands(verb: str) -> Iterator[Command]:
     """A verb and its subcommands."""
 
     def inside(command: Command) -> Iterator[Command]:
-        if command.run is not None or command.run_standalone is not None:
+        # A standalone subcommand of an ordinary verb, such as `mesh request`, would change this machine.
+        if command.run is not None or (command.run_standalone is not None and verb in PROCESSES):
             yield command
         for sub in command.commands:
             yield from inside(sub)

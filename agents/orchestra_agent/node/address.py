@@ -22,7 +22,6 @@ from orchestra.linux import netlink
 from orchestra.linux.rtnetlink import ADDRESS_CHANGES, ROUTE_CHANGES, is_about_virtual_ip
 from orchestra.objects.network.sites import MESH_PORT
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra_agent.node.data_dir import MESH_ADDRESS_FILE, MESH_FOLDER
 from orchestra_agent.node.uplink import OUTSIDE
 from orchestra_agent.node.uplink import describe as describe_uplink
 
@@ -112,8 +111,8 @@ class NodeAddress:
     `configured` is the address that the user has set; "" to use the source address towards the masters.
     `former` is the node's address before the agent restarted. `idle` means that no container from before that
     restart is still running. If an idle node finds no address at startup, it falls back to 127.0.0.1 after
-    20 s, so that its pods can run. `data_dir` is the agent's data directory, in which the use of a mesh
-    address is saved.
+    20 s, so that its pods can run. `mesh_file` is the file that has the node's mesh address while that is
+    its InternalIP.
     """
 
     def __init__(
@@ -123,9 +122,9 @@ class NodeAddress:
         former: str = "",
         *,
         idle: bool = True,
-        data_dir: Path | None = None,
+        mesh_file: Path | None = None,
     ) -> None:
-        self._mesh_file = data_dir / MESH_FOLDER / MESH_ADDRESS_FILE if data_dir is not None else None
+        self._mesh_file = mesh_file
         # The node's address in the mesh if that is its InternalIP, and otherwise "".
         self.mesh_address = ""
         if self._mesh_file is not None:

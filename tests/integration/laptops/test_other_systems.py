@@ -19,7 +19,8 @@ from tests.variants import exhaustive_except
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 on_each_system = pytest.mark.parametrize("system", SYSTEMS)
-# Windows lacks more of Linux than macOS does. fleet/test_disasters.py also logs in, pushes and backs up from macOS.
+# Windows lacks more of Linux than macOS does. fleet/test_disasters.py also logs in, pushes and backs up from
+# macOS.
 on_windows_by_default = pytest.mark.parametrize("system", exhaustive_except([WINDOWS], SYSTEMS))
 
 # Runs command lines, one after the other in one process, and prints the exit code after each.
@@ -33,7 +34,8 @@ ALL_HELP = """
 import importlib, pkgutil
 from orchestra.cli.main import VERBS, find_command, main
 for package in ("cli", "client", "hosts.fleet", "images.building", "images.distribution"):
-    for module in pkgutil.walk_packages(importlib.import_module(f"orchestra.{package}").__path__, f"orchestra.{package}."):
+    for module in pkgutil.walk_packages(importlib.import_module(f"orchestra.{package}").__path__,
+    f"orchestra.{package}."):
         # `install` and `uninstall` import these modules only once they run, which is on Linux.
         if not module.name.startswith("orchestra.cli.install."):
             importlib.import_module(module.name)
@@ -114,7 +116,7 @@ async def test_every_command_has_its_help_and_what_needs_linux_says_so(laptop, s
     refused = re.findall(
         rf"error: `orchestra (\w+).*` needs Linux, and this computer runs {name}: .*fleet up", said
     )
-    assert {*refused} == {"up", "down", "install", "uninstall", "master", "agent", "service"}
+    assert {*refused} == {"up", "down", "install", "uninstall", "master", "agent", "service", "mesh"}
     assert len(refused) == len(re.findall("^error: ", said, re.MULTILINE))
     assert "\r" not in said
 
