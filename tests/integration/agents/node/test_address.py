@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import subprocess
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import Awaitable, Callable
 
 import pytest
 
@@ -118,15 +118,11 @@ def test_is_assigned() -> None:
 
 
 async def test_loopback_is_kept_until_there_is_a_route(monkeypatch: pytest.MonkeyPatch) -> None:
-    @contextlib.asynccontextmanager
-    async def no_notifications() -> AsyncIterator[asyncio.Event]:
-        yield asyncio.Event()
-
     # One result for each poll. The first poll is that of `find`, and the second falls back to the loopback.
     sources = ["", "", "", "", "10.0.0.2"]
     monkeypatch.setattr(address_module, "source_address", lambda _: sources.pop(0) if sources else "")
     monkeypatch.setattr(address_module, "is_assigned", lambda address: address == LOOPBACK)
-    monkeypatch.setattr(address_module, "_address_changes", no_notifications)
+    monkeypatch.setattr(address_module, "_address_changes", contextlib.nullcontext)
     for name in ("_POLL_S", "_LOOPBACK_AFTER_S", "_BATCH_WAIT_S"):
         monkeypatch.setattr(address_module, name, 0)
     address = NodeAddress("", MASTERS)

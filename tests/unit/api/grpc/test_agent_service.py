@@ -12,6 +12,9 @@ from orchestra.store.kv.contract import StoreUnavailable
 
 
 class _Context:
+    def peer(self) -> str:
+        return ""
+
     def invocation_metadata(self) -> tuple[tuple[str, str], ...]:
         return ()
 
