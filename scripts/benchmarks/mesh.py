@@ -164,6 +164,8 @@ def _recovery() -> list[Figure]:
             plain = []
             recoveries = []
             for _ in range(_ADDRESS_CHANGES):
+                # The home's addresses repeat, and the office's NAT must not still be open for the next one.
+                cluster.network.restart_router("office")
                 wait_for_kinds(cluster, {(caller, "pi"): "nat"})
                 # The change falls anywhere between two probes.
                 time.sleep(5 + 5 * random.random())
