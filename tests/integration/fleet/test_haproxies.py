@@ -42,7 +42,7 @@ def mirror(tmp_path):
 
 
 def let_a_day_pass(cache):
-    for path in cache.glob("programs/*/*"):
+    for path in cache.glob(f"{HAPROXY.cache_kind}/*/*"):
         os.utime(path, (1, 1))
 
 

@@ -13,7 +13,7 @@ from orchestra.store.kv.contract import StoreUnavailable
 
 class _Context:
     def peer(self) -> str:
-        return ""
+        return "unix:agent"
 
     def invocation_metadata(self) -> tuple[tuple[str, str], ...]:
         return ()
