@@ -12,13 +12,20 @@ if TYPE_CHECKING:
     from orchestra.pb.storage_v1_pb2 import *
 else:
 
+    def _load() -> None:
+        from orchestra.pb import storage_v1_csi_pb2, storage_v1_pb2
+
+        for module in (storage_v1_csi_pb2, storage_v1_pb2):
+            globals().update({key: value for key, value in vars(module).items() if key[0] != "_"})
+
+    def __dir__() -> list[str]:
+        _load()
+        return list(globals())
+
     def __getattr__(name: str) -> Any:
         # Tools probe for names such as `__path__`, which must import nothing. `import *` asks for `__all__`.
         if name == "__all__" or not name.startswith("_"):
-            from orchestra.pb import storage_v1_csi_pb2, storage_v1_pb2
-
-            for module in (storage_v1_csi_pb2, storage_v1_pb2):
-                globals().update({key: value for key, value in vars(module).items() if key[0] != "_"})
+            _load()
         if name in globals():
             return globals()[name]
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
