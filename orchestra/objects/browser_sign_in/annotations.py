@@ -14,7 +14,7 @@ from orchestra.pb import routes_v1_pb2 as routes
 
 SIGN_IN: Final = "orchestra.dev/sign-in"
 SIGN_IN_TTL: Final = "orchestra.dev/sign-in-ttl"
-# The value of SIGN_IN that admits every user whom the cluster accepts from its provider.
+# The value of SIGN_IN that admits every user of the cluster's sign-in provider.
 ANY_USER: Final = "any"
 DEFAULT_TTL_SECONDS: Final = 12 * 3600
 # A ticket can be redeemed for five minutes. A session that is shorter could be over when it begins.

@@ -39,7 +39,7 @@ def granted_names(rules: Iterable[rbac.PolicyRule]) -> frozenset[str]:
 
 
 def simplified(grants: set[ServiceGrant]) -> frozenset[ServiceGrant]:
-    """Returns the grants without those that a grant of all Services, or of a whole namespace, includes."""
+    """Drops each grant that a grant of all Services, or of a whole namespace, already includes."""
     if ALL_SERVICES in grants:
         return frozenset((ALL_SERVICES,))
     return frozenset(

@@ -85,7 +85,7 @@ class PathFinder:
         return max(_INTERVAL_SECONDS, len(self.routes) / _PROBES_PER_SECOND)
 
     def set_plan(self, plan: MeshPlan, now: float) -> None:
-        """Replaces the peers, and keeps what is known about those that stay."""
+        """Replaces the peers, and keeps the state of each peer that remains."""
         self.plan = plan
         before = self.routes
         self.routes = {}

@@ -38,7 +38,7 @@ _GATEWAY_CHANGED: Final = "the VPN's gateway has just been changed: try again"
 
 
 class Owner(NamedTuple):
-    """The user to whom a client is about to be given."""
+    """The user who will own a new client."""
 
     name: str
     groups: tuple[str, ...]

@@ -165,7 +165,7 @@ class PathProber:
         return [any(sent.is_answered for sent in of_path) for of_path in zip(*rounds, strict=True)]
 
     async def ask(self, nodes: Iterable[str], kind: ProbeKind) -> set[str]:
-        """Probes some nodes, and returns the names of those that have replied within a second."""
+        """Probes some nodes, and returns the name of each node that has replied within a second."""
         paths = {path.node: path for path in self._paths.values()}
         sent = [(name, self.send(paths[name], kind)) for name in (*nodes,) * _REPEATS if name in paths]
         await self._wait_for_replies([probe for _, probe in sent])

@@ -129,7 +129,7 @@ class NodeObserved:
     is_cut_off: bool = False
     # For a lost node that is held: when the hold ends. Otherwise None.
     held_until_ns: int | None = None
-    # For a held node of whose site no node is connected: the site's name. Otherwise "".
+    # The site's name if the node is held and its whole site is disconnected. Otherwise "".
     cut_off_site: str = ""
 
 
