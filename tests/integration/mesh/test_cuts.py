@@ -25,6 +25,8 @@ SITE_OF = {"vm": "cloud", "pi1": "home", "pi2": "home"}
 CLIENT_AT = {"cloud": "vm", "home": "pi1"}
 # Longer than the node lease, after which a StatefulSet's pod would be stopped and its volume would fail over.
 SHORT_CUT_SECONDS = 45
+LONG_CUT_SECONDS = 600
+LONG_CUT_MARKS = [pytest.mark.exhaustive, pytest.mark.timeout(1200)]
 LOSSY_SECONDS = 180
 
 
@@ -139,8 +141,9 @@ def check_default_service(cluster: SitesCluster, ips: dict[str, str], node: str)
     [
         pytest.param(["vm"], SHORT_CUT_SECONDS, False, id="one master"),
         pytest.param(list(SITE_OF), 60, True, id="three masters", marks=pytest.mark.exhaustive),
+        pytest.param(["vm"], LONG_CUT_SECONDS, True, id="ten minutes, one master", marks=LONG_CUT_MARKS),
         pytest.param(
-            ["vm"], 600, True, id="ten minutes", marks=[pytest.mark.exhaustive, pytest.mark.timeout(1200)]
+            list(SITE_OF), LONG_CUT_SECONDS, True, id="ten minutes, three masters", marks=LONG_CUT_MARKS
         ),
     ],
 )
