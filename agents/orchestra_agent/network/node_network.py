@@ -39,7 +39,7 @@ from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.layout_setup import LayoutSetup
 from orchestra_agent.network.load_balancer.health_ports import HealthPorts
 from orchestra_agent.network.load_balancer.health_state import ServiceHealth
-from orchestra_agent.network.mesh.loader import MeshLoader
+from orchestra_agent.network.mesh.loader import MeshContext, MeshLoader
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.netfilter.shadowed_ports import ShadowedPortReporter
 from orchestra_agent.network.pod_network.links import PodLinks
@@ -132,9 +132,8 @@ class NodeNetwork:
         # Held while the layout changes, and by the background tasks that need it to stay the same.
         self._layout_lock = asyncio.Lock()
         # The WireGuard network between sites. It needs no pod network, because masters may depend on it.
-        self.mesh = MeshLoader(
-            settings, self._names, self.topology, address, self.firewall.accept, self._on_mesh_change
-        )
+        mesh_context = MeshContext(settings, self._names, self.topology, address, self._on_mesh_change)
+        self.mesh = MeshLoader(mesh_context, self.firewall.accept)
         # `PeerRoutes` writes the routes to other nodes. `NodeRoutes` keeps them current and checks the paths.
         peers = PeerRoutes(always_vxlan=self.label == VXLAN)
         self._routes = NodeRoutes(

@@ -13,6 +13,7 @@ from orchestra.pb import mesh_v1_pb2 as pb
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.addressing.topology import Topology
+from orchestra_agent.network.mesh.loader import MeshContext
 from orchestra_agent.network.mesh.node_mesh import NodeMesh
 from orchestra_agent.node.address import NodeAddress
 from orchestra_agent.settings import AgentSettings
@@ -57,7 +58,8 @@ def members(other_address: str = OTHER_SITE) -> pb.Mesh:
 
 def node_mesh(data_dir: Path, address: str) -> contextlib.closing[NodeMesh]:
     settings = AgentSettings("pi", [], data_dir)
-    return contextlib.closing(NodeMesh(settings, NAMES, Topology(), NodeAddress(address, []), lambda: None))
+    context = MeshContext(settings, NAMES, Topology(), NodeAddress(address, []), lambda: None)
+    return contextlib.closing(NodeMesh(context))
 
 
 def test_a_cancelled_update_keeps_the_routes_and_a_failed_write_of_keys_keeps_the_probes(tmp_path, address):

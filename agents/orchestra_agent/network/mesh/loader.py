@@ -6,7 +6,7 @@
 import asyncio
 import contextlib
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
@@ -29,25 +29,24 @@ log = get_logger("agent.mesh")
 AcceptInFirewall = Callable[[str, dict[str, list[str]]], None]
 
 
-class MeshLoader:
-    """The mesh of one node, if there is one. `on_change` is called when `error` or `uplink` has changed."""
+class MeshContext(NamedTuple):
+    """The parts of the agent that the mesh works with."""
 
-    def __init__(
-        self,
-        settings: AgentSettings,
-        names: KernelNames,
-        topology: Topology,
-        address: NodeAddress,
-        accept_in_firewall: AcceptInFirewall,
-        on_change: Callable[[], None],
-    ) -> None:
-        self._settings = settings
-        self._names = names
-        self._topology = topology
-        self._address = address
+    settings: AgentSettings
+    names: KernelNames
+    topology: Topology
+    address: NodeAddress
+    # Is called when the mesh's error or the node's public keys have changed.
+    on_change: Callable[[], None]
+
+
+class MeshLoader:
+    """The mesh of one node, if there is one."""
+
+    def __init__(self, context: MeshContext, accept_in_firewall: AcceptInFirewall) -> None:
+        self._context = context
         self._accept_in_firewall = accept_in_firewall
-        self._on_change = on_change
-        self._invitation = settings.data_dir / MESH_FOLDER / MESH_INVITATION_FILE
+        self._invitation = context.settings.data_dir / MESH_FOLDER / MESH_INVITATION_FILE
         self._mesh: NodeMesh | None = None
         self._loaded = asyncio.Event()
 
@@ -60,19 +59,20 @@ class MeshLoader:
 
     def encrypted_nodes(self) -> set[str]:
         """Returns the names of the nodes whose pods this node may reach only through the mesh."""
+        topology = self._context.topology
         on_mesh_address = self._mesh.nodes_on_mesh_address if self._mesh is not None else ()
-        encrypted = self._topology.encrypted_nodes(self._settings.name, on_mesh_address)
-        if not self._address.is_on_loopback:
+        encrypted = topology.encrypted_nodes(self._context.settings.name, on_mesh_address)
+        if not self._context.address.is_on_loopback:
             return encrypted
         # Nodes on loopback share one machine, so their packets cross no network. But a node is also on
         # loopback while its machine has no address yet, and must not route to other machines in plaintext.
-        addresses = {node.name: parse_ip(node.address) for node in self._topology.nodes.values()}
+        addresses = {node.name: parse_ip(node.address) for node in topology.nodes.values()}
         return encrypted - {name for name, ip in addresses.items() if ip is None or ip.is_loopback}
 
     def uplink(self) -> wire.Uplink:
         """Returns what the node reports about its connection."""
-        uplink = wire.Uplink(public_address=self._settings.public_address)
-        uplink.MergeFrom(self._address.uplink)
+        uplink = wire.Uplink(public_address=self._context.settings.public_address)
+        uplink.MergeFrom(self._context.address.uplink)
         uplink.mesh_keys = self._mesh.public_keys if self._mesh is not None else b""
         return uplink
 
@@ -83,11 +83,11 @@ class MeshLoader:
     async def open(self) -> None:
         """Reads the node's invitation, which is newer than its saved topology. Call it before `configure`."""
         with contextlib.suppress(FileNotFoundError):
-            self._topology.mesh = await in_thread(self._invitation.read_bytes)
-        if not self._topology.mesh and self._invitation.parent.exists() and is_host_root():
+            self._context.topology.mesh = await in_thread(self._invitation.read_bytes)
+        if not self._context.topology.mesh and self._invitation.parent.exists() and is_host_root():
             # The mesh may have ended just before the previous agent process did.
-            await self._address.use_mesh_address("")
-            await in_thread(devices.remove_mesh, self._names)
+            await self._context.address.use_mesh_address("")
+            await in_thread(devices.remove_mesh, self._context.names)
 
     def forget_invitation(self) -> None:
         """Deletes the invitation, because a master has sent the topology."""
@@ -95,8 +95,8 @@ class MeshLoader:
 
     async def configure(self) -> None:
         """Brings the mesh in line with the topology and the machine's address."""
-        encoded = self._topology.mesh
-        if self._mesh is None and (not encoded or not is_host_root() or self._address.is_on_loopback):
+        encoded = self._context.topology.mesh
+        if self._mesh is None and (not encoded or not is_host_root() or self._context.address.is_on_loopback):
             return
         from google.protobuf.message import DecodeError
 
@@ -110,9 +110,9 @@ class MeshLoader:
             log.warning("the list of the mesh's members is damaged: waiting for a master's", why=error)
             return
         if self._mesh is None:
-            self._mesh = NodeMesh(self._settings, self._names, self._topology, self._address, self._on_change)
+            self._mesh = NodeMesh(self._context)
             self._loaded.set()
-        self._accept_in_firewall("mesh", firewall_matches(self._names) if encoded else {})
+        self._accept_in_firewall("mesh", firewall_matches(self._context.names) if encoded else {})
         await self._mesh.configure(mesh)
 
     async def run(self) -> None:

@@ -10,9 +10,8 @@ import contextlib
 import math
 import random
 import time
-from collections.abc import Callable
 from ipaddress import IPv4Address, IPv4Network, ip_interface
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
@@ -23,16 +22,16 @@ from orchestra.linux.wireguard import OVERHEAD_BYTES, peer_changes
 from orchestra.objects.network.sites import MESH_PORT
 from orchestra.pb import mesh_v1_pb2 as pb
 from orchestra_agent.network import devices
-from orchestra_agent.network.addressing.layout import KernelNames
-from orchestra_agent.network.addressing.topology import Topology
 from orchestra_agent.network.mesh import guard, keys, routes
 from orchestra_agent.network.mesh.device import WireGuardDevice
 from orchestra_agent.network.mesh.members import MeshPlan, nodes_on_mesh_address, plan_mesh
 from orchestra_agent.network.mesh.paths import PathFinder
 from orchestra_agent.network.mesh.probe_socket import ProbeSocket
 from orchestra_agent.network.netfilter import nftables
-from orchestra_agent.node.address import NodeAddress, is_assigned
-from orchestra_agent.settings import AgentSettings
+from orchestra_agent.node.address import is_assigned
+
+if TYPE_CHECKING:
+    from orchestra_agent.network.mesh.loader import MeshContext
 
 log = get_logger("agent.mesh")
 
@@ -60,23 +59,12 @@ class _RangeInUse(OSError):
 class NodeMesh:
     """The mesh on one node. Call `configure` after each change, and `run` in the background.
 
-    `on_change` is called when `error` or `public_keys` has changed.
+    It calls the context's `on_change` when `error` or `public_keys` has changed.
     """
 
-    def __init__(
-        self,
-        settings: AgentSettings,
-        names: KernelNames,
-        topology: Topology,
-        address: NodeAddress,
-        on_change: Callable[[], None],
-    ) -> None:
-        self._settings = settings
-        self._names = names
-        self._topology = topology
-        self._address = address
-        self._on_change = on_change
-        self._device = WireGuardDevice(names.mesh_device, MESH_PORT)
+    def __init__(self, context: "MeshContext") -> None:
+        self._context = context
+        self._device = WireGuardDevice(context.names.mesh_device, MESH_PORT)
         # The masters' latest message.
         self._mesh = pb.Mesh()
         # None until they have been loaded.
@@ -122,10 +110,10 @@ class NodeMesh:
                 if self._device.is_in_kernel
                 else pb.NodeState.IMPLEMENTATION_USERSPACE
             )
-        state.paths.extend(describe_paths(self._finder, bool(self._settings.public_address)))
+        state.paths.extend(describe_paths(self._finder, bool(self._context.settings.public_address)))
         if self.error:
             for path in state.paths:
-                path.problem = f"{self._settings.name} has no WireGuard device: {self.error}"
+                path.problem = f"{self._context.settings.name} has no WireGuard device: {self.error}"
         return state.SerializeToString()
 
     async def configure(self, mesh: pb.Mesh) -> None:
@@ -177,9 +165,10 @@ class NodeMesh:
     async def _sync(self) -> None:
         """Brings everything to the desired state. The caller holds `_lock`."""
         before = (self.error, self.public_keys)
+        context = self._context
         try:
-            interface = ip_interface(self._address.uplink.interface or self._address.local)
-            plan = plan_mesh(self._mesh, self._settings.name, self._topology, interface)
+            interface = ip_interface(context.address.uplink.interface or context.address.local)
+            plan = plan_mesh(self._mesh, context.settings.name, context.topology, interface)
             if plan is None:
                 await self._leave()
             else:
@@ -192,13 +181,13 @@ class NodeMesh:
             log.warning("cannot set up WireGuard: traffic that needs encryption is dropped", why=self.error)
             self._repair_needed.set()
         if (self.error, self.public_keys) != before:
-            self._on_change()
+            self._context.on_change()
 
     async def _leave(self) -> None:
-        if self._finder is not None or self._address.mesh_address:
+        if self._finder is not None or self._context.address.mesh_address:
             self.close()
-            await self._address.use_mesh_address("")
-            await in_thread(devices.remove_mesh, self._names)
+            await self._context.address.use_mesh_address("")
+            await in_thread(devices.remove_mesh, self._context.names)
             self._finder = None
             self._guard_commands = []
 
@@ -213,7 +202,7 @@ class NodeMesh:
         finder = self._finder
         try:
             if self._keys is None:
-                self._keys = await in_thread(keys.load_or_create, self._settings.data_dir)
+                self._keys = await in_thread(keys.load_or_create, self._context.settings.data_dir)
             link = await in_thread(self._ensure_device, plan, self._keys.current.private)
         except _RangeInUse:
             # Dropping the whole range would cut the machine off from that network, and any masters in it.
@@ -230,7 +219,7 @@ class NodeMesh:
             self._socket_binding = (link, plan.probe_address)
             finder.adopt(await in_thread(self._device.read))
         await self._apply_paths(finder)
-        await self._address.use_mesh_address(str(plan.address) if plan.uses_mesh_address else "")
+        await self._context.address.use_mesh_address(str(plan.address) if plan.uses_mesh_address else "")
 
     def _ensure_device(self, plan: MeshPlan, private_key: bytes) -> int:
         """Creates or repairs the device, and returns its ifindex. Blocks. Raises: OSError."""
@@ -259,21 +248,22 @@ class NodeMesh:
 
     def _write_routes(self, plan: MeshPlan, link: int) -> None:
         """Writes the nftables table and the routes. Blocks. Raises: OSError."""
+        names = self._context.names
         if not is_assigned(str(plan.local_address)):
             # A route cannot have a source address that the machine lacks.
             plan = plan._replace(local_address=plan.address)
         try:
             # The kernel rejects IPv6 routes if IPv6 is turned off.
-            routes.sync_routes(self._names, plan if is_assigned("::1") else plan.without_ipv6(), link)
+            routes.sync_routes(names, plan if is_assigned("::1") else plan.without_ipv6(), link)
         finally:
             # If a route is missing, only the table keeps its packets from leaving in plaintext.
-            commands = guard.guard_commands(self._names, plan)
+            commands = guard.guard_commands(names, plan)
             if commands != self._guard_commands or not self._has_guard():
                 nftables.commit(commands)
                 self._guard_commands = commands
 
     def _has_guard(self) -> bool:
-        return nftables.has_rules(0, self._names.mesh_table, guard.CHAIN)
+        return nftables.has_rules(0, self._context.names.mesh_table, guard.CHAIN)
 
     # -- paths and keys ----------------------------------------------------------------------------
 
@@ -322,7 +312,7 @@ class NodeMesh:
                 self._keys_failed_at = now
                 # If the new keys are saved already, the repair gives them to the device.
                 self._repair_needed.set()
-                self._on_change()
+                self._context.on_change()
         await self._apply_paths(finder)
         # Sending comes last, so that the time of the other work does not count as latency.
         for receiver, probe in finder.due_probes(asyncio.get_running_loop().time()):
@@ -339,11 +329,11 @@ class NodeMesh:
     async def _rotate_if_due(self, finder: PathFinder, probes: ProbeSocket) -> None:
         assert self._keys is not None, "there is no socket without keys"
         now = asyncio.get_running_loop().time()
-        data_dir = self._settings.data_dir
+        data_dir = self._context.settings.data_dir
         generation = self._mesh.key_generation
         if self._keys.generation is None:
             self._keys = await in_thread(keys.save, data_dir, self._keys._replace(generation=generation))
-        own = next(member for member in self._mesh.members if member.name == self._settings.name)
+        own = next(member for member in self._mesh.members if member.name == self._context.settings.name)
         if own.keys.next != self._keys.next.public:
             self._keys_published_at = None
             return
@@ -363,4 +353,4 @@ class NodeMesh:
         # The probes make WireGuard start the handshakes with the new key.
         finder.probe_all(asyncio.get_running_loop().time())
         log.info("rotated the node's WireGuard key")
-        self._on_change()
+        self._context.on_change()

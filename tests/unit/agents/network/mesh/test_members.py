@@ -2,6 +2,7 @@
 
 import random
 from ipaddress import ip_address, ip_interface, ip_network
+from pathlib import Path
 
 import pytest
 
@@ -11,7 +12,7 @@ from orchestra.pb import mesh_v1_pb2 as pb
 from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.addressing.topology import Topology
 from orchestra_agent.network.mesh import keys
-from orchestra_agent.network.mesh.loader import MeshLoader
+from orchestra_agent.network.mesh.loader import MeshContext, MeshLoader
 from orchestra_agent.network.mesh.members import MeshPlan, plan_mesh
 from orchestra_agent.network.mesh.paths import PathFinder
 from orchestra_agent.node.address import NodeAddress
@@ -43,6 +44,11 @@ def plan_of(*others: tuple[str, str, str], encryption=SITES, revoked: str = "") 
             member.local_address = address
             member.keys.CopyFrom(pb.Keys(current=CURRENT, next=NEXT))
     return plan_mesh(mesh, "pi", topology_of(machines, encryption), ip_interface("192.168.1.10/24"))
+
+
+def loader_of(data_dir: Path, topology: Topology) -> MeshLoader:
+    settings = AgentSettings("pi", [], data_dir)
+    return MeshLoader(MeshContext(settings, KernelNames(1), topology, NodeAddress("", []), print), print)
 
 
 def routed(plan: MeshPlan) -> list[set[str]]:
@@ -86,9 +92,7 @@ def test_a_private_address_at_another_site_is_tried_if_no_other_endpoint_is_know
 @pytest.mark.parametrize(("address", "encrypted"), [("127.0.0.2", set()), ("192.168.1.11", {"pi2"})])
 def test_a_node_on_loopback_routes_in_plaintext_only_within_its_machine(tmp_path, address, encrypted):
     topology = topology_of([("pi", "home", "127.0.0.1"), ("pi2", "home", address)], ALL)
-    settings = AgentSettings("pi", [], tmp_path)
-    loader = MeshLoader(settings, KernelNames(1), topology, NodeAddress("", []), print, print)
-    assert loader.encrypted_nodes() == encrypted
+    assert loader_of(tmp_path, topology).encrypted_nodes() == encrypted
 
 
 @pytest.mark.parametrize(("key", "is_awaited"), [(NEXT, True), (b"x" * 32, False)])
