@@ -4,7 +4,6 @@
 """
 
 import asyncio
-import contextlib
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -82,12 +81,25 @@ class MeshLoader:
 
     async def open(self) -> None:
         """Reads the node's invitation, which is newer than its saved topology. Call it before `configure`."""
-        with contextlib.suppress(FileNotFoundError):
-            self._context.topology.mesh = await in_thread(self._invitation.read_bytes)
-        if not self._context.topology.mesh and self._invitation.parent.exists() and is_host_root():
+        topology = self._context.topology
+        try:
+            topology.mesh = await in_thread(self._read_invitation)
+        except FileNotFoundError:
+            pass
+        except (OSError, ValueError) as error:
+            log.warning("ignoring the invitation to the mesh", path=self._invitation, why=error)
+        if not topology.mesh and self._invitation.parent.exists() and is_host_root():
             # The mesh may have ended just before the previous agent process did.
             await self._context.address.use_mesh_address("")
             await in_thread(devices.remove_mesh, self._context.names)
+
+    def _read_invitation(self) -> bytes:
+        """Returns the invitation. Blocks. Raises: OSError, or ValueError if this node cannot use it."""
+        encoded = self._invitation.read_bytes()
+        from orchestra_agent.network.mesh.members import check_invitation
+
+        check_invitation(encoded, self._context.settings.name)
+        return encoded
 
     def forget_invitation(self) -> None:
         """Deletes the invitation, because a master has sent the topology."""

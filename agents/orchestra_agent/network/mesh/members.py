@@ -10,6 +10,8 @@ from collections.abc import Collection, Iterator, Sequence
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Interface, ip_network
 from typing import Final, NamedTuple
 
+from google.protobuf.message import DecodeError
+
 from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.linux.wireguard import KEY_BYTES, Endpoint
 from orchestra.objects.network.sites import MESH_PORT, is_private
@@ -162,6 +164,19 @@ def plan_mesh(mesh: pb.Mesh, name: str, topology: Topology, interface: Interface
         encrypted_cidrs=frozenset(each for other in encrypted for each in pod_cidrs.get(other, ())),
         closed_cidrs=frozenset(cluster_cidrs if encrypts_all else ()),
     )
+
+
+def check_invitation(encoded: bytes, name: str) -> None:
+    """Raises ValueError unless `encoded` is a list of members with which the node `name` can join."""
+    try:
+        mesh = pb.Mesh.FromString(encoded)
+    except DecodeError:
+        raise ValueError("it is damaged") from None
+    if not any(member.name == name for member in mesh.members):
+        raise ValueError(f'it does not list the node "{name}"')
+    cidr = IPv4Network(mesh.cidr)
+    for member in mesh.members:
+        _mesh_address(member, cidr)
 
 
 def _mesh_address(member: pb.Member, cidr: IPv4Network) -> IPv4Address:

@@ -11,11 +11,12 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import mesh_v1_pb2 as pb
 from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.addressing.topology import Topology
-from orchestra_agent.network.mesh import keys
+from orchestra_agent.network.mesh import files, keys
 from orchestra_agent.network.mesh.loader import MeshContext, MeshLoader
 from orchestra_agent.network.mesh.members import MeshPlan, plan_mesh
 from orchestra_agent.network.mesh.paths import PathFinder
 from orchestra_agent.node.address import NodeAddress
+from orchestra_agent.node.data_dir import MESH_INVITATION_FILE
 from orchestra_agent.settings import AgentSettings
 
 SITES = wire.ClusterNetwork.ENCRYPTION_SITES
@@ -93,6 +94,29 @@ def test_a_private_address_at_another_site_is_tried_if_no_other_endpoint_is_know
 def test_a_node_on_loopback_routes_in_plaintext_only_within_its_machine(tmp_path, address, encrypted):
     topology = topology_of([("pi", "home", "127.0.0.1"), ("pi2", "home", address)], ALL)
     assert loader_of(tmp_path, topology).encrypted_nodes() == encrypted
+
+
+def invitation(name: str = "pi", cidr: str = "10.95.0.0/16") -> bytes:
+    return pb.Mesh(cidr=cidr, members=[pb.Member(name=name, address="10.95.0.2")]).SerializeToString()
+
+
+@pytest.mark.parametrize(
+    ("content", "is_used"),
+    [
+        pytest.param(invitation(), True, id="intact"),
+        pytest.param(b"", False, id="empty"),
+        pytest.param(invitation()[:-3], False, id="truncated"),
+        pytest.param(invitation(name="other"), False, id="for another node"),
+        pytest.param(invitation(cidr="10.0.0.0/16"), False, id="an address outside the range"),
+    ],
+)
+async def test_only_a_usable_invitation_replaces_the_saved_members(tmp_path, caplog, content, is_used):
+    topology = Topology()
+    topology.mesh = saved = invitation(cidr="10.95.0.0/20")
+    files.write(tmp_path, MESH_INVITATION_FILE, content)
+    await loader_of(tmp_path, topology).open()
+    assert topology.mesh == (content if is_used else saved)
+    assert ("ignoring the invitation" not in caplog.text) == is_used
 
 
 @pytest.mark.parametrize(("key", "is_awaited"), [(NEXT, True), (b"x" * 32, False)])
