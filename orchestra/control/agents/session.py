@@ -106,6 +106,8 @@ class AgentSession:
         self.origin: RequestOrigin | None = None
         # The addresses of the agent's connection, also if another master relays it.
         self.arrival = Arrival()
+        # Whether the agent runs on this master's machine.
+        self.is_on_leader = False
         # Whether the agent has authenticated with its node's certificate.
         self.has_certificate = False
         # How the node's machine is connected. It is None for an agent that cannot join a mesh.

@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.rpc.arrival import Arrival
@@ -50,6 +51,14 @@ async def _no_endpoints() -> Sequence[tuple[str, int]]:
     return ()
 
 
+def _read_boot_id() -> str:
+    """Returns the ID of this machine's current boot, or "" if a sandbox hides it."""
+    try:
+        return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+    except OSError:
+        return ""
+
+
 class SiteAssigner:
     """The sites of all nodes. Like the hub, it exists for one term of a master's leadership."""
 
@@ -66,6 +75,8 @@ class SiteAssigner:
         # addresses for replication. The control plane replaces them.
         self.api_endpoints: Callable[[], Awaitable[Sequence[tuple[str, int]]]] = _no_endpoints
         self.peer_addresses: Callable[[], dict[str, Sequence[str]]] = dict
+        # An agent that reports the same boot ID runs on this master's machine.
+        self.boot_id = _read_boot_id()
         # None until the cluster needs a mesh.
         self.mesh: MeshManager | None = None
         self._is_loaded = False
@@ -201,6 +212,7 @@ class SiteAssigner:
         if not has_uplink and not is_real:
             # Wherever its process runs, it must not become a site. So it counts as on the master's machine.
             session.arrival = session.arrival._replace(source="127.0.0.1")
+        session.is_on_leader = bool(self.boot_id) and register.node_info.bootID == self.boot_id
         label = register.labels.get(sites.SITE_LABEL, "")
         location = self._locate(session, register.uplink, await self.masters())
         node = self.nodes.get("", name)
@@ -249,7 +261,8 @@ class SiteAssigner:
         name = session.node
         mesh = self.mesh
         arrival = session.arrival
-        seen = placement.observe(uplink, arrival, masters, None if mesh is None else mesh.cidr)
+        mesh_cidr = None if mesh is None else mesh.cidr
+        seen = placement.observe(uplink, arrival, masters, mesh_cidr, is_on_leader=session.is_on_leader)
         node = self.nodes.get("", name)
         before = Location() if node is None else placement.location_of(node)
         if not before.site and mesh is not None:

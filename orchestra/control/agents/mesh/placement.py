@@ -111,11 +111,17 @@ def site_of(node: core.Node) -> str:
 
 
 def observe(
-    uplink: agent.Uplink, arrival: Arrival, masters: Collection[str], mesh: IpNetwork | None
+    uplink: agent.Uplink,
+    arrival: Arrival,
+    masters: Collection[str],
+    mesh: IpNetwork | None,
+    *,
+    is_on_leader: bool = False,
 ) -> Location:
     """Returns the evidence from an agent's message and its connection.
 
     `masters` are the IP addresses that the masters advertise, and `mesh` is the range of the mesh addresses.
+    `is_on_leader` says that the agent is known to run on the machine of the leading master.
     """
     seen = Location(
         interface=_valid_interface(uplink.interface),
@@ -132,31 +138,39 @@ def observe(
         seen = seen._replace(interface="")
     if mesh is not None and source in mesh:
         return seen
+    is_local = source == destination or source.is_loopback
     if not is_private(source):
         seen = seen._replace(public=str(source))
-        if arrival.source in masters and source != destination:
+    if (
+        (is_local or arrival.source in masters)
+        and not is_on_leader
+        and _may_be_proxied(seen, arrival, masters)
+    ):
+        # Another source may still be the machine's own public address, behind the same NAT as a master.
+        return seen._replace(public="") if is_local else seen
+    if not is_local:
+        if seen.public and arrival.source in masters:
             return seen._replace(masters=arrival.source)
-    if source == destination or source.is_loopback:
-        if _is_proxied(seen, arrival, masters):
-            # The source is the proxy's address, and not the machine's.
-            return seen._replace(public="")
-    elif not _is_private_path(seen, source, destination or source):
-        return seen
+        if not _is_private_path(seen, source, destination or source):
+            return seen
     return seen._replace(masters=_masters_network(arrival, masters))
 
 
-def _is_proxied(seen: Location, arrival: Arrival, masters: Collection[str]) -> bool:
-    """Whether a connection from the master's own machine belongs to a machine elsewhere on the internet.
+def _may_be_proxied(seen: Location, arrival: Arrival, masters: Collection[str]) -> bool:
+    """Whether a connection from a master's machine may belong to a machine anywhere else.
 
-    A reverse proxy or an SSH tunnel has that effect. It is noticed only if the agent has a public IPv4
-    address, because any private address may also be one of the master's machine.
+    A reverse proxy or an SSH tunnel has that effect, so the connection says nothing about the machine's site.
+    The nodes of one LAN behind such a proxy still get one site, because they have the same subnet and router.
     """
     address = seen.address
-    if address is None or address.version != 4 or is_private(address):
+    network = seen.network
+    if address is None or network is None or address.is_loopback:
         return False
-    # A master that listens only on the loopback interface serves the agents on its own machine.
-    has_remote_agents = any(not ip.is_loopback for ip in map(_ip, masters) if ip is not None)
-    return has_remote_agents and str(address) not in (*masters, arrival.destination)
+    of_masters = [ip for ip in map(_ip, (*masters, arrival.source, arrival.destination)) if ip is not None]
+    if address in of_masters:
+        return False
+    # Without a router, only a master's address in the subnet shows that several machines share a LAN.
+    return bool(seen.router) or not any(is_private(ip) and ip in network for ip in of_masters)
 
 
 def _is_private_path(seen: Location, source: Ip, destination: Ip) -> bool:

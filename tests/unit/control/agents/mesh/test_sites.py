@@ -41,7 +41,22 @@ LAYOUTS = {
         [(f"{VM}/24", "hoster", "127.0.0.1")],
     ]),
     "reverse proxy on a public master": (VM, "", [[(f"{VM}/24", "hoster", "")], [("192.0.2.9/24", "other", VM)]]),
-    "master on loopback": ("127.0.0.1", "", [[(f"{VM}/24", "hoster", "127.0.0.1"), ("127.0.0.1/32", "", "")]]),
+    "home behind a reverse proxy on a public master": (VM, "", [
+        [(f"{VM}/24", "hoster", "")], [("192.168.1.3/24", "home", "127.0.0.1"), ("192.168.1.4/24", "home", VM)],
+    ]),
+    "proxy that dials the public address of a master behind NAT": (VM, "10.0.0.4", [
+        [("10.0.0.4/24", "cloud", VM)], [("192.168.1.3/24", "home", VM)],
+    ]),
+    "tunnels from the master's own range and from another": (LAN_MASTER, "", [
+        [("192.168.1.3/24", "home", "")], [("192.168.1.4/24", "friend", LAN_MASTER)],
+        [("10.1.1.5/24", "", "127.0.0.1")],
+    ]),
+    "lan behind a load balancer on the master": (LAN_MASTER, "", [
+        [("192.168.1.2/24", "home", ""), ("192.168.1.3/24", "home", LAN_MASTER), ("192.168.1.4/24", "home", "::1")],
+    ]),
+    "lan without a router behind such a load balancer": (LAN_MASTER, "", [
+        [("192.168.1.3/24", "", LAN_MASTER), ("192.168.1.4/24", "", "127.0.0.1")],
+    ]),
     "ipv6 lan": ("2001:db8::2", "", [[("2001:db8::2/64", "", ""), ("2001:db8::3/64", "", "")]]),
 }  # fmt: skip
 
@@ -61,6 +76,17 @@ async def test_the_sites_are_right_in_every_order_of_registration(layout):
             pairs = {(name[:2], site) for name, site in labels.items()}
             assert len(pairs) == len(set(labels.values())) == len(groups), (order, labels)
             assert (cluster.hub.sites.mesh is not None) == (len(groups) > 1)
+
+
+@pytest.mark.parametrize("master", ["127.0.0.1", LAN_MASTER])
+async def test_the_boot_id_tells_the_masters_own_machine_from_one_behind_a_proxy(master):
+    async with cluster_of_sites(master) as cluster:
+        # The boot ID of a `Machine` is its name.
+        cluster.hub.sites.boot_id = "own"
+        await cluster.join("loopback", "127.0.0.1/32")
+        await cluster.join("own", "10.8.0.2/24", "vpn", source="127.0.0.1")
+        await cluster.join("remote", "10.9.0.2/24", "office", source="127.0.0.1")
+        assert await cluster.labels() == {"loopback": "default", "own": "default", "remote": "remote"}
 
 
 async def test_machines_that_register_together_share_a_site_from_their_first_route():
