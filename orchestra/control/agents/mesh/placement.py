@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from orchestra.aio.rpc.arrival import Arrival
 from orchestra.linux.ip import Ip, IpNetwork
+from orchestra.objects.names import label_value
 from orchestra.objects.network.sites import SITE_LABEL, UPLINK_ANNOTATION, is_private, parse_endpoint
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
@@ -52,6 +53,8 @@ class Location(NamedTuple):
         pairs = (word[:128].partition("=") for word in text.split()[:16])
         found = cls(**{name: value for name, _, value in pairs if name in cls._fields})
         return found._replace(
+            # The masters copy the site into the Node's label. `label_value` returns an error message or None.
+            site="" if label_value(found.site) else found.site,
             interface=_valid_interface(found.interface),
             public=str(_ip(found.public) or ""),
             endpoint=valid_endpoint(found.endpoint),

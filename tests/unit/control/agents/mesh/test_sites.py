@@ -242,3 +242,15 @@ async def test_invalid_evidence_does_not_disturb_the_others(text):
         await cluster.join("pi3", "192.168.1.13/24", "home", source=HOME)
         assert {name: each.site for name, each in vm.members.items()} == await cluster.labels()
         assert not (await cluster.status()).findings
+
+
+async def test_a_node_with_an_invalid_site_in_its_annotation_does_not_block_the_mesh():
+    def edit(node):
+        node.metadata.annotations[UPLINK_ANNOTATION] = "site=no/label"
+        del node.metadata.labels[SITE_LABEL]
+
+    async with cluster_of_sites() as cluster:
+        vm, _, _ = await cluster.vm_and_pis()
+        await cluster.objects.mutate(NODE, "", "pi2", edit)
+        await cluster.join("pi3", "192.168.1.13/24", "home", source=HOME)
+        assert "pi3" in vm.members
