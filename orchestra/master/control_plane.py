@@ -27,6 +27,7 @@ from orchestra.api.grpc.members import Members
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
 from orchestra.base.log import get_logger
+from orchestra.control.agents.health.lease_duration import LeaseDuration
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.agents.restore_detection import last_restore_ns
 from orchestra.control.controllers.auth.certificates import Authority
@@ -37,7 +38,7 @@ from orchestra.control.controllers.network.kubernetes_service import ApiEndpoint
 from orchestra.control.edge.loader import EdgeLoader, no_sign_in_provider
 from orchestra.control.scheduling.scheduler import Scheduler
 from orchestra.master.leader_handover import transfer_when_unreachable
-from orchestra.objects.kinds import EVENT, POD, SERVICE_CIDR, ApiObject
+from orchestra.objects.kinds import EVENT, NODE, POD, SERVICE_CIDR, ApiObject
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.store.change_detection import NO_PART
 from orchestra.store.events import EventRecorder, Recorder
@@ -136,6 +137,9 @@ class ControlPlane:
             large_nodes=settings.large_nodes,
             sites=self.controllers.context.sites,
         )
+        self._lease_duration = LeaseDuration(
+            self.objects, self.informers.of(NODE), self.liveness, settings.node_lease_ms
+        )
         # The hub sends changes of Services and the like to all agents in batches, called rounds. It slows
         # them down during a "burst", which is a time in which the controllers create many pods at once.
         self.hub.rounds.is_burst = self.controllers.context.bursts.is_active
@@ -194,10 +198,6 @@ class ControlPlane:
         await self.informers.of(POD).catch_up(self.objects.store.revision)
         self.objects.guarded_store.guards = tuple(term.guards)
         revision = await self._retry(self.objects.newest_revision, "the newest revision")
-        # The leader grants each node a lease (not a Lease object), during which it does not replace the
-        # node's StatefulSet pods. This leader must honor the leases that earlier leaders have granted, so it
-        # reads from the store how long those may last.
-        await self._retry(self.hub.lease_extension.load, "the duration of node leases")
         for informer in self.informers:
             if informer.kind.is_built_in:
                 await informer.catch_up(revision)
@@ -205,6 +205,11 @@ class ControlPlane:
                 # The CustomResourceDefinition may be deleted meanwhile, so this wait has a deadline.
                 with contextlib.suppress(DeadlineExceeded):
                     await informer.wait_revision(revision)
+        # The leader grants each node a lease (not a Lease object), during which it does not replace the
+        # node's StatefulSet pods. This leader must honor the leases that earlier leaders have granted, so it
+        # reads from the store how long those may last.
+        await self._retry(self._lease_duration.load, "the duration of node leases")
+        await self._retry(self.hub.lease_extension.load, "the extension of node leases")
 
     async def run(self, supervisor: Supervisor, agents: AgentsEndpoint, cluster: str = "") -> None:
         """Starts the workers after catch_up(), and runs until cancelled. The caller stops the supervisor.
@@ -213,6 +218,9 @@ class ControlPlane:
         """
         supervisor.start("namespaces", self._ensure_namespaces)
         supervisor.forget("namespaces")
+        if self.liveness.former_lease_ms:
+            supervisor.start("lease-duration", self._lease_duration.run)
+            supervisor.forget("lease-duration")
         supervisor.start("events", self.recorder.run)
         self.controllers.start(supervisor)
         self.scheduler.start(supervisor)

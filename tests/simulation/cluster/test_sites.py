@@ -2,6 +2,7 @@
 
 import gc
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
 
 import pytest
 
@@ -216,6 +217,24 @@ def test_an_administrator_ends_the_wait_for_a_dead_site(declaration: str) -> Non
         else:
             await world.user.delete(NODE, "", name)
         await world.until(has_moved(world, "db", name), 2.0 if declaration == "taint" else 35.0)
+
+    play(story)
+
+
+@pytest.mark.parametrize("witness_returns", [True, False], ids=["witness", "timeout"])
+@pytest.mark.exhaustive
+def test_lowering_the_lease_during_a_cut_runs_no_pod_twice(witness_returns: bool) -> None:
+    async def story(world: World, sites: Sites) -> None:
+        await deploy(world, "db", "home", single=True)
+        name = pods(world, "db")[0].spec.nodeName
+        sites.cut("home")
+        world.masters.controller_settings = replace(SETTINGS, node_lease_ms=3000)
+        await world.end_master(kill=True)
+        await world.start_master()
+        if witness_returns:
+            await world.sleep(15.0)
+            world.network.join("n2" if name == "n3" else "n3")
+        await world.until(has_moved(world, "db", name), CUT_TIMEOUT + 60.0, 0.5)
 
     play(story)
 

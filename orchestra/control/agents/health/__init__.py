@@ -6,8 +6,9 @@ If the deadline passes, the agent kills each pod that must not run at the same t
 as a StatefulSet's pod. The replacements can then safely start on other nodes.
 
 `leases` renews the leases. `lease_extension` makes them last longer in a large cluster, where agents need
-more time to reconnect after a master fails. `crash_detection` distinguishes a crashed agent, whose pods still
-run, from a lost machine. `master_reachability` records which masters the nodes cannot reach.
+more time to reconnect after a master fails. `lease_duration` honors the longer leases of earlier leaders.
+`crash_detection` distinguishes a crashed agent, whose pods still run, from a lost machine.
+`master_reachability` records which masters the nodes cannot reach.
 
 What happens to a lost node is decided in `control/controllers/node`.
 """

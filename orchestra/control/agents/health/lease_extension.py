@@ -69,10 +69,10 @@ class LeaseExtension:
 
     def _record_grant(self, extension_ms: int) -> None:
         """Records that a lease with this extension may begin now."""
-        lease_ns = (self._lease_ms + extension_ms) * NS_PER_MS
+        liveness = self._liveness
+        lease_ns = (max(self._lease_ms, liveness.former_lease_ms) + extension_ms) * NS_PER_MS
         # `safe_after_ns` adds a margin to the duration, for clock drift and for killing the pods.
         self._expiry_ns[extension_ms] = self._now_ns() + safe_after_ns(lease_ns)
-        liveness = self._liveness
         liveness.lease_extension_ns = max(liveness.lease_extension_ns, extension_ms * NS_PER_MS)
 
     async def grant(self, wanted_ms: int) -> int:

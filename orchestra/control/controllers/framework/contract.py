@@ -130,9 +130,11 @@ class ControllerContext:
         A master is a control plane server. Unlike a kubelet, a node agent kills these pods before this time
         is over, so that they never run at the same time as their replacements. The time is called the node's
         "lease", but it is not a Lease object. In a large cluster, the control plane lengthens the configured
-        time by up to `lease_extension_ns`, so the result includes that.
+        time by up to `lease_extension_ns`, so the result includes that. It also covers the longer leases of
+        an earlier leader.
         """
-        return self.settings.node_lease_ms * NS_PER_MS + self.liveness.lease_extension_ns
+        lease_ms = max(self.settings.node_lease_ms, self.liveness.former_lease_ms)
+        return lease_ms * NS_PER_MS + self.liveness.lease_extension_ns
 
     def lease_ns_of(self, node: str, lost_at_ns: int) -> int:
         """Like `lease_ns`, for a lost node that may keep renewing its lease while its site is cut off."""

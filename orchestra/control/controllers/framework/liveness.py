@@ -65,6 +65,8 @@ class Liveness:
         # so that they can safely be replaced on other nodes. In a large cluster, the leader lengthens that
         # timeout. This is an upper bound on the added time. Controllers add it to their wait for those kills.
         self.lease_extension_ns = 0
+        # After --node-lease was lowered: the former duration, for as long as a node may have it. Otherwise 0.
+        self.former_lease_ms = 0
         # Whether all masters had been shut down cleanly before this master became the leader. If so, a node
         # that has not connected yet was probably shut down with them, and has not crashed.
         self.after_planned_stop = False

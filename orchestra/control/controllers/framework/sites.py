@@ -173,11 +173,13 @@ class Sites:
         # Without a state, an earlier leader may have renewed the lease, or this one before a deletion.
         lost_at_ns = state.since_ns if state else max(self._liveness.opened_ns or 0, self._added_ns[name])
         reports = [self._reports.get(each.node, _Report()) for each in witnesses]
-        longer_ns = with_clock_drift_ns((SELF_RENEWAL_LEASES - 1) * self.settings.node_lease_ms * NS_PER_MS)
+        lease_ns = max(self.settings.node_lease_ms, self._liveness.former_lease_ms) * NS_PER_MS
+        longer_ns = with_clock_drift_ns((SELF_RENEWAL_LEASES - 1) * lease_ns)
         renewal_ns = max(lost_at_ns, *(each.witnessed_ns + longer_ns for each in reports))
-        # A node does not renew a lease of which less than a third of the normal duration is left.
-        renewable_ns = self.settings.node_lease_ms * NS_PER_MS * 2 // 3 + self._liveness.lease_extension_ns
-        closed_ns = renewal_ns + with_clock_drift_ns(renewable_ns)
+        # A node does not renew a lease of which less than a third of the normal duration is left. But after
+        # --node-lease was lowered, a node may have a lease of the former duration and a much shorter third.
+        renewable_ns = lease_ns if self._liveness.former_lease_ms else lease_ns * 2 // 3
+        closed_ns = renewal_ns + with_clock_drift_ns(renewable_ns + self._liveness.lease_extension_ns)
         if any(each.confirmed_ns <= closed_ns for each in reports):
             return False
         self._last_renewal_ns[name] = renewal_ns
