@@ -71,7 +71,9 @@ async def test_a_backup_restores_the_members(tmp_path):
         await master.good(f"snapshot keys {tmp_path}/keys")
         await master.good(f"snapshot save {tmp_path}/full")
     restore = f"snapshot restore {tmp_path}/full --data-dir {tmp_path}/new --key-file {tmp_path}/keys"
-    assert (await typed(restore))[0] == 0
+    code, _, err = await typed(restore)
+    assert code == 0
+    assert "Warning: the cluster has several sites" in err
     async with secure_master(tmp_path / "new", PATIENT) as master:
         status = await until(master.owner.mesh_status, retry_on=Unavailable)
         assert [each.member for each in status.members] == members

@@ -84,3 +84,14 @@ def print_contents(session: Session, file: Path) -> Contents:
             # A hint goes to standard error, unless --quiet is given.
             session.hint(f"It holds no {noun}: {advice}")
     return contents
+
+
+def warn_about_sites(session: Session, contents: Contents) -> None:
+    """Warns before a restore that the backup may not know the leases that cut-off nodes hold."""
+    if contents.has_several_sites:
+        session.warn(
+            "Warning: the cluster has several sites. Nodes that reach no master keep their at-most-one pods, "
+            "such as those of StatefulSets, until --site-cut-timeout has passed (15 minutes by default). If "
+            "a site will not reach the restored masters, switch its machines off, or start the masters only "
+            "a minute after that timeout. Otherwise such a pod may run twice."
+        )

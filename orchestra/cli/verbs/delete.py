@@ -6,6 +6,7 @@ user typed in `given_flags`. A `ChangePrinter` prints the result lines, and know
 """
 
 import asyncio
+from collections.abc import Iterable
 
 from orchestra.base.errors import ApiError, NotFound, OrchestraError, Reported, UsageError
 from orchestra.cli.command import Command
@@ -31,6 +32,7 @@ from orchestra.client.types import Propagation
 from orchestra.client.waiting.watches import wait_until_deleted
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject, kind_of
 from orchestra.objects.kinds.served import ParsedObject
+from orchestra.pb import core
 
 _PROPAGATION_BY_CASCADE: dict[str, Propagation] = {
     "background": "Background",
@@ -90,6 +92,7 @@ async def _delete(session: Session) -> int:
             "Warning: Immediate deletion does not wait for confirmation that the running resource has been "
             "terminated. The resource may continue to run on the cluster indefinitely."
         )
+    _warn_about_nodes(session, found.objects)
     request_slots = asyncio.Semaphore(_CONCURRENT_REQUESTS_MAX)
 
     async def delete_in_order(obj: ApiObject) -> bool:
@@ -136,6 +139,15 @@ async def _delete(session: Session) -> int:
         # The CLI catches `Reported`, prints its lines, and exits with an error status.
         raise Reported([line for failure in failures for line in format_error(failure)])
     return 0
+
+
+def _warn_about_nodes(session: Session, objects: Iterable[ApiObject]) -> None:
+    for obj in objects:
+        if isinstance(obj, core.Node):
+            from orchestra.objects.findings.cluster import deletion_warning
+
+            if warning := deletion_warning(obj):
+                session.warn(f"Warning: {warning}")
 
 
 async def _delete_object(

@@ -118,7 +118,7 @@ async def backup_to_restore(session: Session) -> AsyncIterator[FleetRestore | No
     if not (location := getattr(options, "restore", "")):
         yield None
         return
-    from orchestra.cli.verbs.backup_contents import print_contents
+    from orchestra.cli.verbs.backup_contents import print_contents, warn_about_sites
     from orchestra.cli.verbs.stored_backups import local_backup
     from orchestra.security.access.backup_keys import restored_keys
     from orchestra.store.replication.backups.backup import check_backup, store_in_backup
@@ -140,6 +140,7 @@ async def backup_to_restore(session: Session) -> AsyncIterator[FleetRestore | No
         assert key_file is not None
         # This prints a summary of the backup. `held` counts the PersistentVolumes whose data it includes.
         contents = print_contents(session, file)
+        warn_about_sites(session, contents)
         has_volumes = contents.volumes.held > 0
         yield FleetRestore(file, key_file, has_volumes)
 

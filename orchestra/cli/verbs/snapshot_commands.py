@@ -252,7 +252,7 @@ async def restore(session: Session) -> int:
         )
     if not options.data_dir:
         raise UsageError("--data-dir is required: a new directory for the restored master")
-    from orchestra.cli.verbs.backup_contents import restore_images
+    from orchestra.cli.verbs.backup_contents import restore_images, warn_about_sites
     from orchestra.store.replication.backups.backup import check_backup
 
     # If several masters are restored, a folder is refused: each might find a different newest backup in it.
@@ -267,6 +267,7 @@ async def restore(session: Session) -> int:
                 f"({bootstrap.name}) of the new cluster {bootstrap.cluster_id}"
             )
         contents = _print_summary(session, path, info)
+    warn_about_sites(session, contents)
     if not options.output:
         others = [name for name in _initial_master_names(session) if name != bootstrap.name]
         for name in others:

@@ -19,6 +19,7 @@ from orchestra.hosts.fleet.plans import Installation
 from orchestra.hosts.fleet.remote import ADDRESSES_FILE, RemoteHost, settings_path
 from orchestra.hosts.fleet.sites.status import pair_that_needs, read_status
 from orchestra.hosts.services.layout import ACCOUNTS_FILE, AGENT, DATA_DIRS, MASTER
+from orchestra.objects.findings.cluster import deletion_warning
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.volumes import VOLUMES_FOLDER, node_of
 from orchestra.objects.volumes.snapshots import is_snapshot_volume
@@ -103,8 +104,12 @@ async def remove(
     Raises: OrchestraError.
     """
     await check_removable(cluster, remote, force=force)
-    if not is_away and await cluster.get_node(remote.name) is not None:
+    node = await cluster.get_node(remote.name)
+    if node is not None and not is_away:
         await cluster.drain(remote, force=force)
+    warning = deletion_warning(node) if node is not None and is_away else ""
+    if warning:
+        remote.show_note(f"warning: {warning}")
     # If the host runs a master, take that out of the masters' Raft group.
     await cluster.remove_from_cluster(remote.name, MASTER)
     if is_away:

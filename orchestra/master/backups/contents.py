@@ -9,20 +9,23 @@ This module compares the annex with the images and volumes that the snapshot lis
 scheduled backup, and by the `orchestra snapshot` commands. It does blocking I/O.
 """
 
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from google.protobuf.message import DecodeError
+
 from orchestra.images.registry.backups import image_records_in
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, PERSISTENT_VOLUME, REGISTRY
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, NODE, PERSISTENT_VOLUME, REGISTRY
+from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.objects.volumes.backups import VOLUMES_PREFIX, backup_entry_for, parse_volume_item
-from orchestra.pb import storage
+from orchestra.pb import core, storage
 from orchestra.store.image_records import BACKUP_ITEM_PREFIX, TAGS
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Range, RangeResult
 from orchestra.store.objects.bundled import bundled_definitions
-from orchestra.store.objects.encoding import encode_for_client
+from orchestra.store.objects.encoding import UnreadableObject, encode_for_client
 from orchestra.store.persistence.backup_archive import Annex, AnnexItem
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.replication.backups.backup import store_in_backup
@@ -48,6 +51,8 @@ class Contents(NamedTuple):
     problems: list[str]
     # The number of objects, by the name (PLURAL.GROUP) of each custom kind.
     custom: dict[str, int]
+    # Whether the Nodes have more than one value of the label orchestra.dev/site.
+    has_several_sites: bool = False
 
 
 def contents_of(file: Path) -> Contents:
@@ -84,7 +89,18 @@ def contents_of(file: Path) -> Contents:
         volumes=Count(held=held_volumes, known=len(volume_names), bytes=_bytes(volume_items)),
         problems=problems,
         custom=_custom_objects(store),
+        has_several_sites=len(_site_names(store)) > 1,
     )
+
+
+def _site_names(store: KvStateMachine) -> set[str]:
+    prefix = NODE.prefix.encode()
+    names = set()
+    for kv in store.range(Range(prefix, prefix_end(prefix))).kvs:
+        # A Node that is encrypted or damaged is skipped, because the sites matter only for a warning.
+        with suppress(UnreadableObject, DecodeError):
+            names.add(core.Node.FromString(encode_for_client(NODE, kv)).metadata.labels.get(SITE_LABEL, ""))
+    return names - {""}
 
 
 def _custom_objects(store: KvStateMachine) -> dict[str, int]:

@@ -94,6 +94,17 @@ def _cut_off_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
         yield Finding(problem, remedy, is_fatal=False)
 
 
+def deletion_warning(node: core.Node) -> str:
+    """Returns the warning for a user who deletes this Node, or "" if the deletion needs none."""
+    if not is_site_cut_off(node):
+        return ""
+    return (
+        f"the site of node {node.metadata.name} is cut off, and deleting the Node ends the wait for it. If "
+        "the machine still runs, switch it off now: otherwise its at-most-one pods, such as those of "
+        "StatefulSets, will run twice."
+    )
+
+
 def _is_ready(node: core.Node) -> bool:
     return any((each.type, each.status) == ("Ready", "True") for each in node.status.conditions)
 
