@@ -72,12 +72,20 @@ class MeshJoin:
         members = [each for each in self._members() if each.facts.is_in_mesh]
         try:
             nodes = await self.fleet.cluster.get_nodes() if members else {}
-            for remote in members:
-                if remote.name not in nodes or not is_ready(nodes[remote.name]):
-                    await invite(self.fleet, remote)
         except OrchestraError as error:
             # The masters may lack a quorum until the stopped agents run again.
             self.fleet.print_line(f"warning: nodes that are not ready get no new invitation: {error}")
+            return
+
+        async def readmit(remote: RemoteHost) -> None:
+            try:
+                await invite(self.fleet, remote)
+            except OrchestraError as error:
+                # The host has not failed, because a restart of its agent may be all that it needs.
+                remote.show_note(f"warning: it gets no new invitation: {error}")
+
+        unready = [each for each in members if each.name not in nodes or not is_ready(nodes[each.name])]
+        await self.fleet.run_on_each(unready, readmit)
 
     async def join_agents(self, new_agents: Sequence[RemoteHost]) -> None:
         """Joins the new agents: first the ones that reach a master, then the hubs, and then the others.
