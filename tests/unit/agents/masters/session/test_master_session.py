@@ -11,6 +11,7 @@ import pytest
 
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.session.master_session import MasterSession, SessionHandler
+from tests.unit.agents.masters.session.peers import EmptyHandler, MasterStream
 
 DIALS = 6
 
@@ -37,58 +38,18 @@ async def test_unreachable_master_is_logged_once(
     assert [record.getMessage() for record in caplog.records] == ["cannot connect to the master"] * 2
 
 
-class _Handler:
-    """A SessionHandler without pods."""
-
-    def register(self) -> wire.Register:
-        return wire.Register(name="n1")
-
-    def heartbeat(self) -> wire.Heartbeat:
-        return wire.Heartbeat()
-
-
-class _Stream:
-    """The master's end of a session. Accepts the agent and records its messages."""
-
-    def __init__(self) -> None:
-        self.heard: asyncio.Queue[wire.AgentMessage] = asyncio.Queue()
-        self._said: asyncio.Queue[Any] = asyncio.Queue()
-        self._said.put_nowait(wire.MasterMessage(welcome=wire.Welcome(master="m")))
-
-    def Session(self, metadata: object = None) -> "_Stream":
-        return self
-
-    async def write(self, message: wire.AgentMessage) -> None:
-        self.heard.put_nowait(message)
-
-    async def read(self) -> Any:
-        return await self._said.get()
-
-    def cancel(self) -> None:
-        """Ends the stream."""
-        self._said.put_nowait(None)
-
-    async def hear(self, kind: str) -> wire.AgentMessage:
-        """The next message of a kind."""
-        async with asyncio.timeout(30):
-            while True:
-                message = await self.heard.get()
-                if message.WhichOneof("message") == kind:
-                    return message
-
-
 @contextlib.asynccontextmanager
-async def _session() -> AsyncIterator[tuple[MasterSession, "asyncio.Queue[_Stream]"]]:
+async def _session() -> AsyncIterator[tuple[MasterSession, "asyncio.Queue[MasterStream]"]]:
     """A running session, and the streams that it opens."""
-    streams: asyncio.Queue[_Stream] = asyncio.Queue()
+    streams: asyncio.Queue[MasterStream] = asyncio.Queue()
 
     @contextlib.asynccontextmanager
     async def dial(master: str) -> AsyncIterator[Any]:
-        stream = _Stream()
+        stream = MasterStream()
         streams.put_nowait(stream)
         yield stream
 
-    session = MasterSession(["one:1"], cast(SessionHandler, _Handler()), dial=dial)
+    session = MasterSession(["one:1"], cast(SessionHandler, EmptyHandler()), dial=dial)
     running = asyncio.create_task(session.run())
     yield session, streams
     running.cancel()
