@@ -131,6 +131,28 @@ async def test_a_link_works_once_and_no_token_stands_in_an_address(site):
         assert await status_of(f"http://{site.master}/api", token) == 401
 
 
+async def test_a_link_of_another_user_replaces_a_session_only_after_confirmation(site):
+    async with site.user("view", "default") as other, site.visit("kinds") as page:
+        name = (await other.whoami()).name
+        token = await page.evaluate(TOKEN)
+        link = await link_to(site.master, other, "default")
+        await page.goto(link)
+        await expect(page.get_by_role("main")).to_contain_text(
+            f"signs you in as {name}.That replaces your session as system:local:"
+        )
+        await button(page, "Cancel").click()
+        await expect(page.locator(".user")).to_contain_text("system:local:")
+        assert await page.evaluate(TOKEN) == token
+
+        await page.goto(link)
+        await button(page, "Continue").click()
+        await expect(page.locator(".user")).to_contain_text(name)
+        # A further link of the same user needs no confirmation.
+        token = await page.evaluate(TOKEN)
+        await page.goto(await link_to(site.master, other, "default"))
+        await until(lambda: page.evaluate(TOKEN), lambda new: new != token)
+
+
 async def test_a_revoked_user_is_signed_out_and_a_pasted_token_signs_in(site):
     async with (
         site.namespace() as namespace,

@@ -60,6 +60,19 @@ async def test_publishing_says_what_remains_and_gives_nothing_away(site):
         assert await page.evaluate(call, "/grpc.health.v1.Health/Check") == [404, None]
 
 
+async def test_a_link_to_the_published_dashboard_needs_confirmation(site):
+    link = (await site.run(f"dashboard --url={site.dashboard}")).strip()
+    async with site.new_page() as page:
+        await page.goto(link)
+        await expect_text(page, "This link signs you in as system:local:")
+        assert await page.evaluate("localStorage.length") == 0
+        await button(page, "Cancel").click()
+        await expect(button(page, "Sign in with 127.0.0.1")).to_be_visible()
+        await page.goto(link)
+        await button(page, "Continue").click()
+        await expect(page.locator(".user")).to_contain_text("system:local:")
+
+
 async def test_the_dashboard_acts_as_the_providers_user(site):
     async with site.new_page() as page:
         await page.goto(site.dashboard)
@@ -160,6 +173,7 @@ async def test_while_the_provider_is_down_sessions_last_and_administrators_get_i
             await page.get_by_role("link").click()
             await expect_text(page, f"orchestra dashboard --url={site.dashboard}")
             await page.goto((await site.run(f"dashboard --url={site.dashboard}")).strip())
+            await button(page, "Continue").click()
             await expect(card(page, "web")).to_be_visible()
         finally:
             await site.provider.update(state="up")

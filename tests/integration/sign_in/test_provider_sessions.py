@@ -17,16 +17,19 @@ CALLBACK = "https://dash.org/sign-in/callback"
 
 
 class Visitor:
-    """Sends the requests that the proxy would forward, and keeps the cookie."""
+    """Sends the requests that the proxy would forward, and keeps the cookies."""
 
     def __init__(self, master, provider):
-        self.master, self.provider, self.cookie = master, provider, ""
+        self.master = master
+        self.provider = provider
+        self.cookies = {}
 
     async def ask(self, target, method="GET", token=""):
         url = f"http://{self.master.address}/dashboard/{target}"
-        headers = {"cookie": self.cookie, "authorization": f"Bearer {token}"}
+        cookie = "; ".join(f"{name}={value}" for name, value in self.cookies.items())
+        headers = {"cookie": cookie, "authorization": f"Bearer {token}"}
         async with aiohttp.request(method, url, headers=headers, allow_redirects=False) as response:
-            self.cookie = response.headers.get("set-cookie", self.cookie).partition(";")[0]
+            self.cookies |= {name: each.value for name, each in response.cookies.items()}
             return response.status, response.headers.get("location") or await response.text()
 
     async def callback(self, login):

@@ -30,6 +30,7 @@ PREFIX: Final = "/dashboard"
 _API_ROOTS: Final = frozenset(("api", "apis", "compose", "insight", "version"))
 # The time limit for beginning or ending a session.
 _SESSION_TIMEOUT_SECONDS: Final = 5.0
+_NO_STORE: Final = ("cache-control", "no-store")
 
 
 class Dashboard:
@@ -81,11 +82,14 @@ class Dashboard:
         """Signs a browser in or out.
 
         The command `orchestra dashboard` gives the browser a link with a single-use sign-in code. A POST
-        exchanges that code, in its Authorization header, for a session token. A DELETE ends the session whose
-        token is in that header.
+        exchanges that code, in its Authorization header, for a session token. A GET only returns the code's
+        user, so that the page can ask for confirmation first. A DELETE ends the session whose token is in
+        that header.
         """
-        if request.method not in ("POST", "DELETE"):
-            raise NotSupported("a session is begun with POST and ended with DELETE")
+        if request.method not in ("GET", "POST", "DELETE"):
+            raise NotSupported(
+                "a link is checked with GET, and a session is begun with POST and ended with DELETE"
+            )
         connection = request.origin
         # `WebContext.token` extracts the bearer token from the Authorization header.
         credential = WebContext(request).token
@@ -104,7 +108,9 @@ class Dashboard:
                 if request.method == "DELETE":
                     await sessions.end_by_token(credential)
                     return HttpResponse(204)
-                return json_reply({"token": await sessions.begin(credential)}, ("cache-control", "no-store"))
+                if request.method == "GET":
+                    return json_reply({"user": await sessions.user_of_code(credential)}, _NO_STORE)
+                return json_reply({"token": await sessions.begin(credential)}, _NO_STORE)
         except (StoreUnavailable, TimeoutError):
             raise Unavailable("no majority of masters answers: try again", retry_after_ms=1000) from None
 

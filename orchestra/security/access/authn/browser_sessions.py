@@ -143,14 +143,24 @@ class BrowserSessions:
             await self._cache.catch_up()
         return self._cached_session(token)
 
+    def _unused_session(self, code: str) -> Credential:
+        """Returns the cached session that a code can begin. Raises: Unauthorized."""
+        credential = self._cached_session(code)
+        if credential is None or credential.session.has_begun:
+            raise Unauthorized(f"this link has been used or has expired: {_NEW_LINK_ADVICE}")
+        return credential
+
+    async def user_of_code(self, code: str) -> str:
+        """Returns the name of the user that a code signs in. The code stays valid."""
+        await self._find(code)
+        return self._unused_session(code).name
+
     async def begin(self, code: str) -> str:
         """Exchanges a code for the token of its session."""
         token = _new_token(token_id(code))
 
         def plan() -> CredentialChange:
-            credential = self._cached_session(code)
-            if credential is None or credential.session.has_begun:
-                raise Unauthorized(f"this link has been used or has expired: {_NEW_LINK_ADVICE}")
+            credential = self._unused_session(code)
             begun: Credential = copy_of(credential)
             begun.token_hash = token_hash(token)
             begun.expires_seconds = credential.session.ends_seconds

@@ -1,14 +1,15 @@
 /** Starts the page: signs in with the code of a link, and shows the view that the address names. */
 
-import { renewSession, signIn, takeReturnAddress, token } from "./lib/api.js";
+import { renewSession, takeReturnAddress, token } from "./lib/api.js";
 import { tags } from "./lib/dom.js";
+import { openLink, unconfirmedLink } from "./lib/links.js";
 import { href, replaceAddress, route } from "./lib/routes.js";
 import { useLoad } from "./lib/signals.js";
 import { failure, group, loading, Title } from "./parts/bits.js";
 import { Frame } from "./parts/frame.js";
 import { h, render, useErrorBoundary } from "./vendor/preact.js";
 import { OverviewView } from "./views/overview.js";
-import { SignIn } from "./views/sign-in.js";
+import { ConfirmLink, SignIn } from "./views/sign-in.js";
 
 /**
  * The other views, by the first part of their addresses. Each is loaded when it is first shown.
@@ -77,6 +78,8 @@ function View({ name }) {
 function App() {
   const { parts } = route.use();
   const session = token.use();
+  const link = unconfirmedLink.use();
+  if (link) return h(ConfirmLink, link);
   if (!session) return h(SignIn, null);
   return h(Frame, { key: session }, h(View, { key: parts.slice(0, 5).join("/"), name: parts[0] ?? "" }));
 }
@@ -87,7 +90,7 @@ async function takeCode() {
   const code = given.get("code");
   if (!code) return;
   replaceAddress(takeReturnAddress() || href([], { namespace: given.get("namespace") ?? "" }));
-  await signIn(code);
+  await openLink(code);
 }
 
 addEventListener("hashchange", takeCode);

@@ -7,7 +7,8 @@
                        code, or to the application with a ticket.
     POST renew         renews the dashboard session whose token is in the Authorization header
 
-The only cookie at this host is a random value that ties an attempt to its browser. It is no credential.
+This host has two cookies, and neither is a credential. One ties an attempt to its browser. The other tells the
+page which code results from this browser's own sign-in.
 """
 
 import asyncio
@@ -49,6 +50,9 @@ log = get_logger("access")
 _START_PATH: Final = "/sign-in/start"
 _COOKIE: Final = "__Host-orchestra-browser"
 _COOKIE_VALUE: Final = re.compile(rf"(?:^|; *){_COOKIE}=([-\w]{{43}})(?:;|$)", re.ASCII)
+# This cookie has the ID of a new session. The page (`page/lib/links.js`) uses the code with this ID without
+# asking for confirmation. A link from somebody else can have a code, but cannot set a cookie.
+_NEW_SESSION_COOKIE: Final = "__Host-orchestra-new-session"
 # The time limit for a whole request, which may wait both for the store and for the provider.
 _TIMEOUT_SECONDS: Final = 25.0
 _NO_MAJORITY: Final = "no majority of masters answers"
@@ -149,7 +153,8 @@ class SignInEndpoints:
         if pending.application is None:
             code = await ProviderSessions(cache).create(user, renewal.encrypt_refresh_token(keys, tokens))
             log.info("signed in to the dashboard", user=user.name)
-            return _redirect(f"{keys.url}/#code={code}")
+            cookie = f"{_NEW_SESSION_COOKIE}={token_id(code)}; Path=/; Max-Age=60; Secure; SameSite=Lax"
+            return _redirect(f"{keys.url}/#code={code}", ("set-cookie", cookie))
         groups = [group for group in user.groups if group != AUTHENTICATED]
         url = tickets.ticket_url(keys.proxy_key, pending.application, user.name, groups, cache.now_seconds())
         log.info("signed in for an application", user=user.name, host=pending.application.authority)

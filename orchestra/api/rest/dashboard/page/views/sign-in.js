@@ -1,12 +1,21 @@
-/** What a browser without a session sees. */
+/** The sign-in page for a browser without a session, and the confirmation of a sign-in link. */
 
-import { call, keepToken, signInAtProvider, signInProblem, whoAmI } from "../lib/api.js";
+import {
+  call,
+  keepToken,
+  renewSession,
+  signIn,
+  signInAtProvider,
+  signInProblem,
+  whoAmI,
+} from "../lib/api.js";
 import { tags } from "../lib/dom.js";
+import { unconfirmedLink } from "../lib/links.js";
 import { useLoad } from "../lib/signals.js";
 import { action, Command, failure, Title } from "../parts/bits.js";
 import { h } from "../vendor/preact.js";
 
-const { button, details, form, img, input, main, p, summary } = tags;
+const { button, details, div, form, img, input, main, p, strong, summary } = tags;
 
 /** @param {SubmitEvent & { currentTarget: HTMLFormElement }} event */
 async function takeToken(event) {
@@ -20,6 +29,31 @@ async function takeToken(event) {
   } catch (error) {
     signInProblem.set(/** @type {Error} */ (error).message);
   }
+}
+
+/**
+ * Asks whether to use a link. No button has the focus, so that a key that is held down confirms nothing.
+ * @param {import("../lib/links.js").Link} link
+ */
+export function ConfirmLink({ code, user, currentUser }) {
+  async function accept() {
+    await signIn(code);
+    unconfirmedLink.set(undefined);
+  }
+  function cancel() {
+    unconfirmedLink.set(undefined);
+    // `main.js` does not renew the session of a page that is loaded with a code.
+    renewSession();
+  }
+  return main(
+    { class: "sign-in" },
+    img({ src: "icon.svg", alt: "" }),
+    h(Title, { text: "Sign in with this link?" }),
+    p(null, "This link signs you in as ", strong(null, user), "."),
+    currentUser && p(null, "That replaces your session as ", strong(null, currentUser), "."),
+    p(null, "Continue only if you expect this link. Its sender may be able to read what you enter here."),
+    div({ class: "buttons" }, action("Continue", accept, "primary"), action("Cancel", cancel)),
+  );
 }
 
 export function SignIn() {
