@@ -10,9 +10,10 @@ a command.
 
 import contextlib
 import re
-from typing import Final
+from collections.abc import Mapping
+from typing import Any, Final
 
-from orchestra.base.errors import AlreadyExists, NotFound, OrchestraError, UsageError
+from orchestra.base.errors import AlreadyExists, Forbidden, NotFound, OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.session import Session
@@ -26,8 +27,8 @@ from orchestra.objects.browser_sign_in.dashboard import (
     URL_ANNOTATION,
     dashboard_url,
 )
-from orchestra.objects.browser_sign_in.session_keys import SESSION_KEYS_KEY
-from orchestra.objects.kinds import INGRESS, SECRET, SERVICE
+from orchestra.objects.ingress.access_logs import ROUTE_KINDS
+from orchestra.objects.kinds import INGRESS, SERVICE
 from orchestra.objects.network import https
 from orchestra.objects.network.exposing import IngressRoute, routes_of
 from orchestra.objects.network.ingress_classes import OWN_CLASS
@@ -140,17 +141,16 @@ async def _print_advice(
     if url != route.url(outcome.port):
         session.print_line(f"  The URL's port has to be forwarded to port {outcome.port} of that address.")
     session.print_line(f"To sign in with your own credentials:  orchestra dashboard --url={url}")
-    try:
-        await session.client.get(SECRET, *SESSION_KEYS_KEY)
-    except NotFound:
-        session.print_line("To let a team sign in through a provider:  orchestra sign-in enable --help")
+    # A user who may not read the sign-in setting cannot change it either, and needs no advice about it.
+    with contextlib.suppress(Forbidden):
+        if not (await session.client.sign_in_status(checks=False)).providers:
+            session.print_line("To let a team sign in through a provider:  orchestra sign-in enable --help")
     session.print_line(f"Register this redirect URI with the provider:  {url}{CALLBACK_PATH}")
 
 
 async def _unpublish(session: Session) -> int:
     session.reject_arguments()
     client = session.client
-    ingresses = (await client.list(INGRESS, "")).items
     with contextlib.suppress(NotFound):
         if (await client.get(SERVICE, *DASHBOARD_KEY)).spec.externalName == _MASTERS:
             await client.delete(SERVICE, *DASHBOARD_KEY)
@@ -160,13 +160,37 @@ async def _unpublish(session: Session) -> int:
         session.print_line("The dashboard is not published.")
         return 0
     session.print_line("The dashboard is unpublished. `orchestra dashboard` still opens it.")
-    for each in ingresses:
-        if asks_for_sign_in(each.metadata.annotations):
-            session.warn(
-                f"warning: the ingress {each.metadata.namespace}/{each.metadata.name} is not served any "
-                "more, because its users sign in at the dashboard's host"
-            )
+    await _warn_of_protected_routes(session)
     return 0
+
+
+async def _warn_of_protected_routes(session: Session) -> None:
+    """Names the routes that require sign-in, which cannot be served without a published dashboard."""
+    for kind, (group, resource) in ROUTE_KINDS.items():
+        try:
+            routes = (await session.client.list(f"{resource}.{group}", "")).items
+        except Forbidden:
+            session.warn(
+                f"warning: you may not list all {resource}. Any with sign-in are not served any more"
+            )
+            continue
+        for route in routes:
+            metadata = _metadata_of(route)
+            if asks_for_sign_in(metadata.annotations):
+                session.warn(
+                    f"warning: the {kind.lower()} {metadata.namespace}/{metadata.name} is not served any "
+                    "more, because its users sign in at the dashboard's host"
+                )
+
+
+def _metadata_of(route: networking.Ingress | Mapping[str, Any]) -> meta.ObjectMeta:
+    """Returns a route's name and annotations. The client returns a Gateway API route as parsed JSON."""
+    if isinstance(route, networking.Ingress):
+        return route.metadata
+    fields = route["metadata"]
+    return meta.ObjectMeta(
+        namespace=fields["namespace"], name=fields["name"], annotations=fields.get("annotations")
+    )
 
 
 COMMANDS = (

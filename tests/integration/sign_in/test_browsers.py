@@ -44,6 +44,7 @@ async def site(tmp_path_factory):
 async def test_publishing_says_what_remains_and_gives_nothing_away(site):
     assert f"The dashboard answers at  {site.dashboard}\n" in site.printed
     assert "The name has to point to" in site.printed
+    assert "orchestra sign-in enable --help" in site.printed
     assert f"{site.dashboard}/sign-in/callback" in site.printed
     assert "uses app.home.arpa" in await diagnosis(site, "dashboard publish app.home.arpa")
     assert "without a path" in await diagnosis(site, "dashboard publish https://dash.home.arpa/admin")
@@ -58,6 +59,14 @@ async def test_publishing_says_what_remains_and_gives_nothing_away(site):
             return [response.status, response.headers.get("grpc-status")];
         }"""
         assert await page.evaluate(call, "/grpc.health.v1.Health/Check") == [404, None]
+
+
+async def test_publishing_needs_no_access_to_secrets(site):
+    token = (await site.client.create_user("publisher")).token
+    await site.run("create clusterrole publisher --verb='*' --resource=ingresses,services")
+    await site.run("create clusterrolebinding publisher --clusterrole=publisher --user=publisher")
+    printed = await site.run(f"dashboard publish dash.home.arpa --token={token}")
+    assert f"{site.dashboard}/sign-in/callback" in printed
 
 
 async def test_a_link_to_the_published_dashboard_needs_confirmation(site):

@@ -1,6 +1,7 @@
 """A dashboard session that began at the provider, on one master: its lifetime, its renewal, and bad requests."""
 
 import asyncio
+import json
 from urllib.parse import parse_qsl, urlsplit
 
 import aiohttp
@@ -10,7 +11,7 @@ from orchestra.base.errors import Unauthorized
 from orchestra.objects.kinds import SECRET
 from tests.integration.access.secure_master import secure_master
 from tests.integration.sign_in.identity_provider import USERS
-from tests.unit.control.edge.ingress.signing_in import dashboard
+from tests.unit.control.edge.ingress.signing_in import dashboard, protected
 from tests.waiting import until
 
 CALLBACK = "https://dash.org/sign-in/callback"
@@ -102,3 +103,26 @@ async def test_an_open_cluster_does_not_publish_its_dashboard(tmp_path):
         assert (code, "orchestra cluster secure" in err) == (1, True), err
         assert await master.good("get ingress -A -o name") == ""
         assert "is not published" in await master.good("dashboard unpublish")
+
+
+async def test_unpublishing_names_the_routes_that_need_the_dashboard(master, tmp_path):
+    await master.owner.create(protected("photos", "photos.org/ web"))
+    for name, annotations in {"wiki": {"orchestra.dev/sign-in": "any"}, "public": {}}.items():
+        metadata = {"name": name, "annotations": annotations}
+        route = {"apiVersion": "gateway.networking.k8s.io/v1", "kind": "HTTPRoute", "metadata": metadata}
+        (tmp_path / "route.json").write_text(json.dumps(route | {"spec": {}}))
+        await master.good(f"create -f {tmp_path}/route.json")
+    await master.owner.create(dashboard())
+    code, _, err = await master.run("dashboard unpublish")
+    assert code == 0
+    assert [line.partition(" is not served")[0] for line in err.splitlines()] == [
+        "warning: the ingress default/photos",
+        "warning: the httproute default/wiki",
+    ]
+
+    await master.owner.create(dashboard())
+    token = (await master.user("publisher")).token
+    await master.good("create rolebinding publisher -n kube-system --clusterrole edit --user publisher")
+    code, out, err = await master.run(f"dashboard unpublish --token={token}")
+    assert (code, "is unpublished" in out) == (0, True), err
+    assert "you may not list all httproutes" in err
