@@ -83,7 +83,7 @@ def credentials_of(options: Any, server: str) -> Credentials:
     such as ORCHESTRA_TOKEN. Raises: OrchestraError.
     """
     found = (
-        credentials_of_context(load_config().contexts[options.context])
+        credentials_of_context(load_config().contexts[options.context]).for_server(server)
         if options.context
         else find_credentials(server)
     )

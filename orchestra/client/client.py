@@ -84,7 +84,7 @@ class Client(
         on_warning: Callable[[str], None] | None = None,
     ) -> None:
         target = find_server() if target is None else target
-        credentials = find_credentials(target) if credentials is None else credentials
+        credentials = find_credentials(target) if credentials is None else credentials.for_server(target)
         self._connection = Connection(
             target,
             deadline_seconds=deadline_seconds,

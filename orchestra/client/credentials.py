@@ -33,6 +33,7 @@ class Credentials(NamedTuple):
     is rotated.
     as_user, as_groups: the user and groups to impersonate.
     login_file: a file with the tokens of `orchestra login`. A call blocks while their ID token is renewed.
+    login_server: the comma-separated addresses of the masters that renew it. `for_server` sets it.
     """
 
     authorities: bytes = b""
@@ -43,9 +44,14 @@ class Credentials(NamedTuple):
     as_user: str = ""
     as_groups: tuple[str, ...] = ()
     login_file: str = ""
+    login_server: str = ""
 
     def __repr__(self) -> str:
         return "Credentials(…)"
+
+    def for_server(self, server: str) -> "Credentials":
+        """Returns credentials whose token from `orchestra login`, if any, is renewed at these addresses."""
+        return self._replace(login_server=server) if self.login_file else self
 
     def tls(self, address: str) -> "Tls | None":
         """Returns the TLS settings for an address, or None for plain text.
@@ -71,7 +77,7 @@ class Credentials(NamedTuple):
         if self.login_file:
             from orchestra.client.logins import current_login
 
-            token = current_login(self.login_file).id_token
+            token = current_login(self.login_file, self.login_server, self.authorities).id_token
         else:
             token = (read_text(self.token_file) if self.token_file else self.token).strip()
         if not (token.isascii() and token.isprintable()):
@@ -149,7 +155,7 @@ def find_credentials(
             # A system service may have inherited the HOME of a user whose files it cannot read. Continue with
             # an empty configuration.
             config = Config(path="")
-    found = credentials_of_context(_context_for(target, config, environment))
+    found = credentials_of_context(_context_for(target, config, environment)).for_server(target)
     folder = environment.get(service_account_files.FOLDER_VARIABLE)
     has_credentials = any(found)
     if folder and not has_credentials:

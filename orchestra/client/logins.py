@@ -4,6 +4,9 @@ A context of the configuration file names its "login file", which only its owner
 OpenID Connect ID token, which is the bearer token for the API, and a refresh token. `Credentials.metadata`
 and kubectl's credential plugin call `current_login`, which renews the ID token shortly before it expires.
 
+The file has no addresses. Each program renews the token at the masters that it calls anyway, so a change of a
+context's addresses or CA certificates also applies to renewals.
+
 Several programs may share a login file. They renew it under a lock, because a provider may accept each
 refresh token only once, and may end the user's session if one is used twice.
 """
@@ -15,10 +18,12 @@ import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from orchestra.base.errors import ApiError, NotSupported, OrchestraError, Unauthorized
+from orchestra.base.addresses import is_loopback
+from orchestra.base.errors import ApiError, NotSupported, OrchestraError, Unauthorized, UsageError
 from orchestra.base.system.portability import try_lock
 
 if TYPE_CHECKING:
+    from orchestra.client.client import Client
     from orchestra.pb.access_v1_pb2 import LoginTokens
 
 # A token is renewed this long before it expires, or after half of its lifetime if that is later.
@@ -30,21 +35,19 @@ _LOCK_SECONDS: Final = 2 * _REFRESH_SECONDS
 class Login(NamedTuple):
     """The content of a login file. The field names are the keys of its JSON."""
 
-    # The masters' comma-separated addresses, and the cluster's CA certificates as PEM.
-    server: str
-    authorities: str
-    id_token: str = ""
+    id_token: str
     # It is "" if the provider has issued none.
     refresh_token: str = ""
     # Unix times by this machine's clock, so a difference from the provider's clock does not matter.
     renew_at: float = 0.0
     expires_at: float = 0.0
 
-    def with_tokens(self, tokens: "LoginTokens") -> "Login":
-        """Returns a copy with the tokens that a master has just sent."""
+    @classmethod
+    def from_tokens(cls, tokens: "LoginTokens") -> "Login":
+        """Returns the login with the tokens that a master has just sent."""
         expires_at = time.time() + tokens.expires_in_seconds
         margin = min(_RENEWAL_MARGIN_SECONDS, tokens.expires_in_seconds / 2) if tokens.refresh_token else 0
-        return self._replace(
+        return cls(
             id_token=tokens.id_token,
             refresh_token=tokens.refresh_token,
             renew_at=expires_at - margin,
@@ -65,7 +68,7 @@ def load_login(path: str) -> Login:
         with open(path, "rb") as file:
             content = json.load(file)
         login = Login(*(content[key] for key in Login._fields))
-        if not all(map(isinstance, login, (str, str, str, str, float, float))):
+        if not all(map(isinstance, login, (str, str, float, float))):
             raise TypeError
     except FileNotFoundError:
         raise SignedOut("you are not signed in") from None
@@ -101,9 +104,10 @@ def save_login(path: str, login: Login) -> None:
     write_file(Path(path), json.dumps(login._asdict()).encode(), is_secret=True)
 
 
-def current_login(path: str) -> Login:
+def current_login(path: str, server: str, authorities: bytes) -> Login:
     """Returns a login whose ID token is valid. A renewal blocks until a master answers.
 
+    `server` has the masters' comma-separated addresses, and `authorities` their CA certificates as PEM.
     Raises: OrchestraError.
     """
     login = load_login(path)
@@ -117,7 +121,7 @@ def current_login(path: str) -> Login:
         if not login.refresh_token:
             raise SignedOut("your sign-in has expired")
         try:
-            renewed = login.with_tokens(_refresh(login))
+            renewed = Login.from_tokens(_refresh(login.refresh_token, server, authorities))
         except (Unauthorized, NotSupported) as error:
             raise SignedOut(f"your sign-in has ended ({error.message})") from None
         except ApiError as error:
@@ -129,18 +133,27 @@ def current_login(path: str) -> Login:
         return renewed
 
 
-def _refresh(login: Login) -> "LoginTokens":
+def login_client(server: str, authorities: bytes) -> "Client":
+    """Returns a client for the calls that send a refresh token. Raises: UsageError."""
+    from orchestra.client.client import Client
+    from orchestra.client.credentials import Credentials
+
+    # Without CA certificates, a client uses no TLS.
+    if not authorities and not all(map(is_loopback, server.split(","))):
+        raise UsageError(
+            f"a refresh token is sent to {server} only over TLS, which needs the cluster's CA certificates"
+        )
+    return Client(server, credentials=Credentials(authorities), deadline_seconds=_REFRESH_SECONDS)
+
+
+def _refresh(refresh_token: str, server: str, authorities: bytes) -> "LoginTokens":
     """Asks a master for new tokens. It uses a thread, because the caller's may be running an event loop."""
     import asyncio
     from concurrent.futures import ThreadPoolExecutor
 
-    from orchestra.client.client import Client
-    from orchestra.client.credentials import Credentials
-
     async def refresh() -> "LoginTokens":
-        credentials = Credentials(login.authorities.encode())
-        async with Client(login.server, credentials=credentials, deadline_seconds=_REFRESH_SECONDS) as client:
-            return await client.refresh_login(login.refresh_token)
+        async with login_client(server, authorities) as client:
+            return await client.refresh_login(refresh_token)
 
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(lambda: asyncio.run(refresh())).result()

@@ -133,6 +133,7 @@ async def build_entries(
             certificate=credentials.certificate.decode(),
             key=credentials.key.decode(),
             login_file=credentials.login_file,
+            authorities=authorities.decode() if credentials.login_file else "",
         )
         # These entries cannot be rewritten automatically, because a recreated cluster would not accept the
         # credentials.
@@ -155,7 +156,8 @@ async def build_entries(
         cluster = _cluster_entry(server, authorities, is_in_certificate=server == cluster_address)
         if profile.login_file:
             path, _ = _profile_path([profile.login_file, server])
-            save_profile(path, profile)
+            # The cluster's address stays valid when masters are replaced, so renewals use it too.
+            save_profile(path, profile._replace(masters=list(dict.fromkeys((server, *masters)))))
             note = f"The file works only on this computer: it gets its token from {profile.login_file}."
             return BuiltEntries(Entries(name, cluster, _plugin_user(path), origin=origin), shown_user, [note])
         entries = Entries(name, cluster, _static_user(profile) if authorities else {}, origin=origin)

@@ -129,7 +129,7 @@ def credential(path: str) -> dict[str, Any]:
     if profile.login_file:
         from orchestra.client.logins import current_login
 
-        login = current_login(profile.login_file)
+        login = current_login(profile.login_file, ",".join(profile.masters), profile.authorities.encode())
         token = login.id_token
         run_again_at = min(run_again_at, login.renew_at)
     status = {

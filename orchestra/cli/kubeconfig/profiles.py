@@ -40,6 +40,8 @@ class Profile(NamedTuple):
     own_key: str = ""
     # The file with the tokens of `orchestra login`, which take the place of `token`.
     login_file: str = ""
+    # With `login_file`: the cluster's CA certificates, which verify the master that renews the token.
+    authorities: str = ""
 
 
 def load_profile(path: str) -> Profile:

@@ -13,7 +13,7 @@ import secrets
 from typing import Final
 
 from orchestra.base.addresses import host_and_port, is_loopback
-from orchestra.base.errors import ApiError, NotSupported, OrchestraError, Unauthorized, UsageError
+from orchestra.base.errors import NotSupported, OrchestraError, Unauthorized, UsageError
 from orchestra.base.system.portability import has_screen
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
@@ -23,7 +23,7 @@ from orchestra.client import Client, Credentials
 from orchestra.client.context_writing import save_config
 from orchestra.client.contexts import Config, Context, load_config, login_path
 from orchestra.client.credentials import read_text
-from orchestra.client.logins import Login, SignedOut, load_login, locked, save_login
+from orchestra.client.logins import Login, SignedOut, load_login, locked, login_client, save_login
 from orchestra.pb.access_v1_pb2 import LoginTokens
 from orchestra.security.auth.model import AUTHENTICATED
 
@@ -153,7 +153,7 @@ def _save(session: Session, server: str, authorities: bytes, tokens: LoginTokens
     # A kubeconfig refers to the login file, so a later login keeps its path.
     path = before.login_file or login_path(config.path, f"login{secrets.token_hex(8)}")
     with locked(path):
-        save_login(path, Login(server, authorities.decode()).with_tokens(tokens))
+        save_login(path, Login.from_tokens(tokens))
     namespace = session.options.namespace or before.namespace
     context = Context(server, namespace, authorities, login_file=path)
     save_config(config._replace(current=name, contexts={**config.contexts, name: context}))
@@ -178,24 +178,22 @@ async def _logout(session: Session) -> int:
         raise UsageError("logout takes no arguments: choose another context with --context NAME")
     config = load_config()
     name = session.options.context or config.current
-    path = config.contexts.get(name, Context()).login_file
+    context = config.contexts.get(name, Context())
+    path = context.login_file
     if not path:
         raise OrchestraError("the context in use is not from `orchestra login`: see `orchestra config view`")
-    login = Login("", "")
+    refresh_token = ""
     with locked(path), contextlib.suppress(FileNotFoundError):
         # A missing or damaged file has no token to revoke.
         with contextlib.suppress(SignedOut):
-            login = load_login(path)
+            refresh_token = load_login(path).refresh_token
         os.unlink(path)
     session.print_line(f'Signed out of "{name}". To sign in again: orchestra login')
-    if login.refresh_token:
-        credentials = Credentials(login.authorities.encode())
+    if refresh_token:
         try:
-            async with Client(
-                login.server, credentials=credentials, deadline_seconds=_CALL_SECONDS
-            ) as client:
-                await client.logout(login.refresh_token)
-        except ApiError as error:
+            async with login_client(session.settings.server, context.authorities) as client:
+                await client.logout(refresh_token)
+        except OrchestraError as error:
             session.warn(f"warning: the tokens are deleted here, but not revoked at the provider: {error}")
     return 0
 

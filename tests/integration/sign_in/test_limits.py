@@ -64,7 +64,7 @@ async def test_the_registry_client_sends_the_renewed_token(master, provider, tmp
     file = str(tmp_path / "login")
 
     def save(token):
-        save_login(file, Login("", "", token, renew_at=time.time() + HOUR))
+        save_login(file, Login(token, renew_at=time.time() + HOUR))
 
     save(provider.token("ann", exp=1_700_000_000))
     credentials = Credentials(await master.owner.authorities(), login_file=file)

@@ -6,13 +6,20 @@ import re
 import shlex
 import sys
 from pathlib import Path
+from urllib.parse import parse_qsl, urlsplit
 
 import aiohttp
 import pytest
 
 from orchestra.base.errors import BadRequest, Unauthorized
+from orchestra.cli.kubeconfig.plugin import credential
+from orchestra.cli.kubeconfig.profiles import saved_profiles
 from orchestra.client import Credentials
+from orchestra.client.context_writing import save_config
+from orchestra.client.contexts import Config, Context, login_path
+from orchestra.client.logins import Login, load_login, locked, save_login
 from orchestra.hosts.local.addresses import free_ports
+from tests.integration.access.secure_master import secure_master, typed
 from tests.integration.installed_tools import program
 from tests.integration.kubernetes.kubectl import Kubectl, Said
 from tests.integration.sign_in.identity_provider import PUBLIC_CLIENT_ID, USERS
@@ -87,6 +94,13 @@ async def login_line(master, provider):
     return re.search(r"orchestra (login \S+ --pin \w+)", printed)[1]
 
 
+async def tokens_of(client, provider, login):
+    """Makes the calls of `orchestra login` with the code flow."""
+    attempt = await client.begin_login("http://localhost:8000")
+    redirect = await provider.visit(attempt.url, login, stop_at=attempt.redirect_uri)
+    return await client.finish_login(attempt, dict(parse_qsl(urlsplit(redirect).query))["code"])
+
+
 async def test_a_user_signs_in_works_with_kubectl_and_signs_out(master, provider, laptop, login_line):
     await master.good("create rolebinding developers --clusterrole edit --group developers")
     (port,) = free_ports(1)
@@ -140,6 +154,35 @@ async def test_a_user_signs_in_works_with_kubectl_and_signs_out(master, provider
     assert re.fullmatch(
         r"error: your sign-in has ended \(.*invalid_grant.*\): run `orchestra login`\n", said.err
     )
+
+
+async def test_a_login_is_renewed_after_the_masters_address_has_changed(tmp_path, provider, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("ORCHESTRA_CONFIG", str(tmp_path / "config.yaml"))
+    async with secure_master(tmp_path / "m1") as master:
+        await master.good(f"sign-in enable {provider.enable_flags}")
+        authorities = await master.owner.authorities()
+        tokens = await tokens_of(master.owner, provider, "bob")
+        file = login_path(str(tmp_path / "config.yaml"), "login0123456789abcdef")
+        with locked(file):
+            save_login(file, Login("expired", tokens.refresh_token))
+        # Nothing listens at the address of the login.
+        context = Context(f"unix:{tmp_path}/gone", authorities=authorities, login_file=file)
+        save_config(Config(str(tmp_path / "config.yaml"), "bob", {"bob": context}))
+
+        # A renewal blocks its caller's event loop, which must not be that of the master.
+        async def orchestra(line):
+            code, out, err = await asyncio.to_thread(asyncio.run, typed(line))
+            assert (code, err) == (0, "")
+            return out
+
+        await orchestra(f"config set-context --current --server {master.address}")
+        assert "bob@example.com" in await orchestra("auth whoami")
+        await orchestra(f"config kubeconfig --kubeconfig {tmp_path}/kubeconfig")
+        save_login(file, load_login(file)._replace(id_token="expired", renew_at=0.0))
+        (profile,) = saved_profiles()
+        assert (await asyncio.to_thread(credential, profile))["status"]["token"] != "expired"
+        await orchestra("logout")
 
 
 async def test_a_machine_without_a_screen_uses_the_device_flow(laptop, login_line):
