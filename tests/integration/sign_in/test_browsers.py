@@ -128,7 +128,7 @@ async def test_a_refusal_by_the_provider_or_the_cluster_is_explained(site):
     async with site.new_page() as page:
         await page.goto(f"{application}/photos?year=2020#june")
         await button(page, "Cancel").click()
-        await expect_text(page, "access_denied")
+        await expect_text(page, "The provider has refused access")
         await page.get_by_role("link", name="again").click()
         await log_in(page, "unverified")
         await expect_text(page, "has not verified the email address")
@@ -176,7 +176,7 @@ async def test_while_the_provider_is_down_sessions_last_and_administrators_get_i
             await expect(card(ann, "web")).to_be_visible()
             assert await site.status_of(ann, site.url("app")) == 200
             await page.goto(site.url("app"))
-            await expect_text(page, "provider cannot be reached.\\s*Try app.home.arpa")
+            await expect_text(page, "provider cannot be reached.*\\s*Try app.home.arpa")
             await site.open_provider_from_dashboard(page)
             await expect_text(page, "Administrators can get in without the provider")
             await page.get_by_role("link").click()

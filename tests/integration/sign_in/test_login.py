@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl, urlsplit
 import aiohttp
 import pytest
 
-from orchestra.base.errors import BadRequest, Unauthorized
+from orchestra.base.errors import BadRequest, Unauthorized, Unavailable
 from orchestra.cli.kubeconfig.plugin import credential
 from orchestra.cli.kubeconfig.profiles import saved_profiles
 from orchestra.client import Credentials
@@ -24,6 +24,7 @@ from tests.integration.installed_tools import program
 from tests.integration.kubernetes.kubectl import Kubectl, Said
 from tests.integration.sign_in.identity_provider import PUBLIC_CLIENT_ID, USERS
 from tests.needs import needs
+from tests.waiting import until
 
 pytestmark = needs("kubectl")
 
@@ -139,7 +140,7 @@ async def test_a_user_signs_in_works_with_kubectl_and_signs_out(master, provider
         "",
     )
     assert "you are not signed in: run `orchestra login`" in (await laptop.shell.run("get configmaps")).err
-    with pytest.raises(Unauthorized, match="invalid_grant"):
+    with pytest.raises(Unauthorized, match="expired or revoked sign-in"):
         await master.owner.refresh_login(refresh_token)
 
     # The context has the address and the CA, and the kubeconfig works again.
@@ -152,8 +153,37 @@ async def test_a_user_signs_in_works_with_kubectl_and_signs_out(master, provider
     await provider.update(state="up", users={"bob": USERS["bob"]})
     said = await laptop.orchestra("get pods")
     assert re.fullmatch(
-        r"error: your sign-in has ended \(.*invalid_grant.*\): run `orchestra login`\n", said.err
+        r"error: your sign-in has ended \(.*expired or revoked sign-in.*\): run `orchestra login`\n", said.err
     )
+
+
+async def test_logins_are_audited_and_only_the_logs_have_the_providers_errors(master, provider, tmp_path):
+    await master.good(f"sign-in enable {provider.enable_flags}")
+    stranger = master.client(Credentials(await master.owner.authorities()))
+    first = await tokens_of(stranger, provider, "bob")
+    await stranger.refresh_login(first.refresh_token)
+    with pytest.raises(Unauthorized, match="details in the log of master") as refused:
+        await stranger.refresh_login(first.refresh_token)
+    assert "invalid_grant" not in refused.value.message
+    await provider.update(state="down")
+    with pytest.raises(Unavailable, match="details in the log of master") as failed:
+        await stranger.begin_login()
+    assert provider.issuer not in failed.value.message
+
+    def records():
+        lines = (tmp_path / "m1/audit.log").read_text().splitlines()
+        return [json.loads(line) for line in lines if "SignIn/" in line and "SignIn/Enable" not in line]
+
+    found = await until(records, lambda found: len(found) == 4, retry_on=FileNotFoundError)
+    assert [(each["user"]["username"], each["verb"], each["responseStatus"]["reason"]) for each in found] == [
+        ("bob@example.com", "create", "OK"),
+        ("bob@example.com", "update", "OK"),
+        ("system:anonymous", "", "UNAUTHENTICATED"),
+        ("system:anonymous", "", "UNAVAILABLE"),
+    ]
+    assert found[0]["sourceIPs"] == ["127.0.0.1"]
+    assert "invalid_grant" in found[2]["annotations"]["reason"]
+    assert provider.issuer in found[3]["annotations"]["reason"]
 
 
 async def test_a_login_is_renewed_after_the_masters_address_has_changed(tmp_path, provider, monkeypatch):

@@ -44,7 +44,7 @@ class Visitor:
         return answer.split('"')[3]
 
 
-async def test_a_session_follows_the_providers_verdict(master, provider, monkeypatch):
+async def test_a_session_follows_the_providers_verdict(master, provider, monkeypatch, tmp_path):
     visitor = Visitor(master, provider)
     assert await visitor.ask("sign-in/options") == (200, "{}")
     await provider.update(redirect_uris=[CALLBACK])
@@ -60,7 +60,13 @@ async def test_a_session_follows_the_providers_verdict(master, provider, monkeyp
     for target in ("sign-in/callback?state=%ff&code=a", "sign-in/application?authority=other.org&target=Lw"):
         assert (await visitor.ask(target))[0] == 400
     _, page = await visitor.ask(f"{callback}&error=<b>")
-    assert "&lt;b&gt;" in page
+    assert ("The provider has refused the request" in page, "b&gt;" in page, "<b>" in page) == (
+        True,
+        False,
+        False,
+    )
+    audit_log = tmp_path / "m1/audit.log"
+    await until(audit_log.read_text, lambda text: "bob@example.com" in text, retry_on=FileNotFoundError)
 
     cache = master.backend.gate.credential_cache
     now = cache.now_seconds()
@@ -86,7 +92,8 @@ async def test_a_session_follows_the_providers_verdict(master, provider, monkeyp
     await provider.update(state="down")
     status, page = await visitor.ask("sign-in/start")
     assert (status, "Administrators can get in" in page) == (503, True)
-    assert (await visitor.ask("sign-in/renew", "POST", token))[0] == 503
+    status, answer = await visitor.ask("sign-in/renew", "POST", token)
+    assert (status, provider.issuer in answer) == (503, False)
     assert (await master.client(await master.bearer(token)).whoami()).name == "ann@example.com"
 
     now += 60

@@ -151,7 +151,9 @@ async def test_administrators_get_in_while_the_provider_hangs(tmp_path, provider
         assert await discovery_requests() == 1
 
         await provider.update(state="down")
-        assert all("the sign-in token cannot be checked" in each for each in await asyncio.gather(*waiting))
+        for refusal in await asyncio.gather(*waiting):
+            assert "the sign-in token cannot be checked" in refusal
+            assert provider.issuer not in refusal
         code, out, _ = await master.run("doctor")
         assert code == 1
         assert f"cannot use the sign-in provider {provider.issuer}" in " ".join(out.split())

@@ -8,14 +8,17 @@ and the device flow.
 The refresh token that a client gets is the provider's, encrypted with a key of the cluster. So a refresh
 token from elsewhere cannot be redeemed here, and one provider's token is never sent to another.
 
+Logins, renewals and refusals are audited. The provider's error texts appear only in the master's logs.
+
 Few clusters use this service, so `sign_in_loader.py` imports this module at the first call.
 """
 
 import asyncio
 import base64
+import contextlib
 import re
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from orchestra.base.errors import (
@@ -41,6 +44,8 @@ from orchestra.security.auth.limits import CallerLimits, CallerUsage
 from orchestra.security.auth.model import User
 from orchestra.security.pki.encryption import seal, unseal
 
+# Followed by a method's name, this is the path of a call in the logs.
+_PATH_PREFIX: Final = f"/{pb.DESCRIPTOR.services_by_name['SignIn'].full_name}/"
 _LOOPBACK_REDIRECT: Final = re.compile(r"http://(localhost|127\.0\.0\.1):[0-9]{1,5}")
 # Source: RFC 6749 §3.3.
 _SCOPE: Final = re.compile(r"[!#-\[\]-~]+")
@@ -145,7 +150,20 @@ class SignInService:
             raise NotSupported(_NO_PROVIDER)
         return provider
 
+    @contextlib.contextmanager
+    def _logging_failures(self, method: str) -> Iterator[None]:
+        """Logs and audits a failure of a call without credentials, and hides the provider's details."""
+        try:
+            yield
+        except (Unauthorized, ProviderError) as error:
+            self._gate.log_refusal(_PATH_PREFIX + method, CALLER_ADDRESS.get(), error)
+            raise flows.public_error(error, self._keys.name) from None
+
     async def BeginLogin(self, request: pb.BeginLoginRequest) -> pb.LoginAttempt:
+        with self._logging_failures("BeginLogin"):
+            return await self._begin_login(request)
+
+    async def _begin_login(self, request: pb.BeginLoginRequest) -> pb.LoginAttempt:
         provider = await self._login_provider(request.ByteSize())
         issuer = provider.settings.issuer
         if not request.redirect_uri:
@@ -175,30 +193,41 @@ class SignInService:
     async def FinishLogin(self, request: pb.FinishLoginRequest) -> pb.LoginTokens:
         provider = await self._login_provider(request.ByteSize())
         attempt = request.attempt
-        if attempt.issuer != provider.settings.issuer:
-            raise Unauthorized("the cluster's provider has changed")
-        _count_request(self._sign_ins, "at this master")
-        if not attempt.device_code:
-            _check_redirect(attempt.redirect_uri)
-            secrets = flows.Attempt(attempt.state, attempt.nonce, attempt.code_verifier)
-            tokens = await flows.exchange_code(provider, attempt.redirect_uri, request.code, secrets)
-            return self._response(provider, tokens)
-        try:
-            return self._response(provider, await flows.poll_device(provider, attempt.device_code))
-        except flows.GrantRefused as refusal:
-            if refusal.code not in ("authorization_pending", "slow_down"):
-                raise
-            return pb.LoginTokens(slow_down=refusal.code == "slow_down")
+        with self._logging_failures("FinishLogin"):
+            if attempt.issuer != provider.settings.issuer:
+                raise Unauthorized("the cluster's provider has changed")
+            _count_request(self._sign_ins, "at this master")
+            if attempt.device_code:
+                try:
+                    tokens = await flows.poll_device(provider, attempt.device_code)
+                except flows.GrantRefused as refusal:
+                    if refusal.code not in ("authorization_pending", "slow_down"):
+                        raise
+                    return pb.LoginTokens(slow_down=refusal.code == "slow_down")
+            else:
+                _check_redirect(attempt.redirect_uri)
+                secrets = flows.Attempt(attempt.state, attempt.nonce, attempt.code_verifier)
+                tokens = await flows.exchange_code(provider, attempt.redirect_uri, request.code, secrets)
+        self._gate.audit.record_sign_in(
+            f"{_PATH_PREFIX}FinishLogin", CALLER_ADDRESS.get(), tokens.verified.user
+        )
+        return self._response(provider, tokens)
 
     async def Refresh(self, request: pb.RefreshRequest) -> pb.LoginTokens:
         provider = await self._login_provider(request.ByteSize())
-        refresh_token = await self._decrypt(provider, request.refresh_token)
-        return self._response(provider, await flows.refresh(provider, refresh_token))
+        with self._logging_failures("Refresh"):
+            refresh_token = await self._decrypt(provider, request.refresh_token)
+            tokens = await flows.refresh(provider, refresh_token)
+        self._gate.audit.record_sign_in(
+            f"{_PATH_PREFIX}Refresh", CALLER_ADDRESS.get(), tokens.verified.user, is_renewal=True
+        )
+        return self._response(provider, tokens)
 
     async def Logout(self, request: pb.RefreshRequest) -> pb.LogoutResponse:
         provider = await self._login_provider(request.ByteSize())
-        refresh_token = await self._decrypt(provider, request.refresh_token)
-        return pb.LogoutResponse(is_revoked=await flows.revoke(provider, refresh_token))
+        with self._logging_failures("Logout"):
+            refresh_token = await self._decrypt(provider, request.refresh_token)
+            return pb.LogoutResponse(is_revoked=await flows.revoke(provider, refresh_token))
 
     def _response(self, provider: Provider, tokens: flows.Tokens) -> pb.LoginTokens:
         response = pb.LoginTokens(

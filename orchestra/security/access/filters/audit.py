@@ -127,6 +127,14 @@ class AuditLog:
         }
         self.add_line(json.dumps(event, separators=(",", ":")).encode() + b"\n")
 
+    def record_sign_in(self, method: str, source: str, user: User, *, is_renewal: bool = False) -> None:
+        """Records that a user has signed in through the OpenID Connect provider, or has renewed a login.
+
+        Such a call has no credentials and needs no right, so access control does not record it.
+        """
+        attributes = Attributes("update" if is_renewal else "create", ORCHESTRA_API_GROUP, "logins")
+        self.record(method, source, user, user, attributes, "OK", {})
+
     def add_line(self, line: bytes) -> None:
         """Queues an encoded event, or drops it if the queue is full."""
         if self._queued_bytes + len(line) > _QUEUED_BYTES_MAX:

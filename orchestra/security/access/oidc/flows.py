@@ -22,13 +22,19 @@ import secrets
 from typing import Final, NamedTuple
 from urllib.parse import quote_plus, urlencode
 
-from orchestra.base.errors import Unauthorized
+from orchestra.base.errors import ApiError, Unauthorized, Unavailable
 from orchestra.security.access.oidc.fetching import Json, ProviderError, Purpose, json_object, text_in
 from orchestra.security.access.oidc.provider import Discovery, Provider, VerifiedToken
 
 # The scopes that are requested by default, if the provider lists them as supported.
 _USUAL_SCOPES: Final = ("email", "profile", "groups", "offline_access")
 _DEVICE_GRANT: Final = "urn:ietf:params:oauth:grant-type:device_code"
+# The meaning of the standard OAuth errors that a user can act on. Source: RFC 6749 §5.2, RFC 8628 §3.5.
+_EXPLANATIONS: Final = {
+    "access_denied": "the provider has refused access",
+    "expired_token": "the code was not confirmed in time",
+    "invalid_grant": "the provider has refused an expired or revoked sign-in",
+}
 
 
 class GrantRefused(Unauthorized):
@@ -40,6 +46,20 @@ class GrantRefused(Unauthorized):
         # The error with its description, for messages.
         self.detail = "".join(char for char in detail[:500] if char.isprintable())
         super().__init__(f"the provider has refused the request: {self.detail}")
+
+
+def public_error(error: ApiError, master: str) -> ApiError:
+    """Returns the error to show to a caller, without the provider's own texts and internal addresses.
+
+    The master with the name `master` must log the original error.
+    """
+    where = f"An administrator finds the details in the log of master {master}"
+    if isinstance(error, GrantRefused):
+        reason = _EXPLANATIONS.get(error.code, "the provider has refused the request")
+        return Unauthorized(f"{reason}. {where}")
+    if isinstance(error, ProviderError):
+        return Unavailable(f"the sign-in provider cannot be reached, or does not work. {where}")
+    return error
 
 
 class Attempt(NamedTuple):

@@ -169,7 +169,14 @@ class Provider:
             claims = await self._with_distributed_groups(parsed)
             return VerifiedToken(await self._user_of(claims), expires_seconds, claims)
         except ProviderError as error:
-            raise Unauthorized(f"the sign-in token cannot be checked: {error.message}") from None
+            # `_fetch` has already logged its own problem.
+            if error.message != self._problem:
+                log.warning("cannot check a sign-in token", issuer=self.settings.issuer, why=error)
+            # Anyone can send a token, so the message has no details such as internal addresses.
+            raise Unauthorized(
+                "the sign-in token cannot be checked, because the provider cannot be reached or does not "
+                "work. An administrator finds the details in the master's log"
+            ) from None
         except Unauthorized as error:
             raise Unauthorized(f"the sign-in token was refused: {error.message}") from None
 

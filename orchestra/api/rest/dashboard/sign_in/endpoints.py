@@ -89,9 +89,8 @@ class SignInEndpoints:
         except (StoreUnavailable, TimeoutError):
             return navigation.error_page(Unavailable("the masters or the provider did not answer in time"))
         except ApiError as error:
-            # A ProviderError's details, such as internal addresses, appear only in the log.
             self._gate.log_refusal(f"GET /dashboard{path}", request.peer(), error)
-            return navigation.error_page(error)
+            return navigation.error_page(flows.public_error(error, self._gate.keys.name))
 
     async def _settings(self) -> tuple[Provider, SessionKeys]:
         """Returns the provider and the keys. Raises: NotFound unless browsers can sign in; Unavailable."""
@@ -150,6 +149,7 @@ class SignInEndpoints:
         user = tokens.verified.user
         if AUTHENTICATED not in user.groups:
             raise Unauthorized("the cluster treats this account as anonymous")
+        self._gate.audit.record_sign_in(f"GET /dashboard{CALLBACK_PATH}", navigation.source, user)
         if pending.application is None:
             code = await ProviderSessions(cache).create(user, renewal.encrypt_refresh_token(keys, tokens))
             log.info("signed in to the dashboard", user=user.name)
@@ -165,7 +165,11 @@ class SignInEndpoints:
         self._renewals.add(task)
         task.add_done_callback(self._renewals.discard)
         if error := await asyncio.shield(task):
-            raise error
+            self._gate.log_refusal("POST /dashboard/sign-in/renew", request.peer(), error)
+            public = flows.public_error(error, self._gate.keys.name)
+            if isinstance(public, Unauthorized):
+                raise Unauthorized(f"your session has ended, because {public.message}")
+            raise public
         return HttpResponse(204)
 
     async def _renewal_error(self, token: str) -> ApiError | None:
@@ -176,7 +180,7 @@ class SignInEndpoints:
                 if await sessions.is_open(token):
                     await renewal.renew(sessions, token, *await self._settings())
                 elif token_id(token) and token_id(token) not in self._gate.credential_cache.by_id:
-                    raise Unauthorized("your session has ended: sign in again")
+                    raise Unauthorized("it has expired or was revoked")
         except (StoreUnavailable, TimeoutError):
             return Unavailable(_NO_MAJORITY)
         except ApiError as error:
@@ -188,6 +192,8 @@ class _Navigation:
     """A request with which a browser loads a page during a sign-in."""
 
     def __init__(self, request: HttpRequest) -> None:
+        # The HOST:PORT from which the request has come, which is usually a proxy's.
+        self.source = request.peer()
         self.query = dict(parse_qsl(request.target.partition("?")[2]))
         # HTTP/2 may send each cookie in a header of its own.
         found = _COOKIE_VALUE.search("; ".join(value for name, value in request.headers if name == "cookie"))
@@ -202,8 +208,6 @@ class _Navigation:
         status = 400 if isinstance(error, BadRequest) else 403
         if isinstance(error, Unavailable):
             status = 503
-        if isinstance(error, ProviderError):
-            reason = "the sign-in provider cannot be reached"
         paragraphs = [html.escape(f"{reason[:1].upper()}{reason[1:]}.")]
         if self.application is None:
             paragraphs += [

@@ -36,6 +36,6 @@ async def renew(sessions: ProviderSessions, token: str, provider: Provider, keys
             raise Unauthorized("the cluster's sign-in settings have changed") from None
         tokens = await flows.refresh(provider, refresh_token)
         await sessions.extend(credential.id, tokens.verified.user, encrypt_refresh_token(keys, tokens))
-    except Unauthorized as refusal:
+    except Unauthorized:
         await sessions.end(credential.id, credential.name)
-        raise Unauthorized(f"your session has ended, because {refusal.message}") from None
+        raise
