@@ -19,6 +19,7 @@ from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.security.access.calls import CALLER_ADDRESS
 from orchestra.security.access.oidc import fetching, flows
 from orchestra.security.access.oidc.fetching import ProviderError
+from orchestra.security.auth.limits import CallerLimits
 from tests.waiting import until
 
 HOUR = 3600
@@ -86,7 +87,7 @@ async def test_a_flood_of_sign_ins_is_limited_and_does_not_delay_renewals(master
 
     # A request that timed out would free its connection for the renewal.
     monkeypatch.setattr(fetching, "REQUEST_SECONDS", HOUR)
-    monkeypatch.setattr(sign_in, "_SIGN_INS_PER_SECOND", 5)
+    own.fetcher._sign_ins.limits = CallerLimits(requests_per_second=5)
     service = sign_in.SignInService(master.backend.gate, list)
 
     async def finish_from(host):

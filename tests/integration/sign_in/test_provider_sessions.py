@@ -9,6 +9,7 @@ import pytest
 
 from orchestra.base.errors import Unauthorized
 from orchestra.objects.kinds import SECRET
+from orchestra.security.auth.limits import CallerLimits
 from tests.integration.access.secure_master import secure_master
 from tests.integration.sign_in.identity_provider import USERS
 from tests.unit.control.edge.ingress.signing_in import dashboard, protected
@@ -95,6 +96,13 @@ async def test_a_session_follows_the_providers_verdict(master, provider, monkeyp
     status, answer = await visitor.ask("sign-in/renew", "POST", token)
     assert (status, provider.issuer in answer) == (503, False)
     assert (await master.client(await master.bearer(token)).whoami()).name == "ann@example.com"
+
+    # A browser's callbacks count against the same rate limit as `orchestra login`.
+    own = await master.backend.gate.sign_in.default_provider()
+    own.fetcher._sign_ins.limits = CallerLimits(requests_per_second=1 / 3600)
+    await provider.update(state="up")
+    status, page = await visitor.ask(await visitor.callback("bob"))
+    assert (status, "too many sign-in requests" in page) == (429, True)
 
     now += 60
     await master.owner.delete(SECRET, "kube-system", "orchestra-session-keys")

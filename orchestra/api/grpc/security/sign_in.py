@@ -2,8 +2,8 @@
 
 A master is a control plane server. It talks to the provider on behalf of `orchestra login`, so that the
 client secret stays in the cluster. Those methods need no credentials, so they are rate-limited for each
-client host and in total. They serve only the flows of a command line: the code flow with a loopback redirect,
-and the device flow.
+client host here, and in total in `oidc/fetching.py`. They serve only the flows of a command line: the code
+flow with a loopback redirect, and the device flow.
 
 The refresh token that a client gets is the provider's, encrypted with a key of the cluster. So a refresh
 token from elsewhere cannot be redeemed here, and one provider's token is never sent to another.
@@ -17,7 +17,6 @@ import asyncio
 import base64
 import contextlib
 import re
-import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
@@ -25,7 +24,6 @@ from orchestra.base.errors import (
     BadRequest,
     NotSupported,
     PreconditionFailed,
-    TooManyRequests,
     Unauthorized,
     Unavailable,
 )
@@ -36,12 +34,11 @@ from orchestra.pb.trust_v1_pb2 import Keyring, SignInSetting, Trust
 from orchestra.security.access.calls import CALLER_ADDRESS
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.oidc import flows, stored
-from orchestra.security.access.oidc.fetching import ProviderError
+from orchestra.security.access.oidc.fetching import ProviderError, count_sign_in_request
 from orchestra.security.access.oidc.provider import Provider
 from orchestra.security.access.oidc.settings import ClaimSource, ProviderSettings
 from orchestra.security.access.oidc.validation import validate_provider
 from orchestra.security.auth.limits import CallerLimits, CallerUsage
-from orchestra.security.auth.model import User
 from orchestra.security.pki.encryption import seal, unseal
 
 # Followed by a method's name, this is the path of a call in the logs.
@@ -51,9 +48,6 @@ _LOOPBACK_REDIRECT: Final = re.compile(r"http://(localhost|127\.0\.0\.1):[0-9]{1
 _SCOPE: Final = re.compile(r"[!#-\[\]-~]+")
 # The rate of calls without credentials that one process of a master accepts from one client host.
 _REQUESTS_PER_SECOND: Final = 10
-# The rate of requests that it sends to the provider for all callers together that have no refresh token. More
-# could make the provider throttle the cluster's client, which would also stop all renewals.
-_SIGN_INS_PER_SECOND: Final = 30
 _SETTING_BYTES_MAX: Final = 64 << 10
 _LOGIN_BYTES_MAX: Final = 32 << 10
 # A check of a provider ends before the client's own deadline for the call.
@@ -83,8 +77,6 @@ class SignInService:
         self._keys = gate.keys
         # Counts the calls without credentials, for each client host.
         self._logins = CallerUsage(CallerLimits(requests_per_second=_REQUESTS_PER_SECOND))
-        # Counts the requests to the provider that those calls cause, except for renewals and revocations.
-        self._sign_ins = CallerUsage(CallerLimits(requests_per_second=_SIGN_INS_PER_SECOND))
 
     async def Enable(self, request: pb.EnableSignInRequest) -> pb.SignInStatus:
         cache = self._gate.credential_cache
@@ -139,7 +131,7 @@ class SignInService:
     async def _login_provider(self, request_bytes: int) -> Provider:
         """Admits a call without credentials, and returns the provider with which users sign in."""
         host = CALLER_ADDRESS.get().rpartition(":")[0]
-        _count_request(self._logins, f"from {host}")
+        count_sign_in_request(self._logins, f"from {host}")
         if request_bytes > _LOGIN_BYTES_MAX:
             raise BadRequest(f"the request has more than {_LOGIN_BYTES_MAX} bytes")
         if not self._gate.sign_in.is_configured:
@@ -169,7 +161,6 @@ class SignInService:
         if not request.redirect_uri:
             if not (await provider.discovery()).device_authorization_endpoint:
                 raise NotSupported(f"{issuer} does not offer the device flow")
-            _count_request(self._sign_ins, "at this master")
             device = await flows.start_device(provider)
             return pb.LoginAttempt(
                 issuer=issuer,
@@ -196,7 +187,6 @@ class SignInService:
         with self._logging_failures("FinishLogin"):
             if attempt.issuer != provider.settings.issuer:
                 raise Unauthorized("the cluster's provider has changed")
-            _count_request(self._sign_ins, "at this master")
             if attempt.device_code:
                 try:
                     tokens = await flows.poll_device(provider, attempt.device_code)
@@ -251,19 +241,6 @@ class SignInService:
             return unseal(key, numbered[_KEY_NUMBER_BYTES:], _location(provider)).decode()
         except (ValueError, IndexError):
             raise Unauthorized("the refresh token is not from this cluster's current provider") from None
-
-
-def _count_request(usage: CallerUsage, where: str) -> None:
-    """Counts a request against the limit named `where`. Raises: TooManyRequests."""
-    try:
-        usage.count_request(User(where), time.monotonic())
-    except TooManyRequests as error:
-        # The original message advises raising --caller-requests, which does not apply to these limits.
-        raise TooManyRequests(
-            f"there are too many sign-in requests {where}: try again in a moment",
-            retry_after_ms=error.retry_after_ms,
-            not_done=True,
-        ) from None
 
 
 def _location(provider: Provider) -> bytes:

@@ -6,10 +6,13 @@ certificates as Go does, so a CA certificate that works for kube-apiserver works
 
 import asyncio
 import json
+import time
 from typing import Final, Literal, get_args
 from urllib.parse import quote, urljoin, urlsplit
 
-from orchestra.base.errors import Unavailable
+from orchestra.base.errors import TooManyRequests, Unavailable
+from orchestra.security.auth.limits import CallerLimits, CallerUsage
+from orchestra.security.auth.model import User
 from orchestra.store.objects.extension_client import (
     ExtensionResponse,
     ExtensionServer,
@@ -29,10 +32,26 @@ _REDIRECTS_MAX: Final = 5
 _REDIRECT_STATUSES: Final = (301, 302, 303, 307, 308)
 # The most requests that one process has open to one provider, for each purpose.
 _CONCURRENT_MAX: Final = 8
+# The rate of "sign-in" requests that one process sends to one provider, for `orchestra login` and browsers
+# together. More could make the provider throttle the cluster's client, which would also stop all renewals.
+_SIGN_INS_PER_SECOND: Final = 30
 
 
 class ProviderError(Unavailable):
     """The provider cannot be reached, or its response is unusable."""
+
+
+def count_sign_in_request(usage: CallerUsage, where: str) -> None:
+    """Counts a request against the rate limit named `where`, such as "from HOST". Raises: TooManyRequests."""
+    try:
+        usage.count_request(User(where), time.monotonic())
+    except TooManyRequests as error:
+        # The original message advises raising --caller-requests, which does not apply to these limits.
+        raise TooManyRequests(
+            f"there are too many sign-in requests {where}: try again in a moment",
+            retry_after_ms=error.retry_after_ms,
+            not_done=True,
+        ) from None
 
 
 class Fetcher:
@@ -42,16 +61,19 @@ class Fetcher:
         self._transport = transport
         self._ca_bundle = certificate_authority.encode()
         self._slots = {purpose: asyncio.Semaphore(_CONCURRENT_MAX) for purpose in get_args(Purpose)}
+        self._sign_ins = CallerUsage(CallerLimits(requests_per_second=_SIGN_INS_PER_SECOND))
 
     async def send(
         self, purpose: Purpose, url: str, headers: Headers, body: bytes = b""
     ) -> ExtensionResponse:
         """Sends a GET for a "fetch", and otherwise a POST. Returns the response with any status.
 
-        Raises: ProviderError.
+        Raises: ProviderError; TooManyRequests for a "sign-in".
         """
         if not is_https_url(url):
             raise ProviderError(f"{url!r:.300} is not an https URL")
+        if purpose == "sign-in":
+            count_sign_in_request(self._sign_ins, "at this master")
         parts = urlsplit(url)
         server = ExtensionServer(parts.hostname or "", parts.port or 443, ca_bundle=self._ca_bundle)
         target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")

@@ -11,7 +11,8 @@ secret never leaves the masters. The functions keep no state, so each step may r
     tokens = await refresh(provider, tokens.refresh_token)
 
 Every coroutine raises ProviderError (an Unavailable) if the provider cannot be reached, and Unauthorized if
-the provider refuses the request or the cluster refuses the resulting token.
+the provider refuses the request or the cluster refuses the resulting token. Anyone can begin a sign-in, so
+its steps are rate-limited, and may raise TooManyRequests.
 
 Source: RFC 6749 (OAuth), RFC 7636 (PKCE), RFC 8628 (device flow), RFC 7009 (revocation).
 """

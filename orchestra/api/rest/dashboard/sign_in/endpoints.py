@@ -27,7 +27,7 @@ from orchestra.api.rest.dashboard.sign_in.state import (
     encrypt_state,
 )
 from orchestra.api.rest.status import no_such_path
-from orchestra.base.errors import ApiError, BadRequest, NotFound, Unauthorized, Unavailable
+from orchestra.base.errors import ApiError, BadRequest, NotFound, TooManyRequests, Unauthorized, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.objects.browser_sign_in import tickets
 from orchestra.objects.browser_sign_in.dashboard import CALLBACK_PATH
@@ -55,6 +55,9 @@ _COOKIE_VALUE: Final = re.compile(rf"(?:^|; *){_COOKIE}=([-\w]{{43}})(?:;|$)", r
 _NEW_SESSION_COOKIE: Final = "__Host-orchestra-new-session"
 # The time limit for a whole request, which may wait both for the store and for the provider.
 _TIMEOUT_SECONDS: Final = 25.0
+# The pause before each check of whether the provider answers. Anyone can cause a check, and only one runs at a
+# time, so this limits their rate.
+_PROBE_DELAY_SECONDS: Final = 0.1
 _NO_MAJORITY: Final = "no majority of masters answers"
 
 
@@ -208,6 +211,8 @@ class _Navigation:
         status = 400 if isinstance(error, BadRequest) else 403
         if isinstance(error, Unavailable):
             status = 503
+        if isinstance(error, TooManyRequests):
+            status = 429
         paragraphs = [html.escape(f"{reason[:1].upper()}{reason[1:]}.")]
         if self.application is None:
             paragraphs += [
@@ -223,6 +228,7 @@ class _Navigation:
 
 async def _why_unreachable(provider: Provider) -> str:
     """Returns why the provider does not serve its public keys, or "" if it does."""
+    await asyncio.sleep(_PROBE_DELAY_SECONDS)
     try:
         await provider.fetcher.get((await provider.discovery()).jwks_uri)
     except ProviderError as error:
