@@ -94,8 +94,8 @@ FLAGS: Final = (
     ),
     Flag(
         "sign-in-scopes",
-        "The scopes to request from that provider (default: those of email, profile, groups and "
-        "offline_access that it supports).",
+        "The scopes to request from that provider (default: email, profile, groups and "
+        "offline_access, each if the provider supports it).",
         type="list",
     ),
 )

@@ -170,8 +170,8 @@ _ENABLE_FLAGS = (
     ),
     Flag(
         "scopes",
-        "The scopes to request besides openid (default: those of email, profile, groups and offline_access "
-        "that the provider supports).",
+        "The scopes to request besides openid (default: email, profile, groups and offline_access, each if "
+        "the provider supports it).",
         type="list",
     ),
     Flag("force", "Store the setting without checking that the provider works.", type="bool"),
