@@ -131,6 +131,7 @@ async def test_a_link_works_once_and_no_token_stands_in_an_address(site):
         assert await status_of(f"http://{site.master}/api", token) == 401
 
 
+@pytest.mark.exhaustive
 async def test_a_link_of_another_user_replaces_a_session_only_after_confirmation(site):
     async with site.user("view", "default") as other, site.visit("kinds") as page:
         name = (await other.whoami()).name

@@ -9,7 +9,7 @@ import pytest
 from orchestra.aio.rpc.contract import CallError
 from orchestra.api.grpc.security import sign_in
 from orchestra.base.clock import ManualClock
-from orchestra.base.errors import TooManyRequests, Unauthorized
+from orchestra.base.errors import TooManyRequests, Unauthorized, Unavailable
 from orchestra.cli.images.masters_images import masters_registry
 from orchestra.client import Credentials
 from orchestra.client.logins import Login, save_login
@@ -101,5 +101,5 @@ async def test_a_flood_of_sign_ins_is_limited_and_does_not_delay_renewals(master
     await until(open_requests, lambda count: count == 9)
     await provider.update(state="down")
     errors = await asyncio.gather(*calls, return_exceptions=True)
-    assert {type(each) for each in errors} == {ProviderError, TooManyRequests}
+    assert {type(each) for each in errors} == {ProviderError, Unavailable, TooManyRequests}
     assert "there are too many sign-in requests at this master: try again in a moment" in map(str, errors)

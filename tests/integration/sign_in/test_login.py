@@ -19,7 +19,7 @@ from orchestra.client.context_writing import save_config
 from orchestra.client.contexts import Config, Context, login_path
 from orchestra.client.logins import Login, load_login, locked, save_login
 from orchestra.hosts.local.addresses import free_ports
-from tests.integration.access.secure_master import secure_master, typed
+from tests.integration.access.secure_master import typed
 from tests.integration.installed_tools import program
 from tests.integration.kubernetes.kubectl import Kubectl, Said
 from tests.integration.sign_in.identity_provider import PUBLIC_CLIENT_ID, USERS
@@ -157,7 +157,7 @@ async def test_a_user_signs_in_works_with_kubectl_and_signs_out(master, provider
     )
 
 
-async def test_logins_are_audited_and_only_the_logs_have_the_providers_errors(master, provider, tmp_path):
+async def test_calls_without_credentials_are_audited_and_give_nothing_away(master, provider, tmp_path):
     await master.good(f"sign-in enable {provider.enable_flags}")
     stranger = master.client(Credentials(await master.owner.authorities()))
     first = await tokens_of(stranger, provider, "bob")
@@ -185,34 +185,41 @@ async def test_logins_are_audited_and_only_the_logs_have_the_providers_errors(ma
     assert "invalid_grant" in found[2]["annotations"]["reason"]
     assert provider.issuer in found[3]["annotations"]["reason"]
 
+    # These callers cannot use the masters' client secret for flows of other programs.
+    with pytest.raises(BadRequest, match="redirect URI"):
+        await stranger.begin_login("https://dashboard.example.com/sign-in/callback")
+    with pytest.raises(Unauthorized, match="not from this cluster"):
+        await stranger.refresh_login("a-refresh-token-of-the-provider")
 
-async def test_a_login_is_renewed_after_the_masters_address_has_changed(tmp_path, provider, monkeypatch):
+
+async def test_a_login_is_renewed_after_the_masters_address_has_changed(
+    master, provider, tmp_path, monkeypatch
+):
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv("ORCHESTRA_CONFIG", str(tmp_path / "config.yaml"))
-    async with secure_master(tmp_path / "m1") as master:
-        await master.good(f"sign-in enable {provider.enable_flags}")
-        authorities = await master.owner.authorities()
-        tokens = await tokens_of(master.owner, provider, "bob")
-        file = login_path(str(tmp_path / "config.yaml"), "login0123456789abcdef")
-        with locked(file):
-            save_login(file, Login("expired", tokens.refresh_token))
-        # Nothing listens at the address of the login.
-        context = Context(f"unix:{tmp_path}/gone", authorities=authorities, login_file=file)
-        save_config(Config(str(tmp_path / "config.yaml"), "bob", {"bob": context}))
+    await master.good(f"sign-in enable {provider.enable_flags}")
+    authorities = await master.owner.authorities()
+    tokens = await tokens_of(master.owner, provider, "bob")
+    file = login_path(str(tmp_path / "config.yaml"), "login0123456789abcdef")
+    with locked(file):
+        save_login(file, Login("expired", tokens.refresh_token))
+    # Nothing listens at the address of the login.
+    context = Context(f"unix:{tmp_path}/gone", authorities=authorities, login_file=file)
+    save_config(Config(str(tmp_path / "config.yaml"), "bob", {"bob": context}))
 
-        # A renewal blocks its caller's event loop, which must not be that of the master.
-        async def orchestra(line):
-            code, out, err = await asyncio.to_thread(asyncio.run, typed(line))
-            assert (code, err) == (0, "")
-            return out
+    # A renewal blocks its caller's event loop, which must not be that of the master.
+    async def orchestra(line):
+        code, out, err = await asyncio.to_thread(asyncio.run, typed(line))
+        assert (code, err) == (0, "")
+        return out
 
-        await orchestra(f"config set-context --current --server {master.address}")
-        assert "bob@example.com" in await orchestra("auth whoami")
-        await orchestra(f"config kubeconfig --kubeconfig {tmp_path}/kubeconfig")
-        save_login(file, load_login(file)._replace(id_token="expired", renew_at=0.0))
-        (profile,) = saved_profiles()
-        assert (await asyncio.to_thread(credential, profile))["status"]["token"] != "expired"
-        await orchestra("logout")
+    await orchestra(f"config set-context --current --server {master.address}")
+    assert "bob@example.com" in await orchestra("auth whoami")
+    await orchestra(f"config kubeconfig --kubeconfig {tmp_path}/kubeconfig")
+    save_login(file, load_login(file)._replace(id_token="expired", renew_at=0.0))
+    (profile,) = saved_profiles()
+    assert (await asyncio.to_thread(credential, profile))["status"]["token"] != "expired"
+    await orchestra("logout")
 
 
 async def test_a_machine_without_a_screen_uses_the_device_flow(laptop, login_line):
@@ -238,7 +245,7 @@ async def test_a_refused_login_says_why_and_saves_nothing(laptop, login_line, lo
     assert not laptop.config.exists()
 
 
-async def test_mistakes_are_explained(master, provider, tmp_path, monkeypatch):
+async def test_mistakes_are_explained(master, tmp_path, monkeypatch):
     monkeypatch.setenv("ORCHESTRA_CONFIG", str(tmp_path / "config.yaml"))
 
     async def error_of(line):
@@ -254,14 +261,6 @@ async def test_mistakes_are_explained(master, provider, tmp_path, monkeypatch):
     await master.good("config set-context admin --token secret")
     assert 'the context "admin" has other credentials' in await error_of("login --name admin")
     await master.good("config delete-context admin")
-
-    # Callers without credentials cannot use the masters' client secret for flows of other programs.
-    await master.good(f"sign-in enable {provider.enable_flags}")
-    stranger = master.client(Credentials(await master.owner.authorities()))
-    with pytest.raises(BadRequest, match="redirect URI"):
-        await stranger.begin_login("https://dashboard.example.com/sign-in/callback")
-    with pytest.raises(Unauthorized, match="not from this cluster"):
-        await stranger.refresh_login("a-refresh-token-of-the-provider")
 
 
 @pytest.mark.exhaustive

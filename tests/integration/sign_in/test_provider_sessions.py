@@ -120,6 +120,7 @@ async def test_an_open_cluster_does_not_publish_its_dashboard(tmp_path):
         assert "is not published" in await master.good("dashboard unpublish")
 
 
+@pytest.mark.exhaustive
 async def test_unpublishing_names_the_routes_that_need_the_dashboard(master, tmp_path):
     await master.owner.create(protected("photos", "photos.org/ web"))
     for name, annotations in {"wiki": {"orchestra.dev/sign-in": "any"}, "public": {}}.items():
@@ -129,7 +130,7 @@ async def test_unpublishing_names_the_routes_that_need_the_dashboard(master, tmp
         await master.good(f"create -f {tmp_path}/route.json")
     await master.owner.create(dashboard())
     code, _, err = await master.run("dashboard unpublish")
-    assert code == 0
+    assert code == 0, err
     assert [line.partition(" is not served")[0] for line in err.splitlines()] == [
         "warning: the ingress default/photos",
         "warning: the httproute default/wiki",

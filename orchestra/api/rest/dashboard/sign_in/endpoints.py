@@ -7,8 +7,8 @@
                        code, or to the application with a ticket.
     POST renew         renews the dashboard session whose token is in the Authorization header
 
-This host has two cookies, and neither is a credential. One ties an attempt to its browser. The other tells the
-page which code results from this browser's own sign-in.
+This host has two cookies, and neither is a credential. One ties an attempt to its browser. The other tells
+the page which code results from this browser's own sign-in.
 """
 
 import asyncio
@@ -55,8 +55,8 @@ _COOKIE_VALUE: Final = re.compile(rf"(?:^|; *){_COOKIE}=([-\w]{{43}})(?:;|$)", r
 _NEW_SESSION_COOKIE: Final = "__Host-orchestra-new-session"
 # The time limit for a whole request, which may wait both for the store and for the provider.
 _TIMEOUT_SECONDS: Final = 25.0
-# The pause before each check of whether the provider answers. Anyone can cause a check, and only one runs at a
-# time, so this limits their rate.
+# The pause before each check of whether the provider answers. Anyone can cause a check, and only one runs at
+# a time, so this limits their rate.
 _PROBE_DELAY_SECONDS: Final = 0.1
 _NO_MAJORITY: Final = "no majority of masters answers"
 
@@ -168,8 +168,9 @@ class SignInEndpoints:
         self._renewals.add(task)
         task.add_done_callback(self._renewals.discard)
         if error := await asyncio.shield(task):
-            self._gate.log_refusal("POST /dashboard/sign-in/renew", request.peer(), error)
             public = flows.public_error(error, self._gate.keys.name)
+            if public is not error:
+                self._gate.log_refusal("POST /dashboard/sign-in/renew", request.peer(), error)
             if isinstance(public, Unauthorized):
                 raise Unauthorized(f"your session has ended, because {public.message}")
             raise public
