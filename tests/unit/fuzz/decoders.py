@@ -4,6 +4,7 @@ TARGETS has valid inputs for each, which a fuzzer changes.
 """
 
 import base64
+import re
 import ssl
 import tempfile
 import warnings
@@ -197,6 +198,16 @@ def browser_sign_in(data):
     with suppress(BadRequest):
         tickets.parse_request(b"key", dict(parse_qsl(text)))
         raise AssertionError("a request without a signature was accepted")
+    # A proxy signs whichever target a client has asked for.
+    query = {
+        "authority": "a.org",
+        "challenge": "c",
+        "target": base64.urlsafe_b64encode(data).decode().rstrip("="),
+    }
+    query["signature"] = tickets._signature(b"key", tickets.REQUEST, *query.values())
+    url = tickets.ticket_url(b"key", tickets.parse_request(b"key", query), "ada", [], 1)
+    assert re.fullmatch(r"https://a\.org/[!$-~]*", url)
+    assert tickets.TICKET_PARAMETER in dict(parse_qsl(url.partition("?")[2]))
     with suppress(BadRequest):
         decrypt_state(SessionKeys("", "", b"", bytes(32)), text, text, 1)
         raise AssertionError("a state that no master has made was accepted")
