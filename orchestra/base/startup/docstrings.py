@@ -18,6 +18,8 @@ _LATER_PACKAGES = (
 _LENGTH_MIN = 30
 # The bit Py_TPFLAGS_IMMUTABLETYPE of `type.__flags__`, which classes that are written in C have.
 _IMMUTABLE_CLASS = 1 << 8
+# The bit CO_NESTED of a code object's `co_flags`.
+_NESTED_FUNCTION = 1 << 4
 
 
 def drop_docstrings() -> None:
@@ -81,5 +83,7 @@ def _strip_function(function: FunctionType, drops_annotations: bool) -> None:
         function.__doc__ = ""
         # The code holds the docstring too, as its first constant.
         constants = function.__code__.co_consts
-        if constants and constants[0] is docstring:
+        # Nested functions, such as the methods of named tuples, share their code. Copies would waste memory.
+        is_nested = function.__code__.co_flags & _NESTED_FUNCTION
+        if constants and constants[0] is docstring and not is_nested:
             function.__code__ = function.__code__.replace(co_consts=("", *constants[1:]))
