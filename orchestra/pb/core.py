@@ -23,11 +23,11 @@ else:
         "container",
         "volume",
         "pod",
-        "workload",
         "config",
         "service",
         "node",
         "cluster",
+        "workload",
         "quota",
     )
 

@@ -5,27 +5,32 @@ The messages of storage.k8s.io are imported at their first use, because a node w
 
 from typing import TYPE_CHECKING, Any
 
-from orchestra.pb.core_v1_storage_pb2 import *
-
 if TYPE_CHECKING:
+    from orchestra.pb.core_v1_storage_pb2 import *
     from orchestra.pb.storage_v1_csi_pb2 import *
     from orchestra.pb.storage_v1_pb2 import *
 else:
+    from importlib import import_module as _import_module
 
-    def _load() -> None:
-        from orchestra.pb import storage_v1_csi_pb2, storage_v1_pb2
-
-        for module in (storage_v1_csi_pb2, storage_v1_pb2):
-            globals().update({key: value for key, value in vars(module).items() if key[0] != "_"})
+    # `__getattr__` imports these modules in this order, until one has the wanted message.
+    _MODULES = (
+        "orchestra.pb.core_v1_storage_pb2",
+        "orchestra.pb.storage_v1_pb2",
+        "orchestra.pb.storage_v1_csi_pb2",
+    )
 
     def __dir__() -> list[str]:
-        _load()
-        return list(globals())
+        return list({name for module in _MODULES for name in dir(_import_module(module))})
 
     def __getattr__(name: str) -> Any:
-        # Tools probe for names such as `__path__`, which must import nothing. `import *` asks for `__all__`.
-        if name == "__all__" or not name.startswith("_"):
-            _load()
-        if name in globals():
-            return globals()[name]
+        # `import *` asks for this name.
+        if name == "__all__":
+            return [each for each in __dir__() if not each.startswith("_")]
+        # Tools probe for names such as `__path__`, which must import nothing.
+        if not name.startswith("_"):
+            for module in _MODULES:
+                message = getattr(_import_module(module), name, None)
+                if message is not None:
+                    globals()[name] = message
+                    return message
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -51,6 +51,40 @@ assert inspect.getsource(json.JSONDecoder).startswith("class JSONDecoder")
 Names().visit(ast.parse("a + f(b)"))
 assert Names.found == ["a", "f", "b"]
 """
+CODE_FLAGS = """
+from orchestra.base.startup.lazy_modules import defer_standard_modules
+defer_standard_modules()
+import dis, inspect
+
+dis.Bytecode("a")
+assert all(getattr(inspect, f"CO_{name}") == flag for flag, name in dis.COMPILER_FLAG_NAMES.items())
+"""
+STANDARD_EVENT_LOOP = """
+import sys
+from orchestra.base.startup.lazy_modules import import_asyncio_for_uvloop
+import_asyncio_for_uvloop()
+import asyncio, uvloop
+
+assert uvloop.run(asyncio.sleep(0, "done")) == "done" and not hasattr(asyncio, "no_such_name")
+assert "asyncio.staggered" not in sys.modules
+assert asyncio.run(asyncio.sleep(0, "done")) == "done"
+assert issubclass(asyncio.SelectorEventLoop, asyncio.BaseEventLoop)
+"""
+MESSAGE_CLASSES = """
+import gc, weakref
+from orchestra.base.startup.lazy_messages import defer_message_classes
+defer_message_classes()
+from orchestra.pb import core, core_v1_pod_pb2, meta, storage
+
+assert "PodSpec" in dir(core_v1_pod_pb2) and "PodSpec" not in vars(core_v1_pod_pb2)
+class_of_field = weakref.ref(type(core.Pod().spec))
+gc.collect()
+assert class_of_field() is core.PodSpec
+pod = core.Pod(metadata=meta.ObjectMeta(name="a"), spec={"volumes": [{"name": "b"}]})
+assert core.Pod.FromString(pod.SerializeToString()).spec.volumes[0] == core.Volume(name="b")
+assert storage.CSIDriver.__module__ == "orchestra.pb.storage_v1_csi_pb2"
+assert not hasattr(core_v1_pod_pb2, "NoSuchMessage")
+"""
 WITHOUT_DOCSTRINGS = """
 import asyncio, importlib, pathlib, pkgutil, typing
 from orchestra.base.startup.docstrings import drop_docstrings
@@ -63,11 +97,16 @@ assert asyncio.run(asyncio.wait_for(asyncio.sleep(0, "done"), None)) == "done"
 # This class has a slot with the name `__doc__`.
 assert type(typing.Final)(lambda self, parameters: None).__doc__ is None
 
+from orchestra.base.startup.lazy_messages import defer_message_classes
+defer_message_classes()
 import email.policy, orchestra_agent, yaml
 for found in pkgutil.walk_packages(orchestra_agent.__path__, "orchestra_agent."):
     importlib.import_module(found.name)
 from orchestra_agent.agent import Agent
 assert (Agent.run.__doc__, Agent.run.__annotations__) == ("", {})
+from orchestra_agent.network.routing.paths.probes import PathProbe
+from orchestra.cli.flags import Flag
+assert PathProbe._replace.__code__ is Flag._replace.__code__
 """
 PARSES_A_NAME = r"""
 import re
@@ -100,6 +139,18 @@ def test_a_standard_module_loads_at_its_first_use_also_after_a_failure() -> None
 
 def test_a_visitor_of_syntax_trees_works_if_it_was_defined_before_ast_has_loaded() -> None:
     assert "_ast" in loaded_by(SYNTAX_TREES)
+
+
+def test_inspect_knows_all_flags_of_code_objects_without_dis() -> None:
+    assert "opcode" in loaded_by(CODE_FLAGS)
+
+
+def test_asyncios_own_event_loop_loads_at_its_first_use() -> None:
+    assert "asyncio.selector_events" in loaded_by(STANDARD_EVENT_LOOP)
+
+
+def test_a_message_has_one_class_whether_a_field_or_its_name_is_used_first() -> None:
+    assert "orchestra.pb.core_v1_volume_pb2" in loaded_by(MESSAGE_CLASSES)
 
 
 def test_every_module_of_the_agent_loads_without_docstrings() -> None:

@@ -9,6 +9,7 @@ import re
 import sys
 from _thread import RLock
 from collections.abc import Mapping
+from contextlib import suppress
 from importlib import import_module
 from importlib.machinery import ModuleSpec
 from importlib.util import find_spec, module_from_spec
@@ -18,7 +19,23 @@ if TYPE_CHECKING:
     from ast import AST, NodeVisitor
 
 # An agent's modules import these, mostly through asyncio and protobuf, but use them late or never.
-_STANDARD_MODULES = ("ast", "calendar", "hashlib", "locale", "shlex", "stringprep", "textwrap", "tokenize")
+_STANDARD_MODULES = (
+    *("ast", "calendar", "hashlib", "locale", "ntpath", "shlex", "stringprep", "textwrap", "tokenize"),
+    # Later versions have more flags than `_CODE_FLAGS`.
+    *(("dis",) if sys.version_info < (3, 14) else ()),
+)
+# The names of a code object's flags, from the lowest bit on. Source: the documentation of `inspect`.
+_CODE_FLAGS = (
+    *("OPTIMIZED", "NEWLOCALS", "VARARGS", "VARKEYWORDS", "NESTED"),
+    *("GENERATOR", "NOFREE", "COROUTINE", "ITERABLE_COROUTINE", "ASYNC_GENERATOR"),
+)
+# The modules of asyncio's own event loop, each with the names that the package `asyncio` exports from it. The
+# deprecated child watchers are left out, because uvloop would ask for one while it is imported.
+_EVENT_LOOP_MODULES = {
+    "base_events": ("BaseEventLoop", "Server"),
+    "sslproto": (),
+    "unix_events": ("DefaultEventLoopPolicy", "EventLoop", "SelectorEventLoop"),
+}
 
 
 class _NodeVisitor:
@@ -38,7 +55,11 @@ def _loaded_node_visitor() -> "type[NodeVisitor]":
     return NodeVisitor
 
 
-_PRESET_ATTRIBUTES = {"ast": {"NodeVisitor": _NodeVisitor}}
+# The attributes that `inspect` reads while it is imported.
+_PRESET_ATTRIBUTES: dict[str, Mapping[str, object]] = {
+    "ast": {"NodeVisitor": _NodeVisitor},
+    "dis": {"COMPILER_FLAG_NAMES": {1 << bit: name for bit, name in enumerate(_CODE_FLAGS)}},
+}
 
 
 def defer_standard_modules() -> None:
@@ -50,6 +71,37 @@ def defer_standard_modules() -> None:
         spec = None if name in sys.modules else find_spec(name)
         if spec is not None:
             _defer(spec, _PRESET_ATTRIBUTES.get(name, {}))
+
+
+def import_asyncio_for_uvloop() -> None:
+    """Imports asyncio, but defers its own event loop, which takes 0.7 MB and which uvloop replaces.
+
+    It does nothing if asyncio is loaded already. Only the entry point of a program for Unix may call it.
+    """
+    spec = None if "asyncio" in sys.modules else find_spec("asyncio")
+    if spec is None or spec.loader is None:
+        return
+    package = sys.modules["asyncio"] = module_from_spec(spec)
+    for stem in _EVENT_LOOP_MODULES:
+        module_spec = find_spec(f"asyncio.{stem}")
+        if module_spec is not None:
+            # With an empty `__all__`, the package's `import *` does not load the module.
+            _defer(module_spec, {"__all__": ()})
+            setattr(package, stem, sys.modules[module_spec.name])
+    spec.loader.exec_module(package)
+    # From Python 3.14 on, asyncio has a `__getattr__` for its deprecated names.
+    find_deprecated = vars(package).get("__getattr__")
+
+    def find_attribute(name: str) -> object:
+        if find_deprecated is not None:
+            with suppress(AttributeError):
+                return find_deprecated(name)
+        for stem, names in _EVENT_LOOP_MODULES.items():
+            if name in names:
+                return getattr(vars(package)[stem], name)
+        raise AttributeError(f"module 'asyncio' has no attribute {name!r}")
+
+    vars(package)["__getattr__"] = find_attribute
 
 
 def defer_aiohttp_client() -> None:
@@ -88,6 +140,9 @@ def _defer(spec: ModuleSpec, preset_attributes: Mapping[str, object]) -> None:
     def find_attribute(name: str) -> object:
         """Serves as the module's `__getattr__`. Source: PEP 562."""
         nonlocal is_loading_or_loaded
+        # Every `from module import ...` asks for this name. A package has it already.
+        if name == "__path__":
+            raise AttributeError(f"module {spec.name!r} has no attribute {name!r}")
         submodule = f"{spec.name}.{name}"
         if is_package and name.isidentifier() and find_spec(submodule) is not None:
             return import_module(submodule)

@@ -6,7 +6,6 @@ the masters' addresses. `options` has an attribute for each flag's value, and `g
 that were set explicitly. Most imports are lazy, because agents run on machines with little memory.
 """
 
-import asyncio
 import contextlib
 import os
 from collections.abc import Sequence
@@ -16,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 from orchestra.base import log as logging
 from orchestra.base.errors import UsageError
 from orchestra.base.startup.docstrings import drop_docstrings
+from orchestra.base.startup.lazy_modules import import_asyncio_for_uvloop
 from orchestra.cli.command import Command
 from orchestra.cli.daemons.agent_flags import (
     FLAGS,
@@ -31,7 +31,6 @@ from orchestra.cli.daemons.agent_flags import (
     valid_public_address,
 )
 from orchestra.cli.daemons.flag_sources import FlagSources
-from orchestra.cli.daemons.reloading import DaemonConfiguration
 from orchestra.cli.session import Session
 from orchestra.security.auth.tokens import JOIN_VARIABLE, JoinString, is_join_string, parse_join_string
 
@@ -59,6 +58,8 @@ def run_agent_command(session: Session) -> int:
     # Flags come from the command line, from environment variables, and from the file of --config.
     sources = FlagSources("agent", FLAGS, session.options, session.given_flags)
     if session.options.reset:
+        import asyncio
+
         from orchestra_agent.daemon.reset import reset
         from orchestra_agent.network.rootless import user_namespace
 
@@ -70,7 +71,11 @@ def run_agent_command(session: Session) -> int:
         user_namespace.enter_for(_data_dir(options))
         asyncio.run(reset(_data_dir(options), session.print_line, _node_log_dir(options)))
         return 0
-    drop_docstrings()
+    _save_memory()
+    from asyncio import Event
+
+    from orchestra.cli.daemons.reloading import DaemonConfiguration
+
     # `config.live` holds the current AgentSettings in its `value`. While the block `config.reloading()` runs,
     # SIGHUP reads the flags again and replaces that value.
     config = DaemonConfiguration(sources, settings_of, RELOADABLE)
@@ -92,13 +97,22 @@ def run_agent_command(session: Session) -> int:
         # A rootless agent needs Linux namespaces of its own.
         enter_namespaces(config.live.value)
 
-    async def main(stop: asyncio.Event) -> int:
+    async def main(stop: Event) -> int:
         async with config.reloading():
             await run_agent(config.live.value, stop, config.live)
         return 0
 
     # SIGINT and SIGTERM set `stop`. With --with-parent, so does the end of stdin, a pipe from the parent.
     return run_until_stopped(main, with_parent=options.with_parent)
+
+
+def _save_memory() -> None:
+    """Makes the agent's imports take less memory. It must run before asyncio or any message is imported."""
+    from orchestra.base.startup.lazy_messages import defer_message_classes
+
+    import_asyncio_for_uvloop()
+    drop_docstrings()
+    defer_message_classes()
 
 
 def _node_name(options: Any) -> str:
@@ -211,6 +225,8 @@ def _reboot_command(options: Any) -> Sequence[str]:
     # They must not reboot that machine.
     if options.with_parent or text == "none":
         return ()
+    if not text:
+        return default_command()
     try:
         return tuple(shlex.split(text)) or default_command()
     except ValueError as error:

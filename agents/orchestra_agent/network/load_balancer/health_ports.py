@@ -114,7 +114,7 @@ class HealthPorts:
                     report("cannot answer health checks yet", address=host, port=port, why=error)
         return len(self._servers) == len(wanted)
 
-    async def _open(self, host: str, port: int, page: Callable[[str], "HealthResponse"]) -> asyncio.Server:
+    async def _open(self, host: str, port: int, page: Callable[[str], "HealthResponse"]) -> "asyncio.Server":
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         bound = socket.create_server((host, port), family=family, reuse_port=True)
         return await asyncio.get_running_loop().create_server(lambda: self._accept(page), sock=bound)

@@ -119,7 +119,7 @@ class NodePortListeners:
         elif not failed:
             self._backoff.reset()
 
-    async def _open(self, proxy_port: ProxyPort) -> asyncio.Server | DatagramPort:
+    async def _open(self, proxy_port: ProxyPort) -> "asyncio.Server | DatagramPort":
         host = proxy_port.host or self._address
         if proxy_port.protocol == "UDP" and self._receive is not None:
             return self._receive(proxy_port, datagram_socket(host, proxy_port.port))
