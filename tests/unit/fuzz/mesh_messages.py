@@ -2,6 +2,7 @@
 
 import random
 import re
+from contextlib import suppress
 from ipaddress import IPv4Address, ip_interface
 
 from google.protobuf.message import DecodeError
@@ -12,7 +13,7 @@ from orchestra.pb import mesh_v1_pb2 as pb
 from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.addressing.topology import Topology
 from orchestra_agent.network.mesh.guard import guard_commands
-from orchestra_agent.network.mesh.members import plan_mesh
+from orchestra_agent.network.mesh.members import check_invitation, plan_mesh
 from orchestra_agent.network.mesh.path_report import describe_paths
 from orchestra_agent.network.mesh.paths import PathFinder
 from orchestra_agent.network.mesh.routes import wanted_routes, wanted_rules
@@ -58,11 +59,13 @@ PROBES = [
 def mesh_members(data):
     """No member diverts the machine's own network, or gets text into the nftables table."""
     try:
-        plan = plan_mesh(pb.Mesh.FromString(data), "pi", _TOPOLOGY, _INTERFACE)
-    except (DecodeError, ValueError):
+        check_invitation(data, "pi")
+    except ValueError:
+        # The masters' messages are not checked first, so `plan_mesh` has to reject them cleanly too.
+        with suppress(DecodeError, ValueError):
+            plan_mesh(pb.Mesh.FromString(data), "pi", _TOPOLOGY, _INTERFACE)
         return
-    if plan is None:
-        return
+    plan = plan_mesh(pb.Mesh.FromString(data), "pi", _TOPOLOGY, _INTERFACE)
     assert _INTERFACE.ip not in plan.private_addresses | plan.public_addresses | plan.same_site_addresses
     assert not any(ip in _INTERFACE.network for ip in plan.private_addresses | plan.public_addresses)
     for elements in re.findall(r"elements = \{(.*?)\};", guard_commands(_NAMES, plan)[-1], re.DOTALL):
