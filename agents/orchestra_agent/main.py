@@ -17,6 +17,7 @@ from orchestra_agent.agent import Agent
 from orchestra_agent.node import memory
 from orchestra_agent.node.data_dir import FILES_UMASK, locked
 from orchestra_agent.runtime.contract import RuntimeLost
+from orchestra_agent.runtime.spawner.linux.code_pages import avoid_huge_pages
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes import node_logs
 
@@ -38,6 +39,7 @@ async def run_agent(
     raise_open_files_limit()
     # Saves memory: all threads then share one arena of glibc's malloc.
     memory.limit_arenas()
+    avoid_huge_pages()
     # The kernel's OOM killer then chooses this process last.
     memory.lower_oom_score()
     with locked(settings.data_dir):

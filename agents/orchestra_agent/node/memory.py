@@ -8,9 +8,10 @@ import asyncio
 import contextlib
 import ctypes
 import gc
+import sys
 
 from orchestra.aio.memory import collect_all, release_memory, use_one_malloc_arena
-from orchestra_agent.runtime.spawner.linux.code_pages import release_code_pages
+from orchestra_agent.runtime.spawner.linux.code_pages import avoid_huge_pages, release_code_pages
 
 _OOM_SCORE = "-999"
 # Parameters of mallopt(3).
@@ -20,10 +21,10 @@ _M_MMAP_THRESHOLD = -3
 # top are free. Both exceed the size of the agent's I/O buffers, so malloc keeps a freed buffer for reuse.
 _MMAP_BYTES = 1 << 20
 _TRIM_BYTES = 4 << 20
-# The delay between activity and a trim, which returns free memory to the operating system. It doubles after
-# each trim, because a trim costs CPU time.
+# The least time between activity and a trim, which returns free memory to the operating system.
 _WAIT_S = 10.0
-_WAIT_MAX_S = 600.0
+# A trim costs CPU time, so the pause between two trims doubles up to this limit.
+_PAUSE_MAX_S = 600.0
 
 
 def limit_arenas() -> None:
@@ -47,12 +48,16 @@ class MemoryTrimmer:
     def __init__(self) -> None:
         self._timer: asyncio.TimerHandle | None = None
         self._has_trimmed_before = False
-        self._wait_s = _WAIT_S
+        # The least time between the last trim and the next one, and the event loop's time of the last one.
+        self._pause_s = 0.0
+        self._trimmed_at = 0.0
+        # The number of loaded modules at the last trim.
+        self._module_count = 0
 
     def schedule(self) -> None:
         """Schedules a trim, unless one is scheduled already. Call it after any activity."""
         if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(self._wait_s, self._trim)
+            self._timer = asyncio.get_running_loop().call_later(_WAIT_S, self._trim_if_due)
 
     def close(self) -> None:
         """Cancels a scheduled trim."""
@@ -60,9 +65,22 @@ class MemoryTrimmer:
             self._timer.cancel()
             self._timer = None
 
-    def _trim(self) -> None:
+    def _trim_if_due(self) -> None:
         self._timer = None
-        self._wait_s = min(self._wait_s * 2, _WAIT_MAX_S)
+        now = asyncio.get_running_loop().time()
+        if len(sys.modules) != self._module_count:
+            # The agent has started a feature, such as the mesh. That leaves as much behind as its own start.
+            self._pause_s = _WAIT_S
+        elif now - self._trimmed_at >= self._pause_s:
+            self._pause_s = min(self._pause_s * 2, _PAUSE_MAX_S)
+        else:
+            self.schedule()
+            return
+        self._trimmed_at = now
+        self._module_count = len(sys.modules)
+        self._trim()
+
+    def _trim(self) -> None:
         if self._has_trimmed_before:
             gc.collect()
         else:
@@ -73,6 +91,7 @@ class MemoryTrimmer:
             # them.
             gc.freeze()
             self._has_trimmed_before = True
+        avoid_huge_pages()
         # Calls glibc's malloc_trim, which returns the allocator's free pages to the system.
         release_memory()
         # Unmaps the unmodified pages of mapped files, such as program code, until they are used again.

@@ -17,6 +17,7 @@ from orchestra_agent.runtime.spawner.containers.forker import Forker
 from orchestra_agent.runtime.spawner.filesystem.node_rootfs import NodeRootfs
 from orchestra_agent.runtime.spawner.isolation import namespaces
 from orchestra_agent.runtime.spawner.linux import syscalls
+from orchestra_agent.runtime.spawner.linux.code_pages import avoid_huge_pages
 from orchestra_agent.runtime.spawner.linux.descriptors import open_descriptors
 from orchestra_agent.runtime.spawner.server import reexec
 from orchestra_agent.runtime.spawner.server.daemon import STATE_CLASSES, Spawner
@@ -97,6 +98,7 @@ def _prepare_process() -> None:
     with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as score:
         # Lowering the score takes privilege. Each container sets its own score.
         score.write(_OOM_SCORE)
+    avoid_huge_pages()
     gc.collect()
     # The garbage collector then does not touch the existing objects, so fewer pages are copied after a fork.
     gc.freeze()

@@ -1,4 +1,4 @@
-"""Tunes this process's memory: unmaps rarely used code, and copies copy-on-write pages before they are used.
+"""Tunes this process's memory: unmaps rarely used code, avoids huge pages, and copies shared pages early.
 
 Pages of programs and libraries are mapped from files. A page that was never written to can be unmapped, and
 the next use maps it again, mostly from the page cache. For the node agent and its spawner (the process that
@@ -12,6 +12,7 @@ from orchestra_agent.runtime.spawner.linux import syscalls
 
 # Values for madvise(2), which `syscalls.advise` calls.
 _MADV_DONTNEED = 4
+_MADV_NOHUGEPAGE = 15
 _MADV_POPULATE_WRITE = 23
 
 
@@ -41,6 +42,23 @@ def release_code_pages() -> None:
         syscalls.advise(start, length, _MADV_DONTNEED)
 
 
+def _writable_mappings() -> list[tuple[int, int]]:
+    """Returns (start, length) of each private, writable mapping."""
+    with open("/proc/self/maps", "rb") as file:
+        ranges = [line.partition(b" ")[0].split(b"-") for line in file if b" rw-p " in line]
+    return [(int(start, 16), int(end, 16) - int(start, 16)) for start, end in ranges]
+
+
+def avoid_huge_pages() -> None:
+    """Keeps the kernel from backing the memory that is mapped so far with transparent huge pages.
+
+    Where they are enabled for all programs, as on Debian, the kernel would fill unused and freed pages again.
+    """
+    # prctl(PR_SET_THP_DISABLE) would also cover later mappings, but containers would inherit it.
+    for start, length in _writable_mappings():
+        syscalls.advise(start, length, _MADV_NOHUGEPAGE)
+
+
 def copy_shared_pages() -> None:
     """Copies the pages that are shared since a fork, so that page faults do not delay a container's start.
 
@@ -49,12 +67,9 @@ def copy_shared_pages() -> None:
     write, so Python may touch any page. This function therefore copies every writable page that is in memory.
     Both processes call it, but only while idle. Before Linux 5.14 it does nothing.
     """
-    with open("/proc/self/maps", "rb") as file:
-        lines = [line for line in file if b" rw-p " in line]
     page = os.sysconf("SC_PAGE_SIZE")
-    for line in lines:
-        start, end = (int(each, 16) for each in line.partition(b" ")[0].split(b"-"))
+    for start, length in _writable_mappings():
         # Only runs of resident pages are copied: pages that were never used must not begin to take memory.
         # `resident_pages` returns the result of mincore(2): a byte for each page, 0 unless it is in memory.
-        for run in re.finditer(rb"[^\0]+", syscalls.resident_pages(start, end - start)):
+        for run in re.finditer(rb"[^\0]+", syscalls.resident_pages(start, length)):
             syscalls.advise(start + run.start() * page, len(run[0]) * page, _MADV_POPULATE_WRITE)
