@@ -13,6 +13,7 @@ from types import FunctionType, ModuleType
 _LATER_PACKAGES = (
     *("orchestra", "dnslib", "google.protobuf", "uvloop"),
     *("concurrent", "ctypes", "glob", "hashlib", "json", "queue", "random", "shlex"),
+    *("base64", "encodings", "ipaddress", "pathlib", "selectors", "socket", "ssl", "subprocess"),
 )
 # Removing a shorter docstring is not worth its time.
 _LENGTH_MIN = 30
