@@ -20,14 +20,20 @@ _SOCKET_FOLDER: Final = "/var/run/wireguard"
 _TIMEOUT_SECONDS: Final = 10.0
 
 
-def start(program: str, name: str) -> None:
-    """Starts wireguard-go for a new device, and returns once its control socket exists. Raises: OSError."""
+def start(program: str, name: str, tun_fd: int | None = None) -> None:
+    """Starts wireguard-go, and returns once its control socket exists. Raises: OSError.
+
+    `tun_fd` is the open TUN device with this name. Without it, wireguard-go creates the device.
+    """
+    # Nothing is inherited from this process's environment, because with LOG_LEVEL the daemon would keep the
+    # pipe open.
+    environment = {} if tun_fd is None else {"WG_TUN_FD": str(tun_fd)}
     try:
-        # The program forks a daemon and exits. The environment is empty, because with LOG_LEVEL the daemon
-        # would keep the pipe open.
+        # The program forks a daemon and exits.
         result = subprocess.run(
             [program, name], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-            cwd="/", env={}, timeout=_TIMEOUT_SECONDS, check=False, start_new_session=True,
+            cwd="/", env=environment, pass_fds=() if tun_fd is None else (tun_fd,),
+            timeout=_TIMEOUT_SECONDS, check=False, start_new_session=True,
         )  # fmt: skip
     except subprocess.TimeoutExpired:
         raise TimeoutError(f"{program} has not started after {_TIMEOUT_SECONDS:g} s") from None

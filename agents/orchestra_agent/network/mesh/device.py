@@ -73,15 +73,9 @@ class WireGuardDevice:
         except OSError as error:
             if error.errno != errno.EOPNOTSUPP:
                 raise
-            from orchestra.base.system.wireguard import find_wireguard_go
-            from orchestra.linux import wireguard_userspace
+            from orchestra_agent.network.mesh import userspace_device
 
-            program = find_wireguard_go()
-            if not program:
-                raise OSError(
-                    "the kernel has no WireGuard: install wireguard-go, or run `orchestra fleet up`"
-                ) from None
-            wireguard_userspace.start(program, self.name)
+            userspace_device.create(self.name)
         return kernel.link(self.name)
 
     def _control(self) -> Control:
