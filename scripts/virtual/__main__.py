@@ -2,6 +2,7 @@
 
 The scenario `install` takes two such machines from a wheel, by `orchestra install`, to `orchestra uninstall`.
 The scenario `mesh` runs a node with the kernel's WireGuard behind NAT, against nodes that use wireguard-go.
+The scenario `mesh-throughput` runs the benchmark `mesh_throughput_ratio` inside such a machine.
 With --arch arm64 it runs an agent on Debian's kernel with 16K pages instead, against a master on this machine.
 """
 
@@ -79,6 +80,18 @@ def _mesh(folder: Path, hold: bool) -> bool:
     return is_right
 
 
+def _mesh_throughput(folder: Path, _hold: bool) -> bool:
+    system = node_image.system_image()
+    code = node_image.make_code_disk(system, folder, ("scripts", "tests"))
+    drive = ["-drive", f"file={code},format=raw,if=virtio,readonly=on"]
+    with closing(Machine(system, folder, drive, memory="4G")) as machine:
+        machine.power_on()
+        machine.run(f"mount -o ro /dev/vdb {node_image.CODE}")
+        print(machine.run("echo Linux $(uname -r)"), "(KVM)" if has_kvm() else "(emulated)", flush=True)
+        print(machine.run("python3 -m scripts.benchmarks.mesh_throughput"))
+    return True
+
+
 def _arm_node(folder: Path, hold: bool) -> bool:
     expect(os.geteuid() == 0, "only root can give the master and qemu a network of their own")
     built = arm_image.image()
@@ -99,13 +112,15 @@ _SCENARIOS = {
     ("fleet", "arm64"): (_arm_node, "vm-arm64"),
     ("install", "amd64"): (_install, "vm-install"),
     ("mesh", "amd64"): (_mesh, "vm-mesh"),
+    ("mesh-throughput", "amd64"): (_mesh_throughput, "vm"),
 }
 
 
 def main() -> int:
     """Returns the exit code."""
     parser = argparse.ArgumentParser(prog="./scripts/vm", description=__doc__)
-    parser.add_argument("scenario", nargs="?", choices=("fleet", "install", "mesh"), default="fleet")
+    scenarios = dict.fromkeys(name for name, _ in _SCENARIOS)
+    parser.add_argument("scenario", nargs="?", choices=scenarios, default="fleet")
     parser.add_argument("--arch", choices=("amd64", "arm64"), default="amd64", help="the machine's processor")
     parser.add_argument("--hold", action="store_true", help="after a failure, keep the machine until Ctrl-C")
     options = parser.parse_args()

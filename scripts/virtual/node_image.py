@@ -1,12 +1,15 @@
-"""Builds the disks of a node for `./scripts/conformance --vm` and `./scripts/vm mesh`. `node_machine.py` boots them.
+"""Builds the disks of a node for `./scripts/conformance --vm` and the mesh's scenarios of `./scripts/vm`.
 
-The system's disk is the Debian of `image.py` with AppArmor, NFS, `wg` and Orchestra's libraries, and is built once.
-A second disk has the checkout's code, and is made for each run. All Python files are compiled here, by the
-guest's own interpreter in a chroot, because an emulated processor would take minutes for that.
+`node_machine.py` boots them as a node.
+
+The system's disk is the Debian of `image.py` with AppArmor, NFS, iperf3, `wg` and Orchestra's libraries, and is
+built once. A second disk has the checkout's code, and is made for each run. All Python files are compiled
+here, by the guest's own interpreter in a chroot, because an emulated processor would take minutes for that.
 """
 
 import shutil
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 from orchestra.hosts.fleet.bundles.source import running_source
@@ -17,7 +20,7 @@ from scripts.virtual.supplies import DEBIAN_13
 # Where the guest mounts the disk with the code.
 CODE = "/opt/orchestra/code"
 _LIBRARIES = "/opt/orchestra/libraries"
-_PACKAGES = f"{image.PACKAGES},apparmor,e2fsprogs,nfs-common,nfs-kernel-server,wireguard-tools"
+_PACKAGES = f"{image.PACKAGES},apparmor,e2fsprogs,iperf3,nfs-common,nfs-kernel-server,wireguard-tools"
 _HOOKS = (
     *image.HOOKS,
     # A command that needs the NFS server starts it. AppArmor is active without its unit, which only compiles
@@ -58,12 +61,15 @@ def _build(work: Path) -> Path:
     return built
 
 
-def make_code_disk(system: Path, folder: Path) -> Path:
-    """Makes a disk with this checkout's packages in an empty folder, and returns it."""
+def make_code_disk(system: Path, folder: Path, extra_packages: Sequence[str] = ()) -> Path:
+    """Makes a disk with this checkout's packages in an empty folder, and returns it.
+
+    `extra_packages` are further folders of the checkout, such as "scripts".
+    """
     code = folder / "code"
     ignored = shutil.ignore_patterns("__pycache__")
-    for package in (ROOT / "orchestra", ROOT / "agents/orchestra_agent"):
-        shutil.copytree(package, code / package.name, ignore=ignored)
+    for package in ("orchestra", "agents/orchestra_agent", *extra_packages):
+        shutil.copytree(ROOT / package, code / Path(package).name, ignore=ignored)
     root = str(system / "root")
     script = f'mount --bind "$1" "$2{CODE}" && chroot "$2" python3 -m compileall -q {CODE}'
     image.run("unshare", "--mount", "sh", "-c", script, "sh", str(code), root)
