@@ -7,14 +7,25 @@ block, and raise OSError with a message for users.
 import errno
 import socket
 from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
+from orchestra.base.log import get_logger
 from orchestra.linux.ip import Ip
 from orchestra.linux.rtnetlink import Link, Rtnetlink
 from orchestra.linux.wireguard import Control, DeviceState, WantedPeer, peer_changes
 from orchestra_agent.network import devices
+from orchestra_agent.runtime.spawner.linux import syscalls
+
+log = get_logger("agent.mesh")
 
 # The value of rp_filter that accepts a packet if any device has a route back to its source.
 _LOOSE_REVERSE_PATH_FILTER = 2
+# Generic receive offload (GRO) merges consecutive segments of a TCP stream, so that they pass connection
+# tracking, nftables and routing as one packet. This is how long it waits for the next segment. It never holds
+# back UDP, acknowledgements, or the last segment of a write (which has the flag PSH), so requests and
+# responses are not delayed.
+_GRO_FLUSH_TIMEOUT_NANOSECONDS = 500_000
 
 
 class WireGuardDevice:
@@ -76,6 +87,10 @@ class WireGuardDevice:
             from orchestra_agent.network.mesh import userspace_device
 
             userspace_device.create(self.name)
+        try:
+            _set_gro_flush_timeout(self.name)
+        except OSError as error:
+            log.info("cannot tune the receive offload: throughput is lower", device=self.name, why=error)
         return kernel.link(self.name)
 
     def _control(self) -> Control:
@@ -96,3 +111,22 @@ def _check_port_is_free(port: int) -> None:
             probe.bind(("", port))
         except OSError as error:
             raise OSError(f"WireGuard cannot listen on UDP port {port}: {error.strerror}") from None
+
+
+def _set_gro_flush_timeout(name: str) -> None:
+    setting = Path("/sys/class/net", name, "gro_flush_timeout")
+    value = str(_GRO_FLUSH_TIMEOUT_NANOSECONDS)
+    if setting.exists():
+        setting.write_text(value)
+        return
+
+    # /sys lists the devices of the network namespace that has mounted it, and the agent was started in
+    # another one, as by nsenter. A temporary thread mounts its own sysfs, which disappears with the thread.
+    def write_to_own_sysfs() -> None:
+        syscalls.unshare(syscalls.CLONE_NEWNS)
+        syscalls.mount("", "/", flags=syscalls.MS_REC | syscalls.MS_PRIVATE)
+        syscalls.mount("sysfs", "/sys", "sysfs")
+        setting.write_text(value)
+
+    with ThreadPoolExecutor(1) as thread:
+        thread.submit(write_to_own_sysfs).result()

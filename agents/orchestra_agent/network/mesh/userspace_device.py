@@ -11,16 +11,10 @@ import fcntl
 import re
 import struct
 import subprocess
-from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Final
 
-from orchestra.base.log import get_logger
 from orchestra.base.system.wireguard import find_wireguard_go
 from orchestra.linux import wireguard_userspace
-from orchestra_agent.runtime.spawner.linux import syscalls
-
-log = get_logger(__name__)
 
 # From this version on, a build may expect a TUN device with other flags. Versions are dates.
 _FIRST_VERSION_WITH_OFFLOADS: Final = 20230223
@@ -29,9 +23,6 @@ _VERSION_TIMEOUT_SECONDS: Final = 10.0
 _TUNSETIFF: Final = 0x400454CA
 _IFF_TUN: Final = 0x01
 _IFF_NAPI: Final = 0x10
-# How long GRO waits for the next segment of a stream. It never holds back UDP, acknowledgements, or the last
-# segment of a write (which has the flag PSH), so requests and responses are not delayed.
-_GRO_FLUSH_TIMEOUT_NANOSECONDS: Final = 200_000
 
 
 def create(name: str) -> None:
@@ -45,10 +36,6 @@ def create(name: str) -> None:
     # The device exists for as long as this process or wireguard-go has the file open.
     with open("/dev/net/tun", "r+b", buffering=0) as tun:
         fcntl.ioctl(tun, _TUNSETIFF, struct.pack("16sH22x", name.encode(), _IFF_TUN | _IFF_NAPI))
-        try:
-            _set_gro_flush_timeout(name)
-        except OSError as error:
-            log.info("cannot turn on receive offload for wireguard-go", device=name, why=error)
         wireguard_userspace.start(program, name, tun.fileno())
 
 
@@ -67,22 +54,3 @@ def _version_text(program: str) -> str:
     except subprocess.TimeoutExpired:
         raise TimeoutError(f"{program} has not answered after {_VERSION_TIMEOUT_SECONDS:g} s") from None
     return result.stdout.decode(errors="replace")
-
-
-def _set_gro_flush_timeout(name: str) -> None:
-    setting = Path("/sys/class/net", name, "gro_flush_timeout")
-    value = str(_GRO_FLUSH_TIMEOUT_NANOSECONDS)
-    if setting.exists():
-        setting.write_text(value)
-        return
-
-    # /sys lists the devices of the network namespace that has mounted it, and the agent was started in
-    # another one, as by nsenter. A temporary thread mounts its own sysfs, which disappears with the thread.
-    def write_to_own_sysfs() -> None:
-        syscalls.unshare(syscalls.CLONE_NEWNS)
-        syscalls.mount("", "/", flags=syscalls.MS_REC | syscalls.MS_PRIVATE)
-        syscalls.mount("sysfs", "/sys", "sysfs")
-        setting.write_text(value)
-
-    with ThreadPoolExecutor(1) as thread:
-        thread.submit(write_to_own_sysfs).result()
