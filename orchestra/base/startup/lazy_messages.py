@@ -12,10 +12,13 @@ does not know its module, so its messages cannot be pickled.
 from collections.abc import Mapping
 from typing import Any
 
+from google.protobuf import __version__ as protobuf_version
 from google.protobuf.descriptor import Descriptor, FileDescriptor
 from google.protobuf.internal import api_implementation, builder
 from google.protobuf.message import Message
 
+# `builder` is internal to protobuf, so a later major version keeps its own functions until it has been tested.
+_NEWEST_TESTED_VERSION = 7
 _build_globals = builder.BuildTopDescriptorsAndMessages
 # Protobuf does not keep the classes that it creates itself. Without this list, it would have to create them
 # again after each garbage collection.
@@ -39,16 +42,13 @@ def defer_message_classes() -> None:
     This affects the whole process, so only a program's entry point may call it.
     """
     # The pure Python implementation needs all classes and descriptors during the import.
-    if api_implementation.Type() != "upb":
+    if api_implementation.Type() != "upb" or int(protobuf_version.partition(".")[0]) > _NEWEST_TESTED_VERSION:
         return
-    Message.__init_subclass__ = classmethod(_keep_class)  # type: ignore[method-assign,assignment]
+    # A Python function here would let another thread run, and create a second class for the same message.
+    Message.__init_subclass__ = classmethod(_classes.append)  # type: ignore[method-assign,assignment]
     # This function only defines private names for the pure Python implementation.
     builder.BuildMessageAndEnumDescriptors = lambda file_des, module: None
     builder.BuildTopDescriptorsAndMessages = _build_globals_lazily  # type: ignore[assignment]
-
-
-def _keep_class(cls: type[Message]) -> None:
-    _classes.append(cls)
 
 
 def _build_globals_lazily(file: FileDescriptor, module_name: str, module_globals: dict[str, Any]) -> None:

@@ -78,7 +78,10 @@ def import_asyncio_for_uvloop() -> None:
 
     It does nothing if asyncio is loaded already. Only the entry point of a program for Unix may call it.
     """
-    spec = None if "asyncio" in sys.modules else find_spec("asyncio")
+    # Later versions may export other names than those in `_EVENT_LOOP_MODULES`.
+    if "asyncio" in sys.modules or sys.version_info >= (3, 15):
+        return
+    spec = find_spec("asyncio")
     if spec is None or spec.loader is None:
         return
     package = sys.modules["asyncio"] = module_from_spec(spec)
