@@ -1,8 +1,8 @@
 """A program that compares our netlink code for the kernel's WireGuard with the program `wg`.
 
 `mesh_steps.py` runs it in the virtual machine. It covers what a small mesh does not reach: IPv6, and
-configurations that need several netlink messages. Its device is in a network namespace
-of its own.
+configurations that need several netlink messages. Its device is in a network namespace of its own, and
+disappears with it.
 """
 
 import base64
@@ -59,7 +59,6 @@ def main() -> None:
     peers[first] = peers[first]._replace(allowed_ips=frozenset(many[1:1200]), keepalive_seconds=0)
     peers[second] = peers[second]._replace(allowed_ips=frozenset([ipv6, many[0]]))
     _set_and_compare(device, peers)
-    device.remove()
 
 
 if __name__ == "__main__":
