@@ -6,14 +6,22 @@ The mesh is the WireGuard network between the sites. A "path" is how one member 
 import json
 from collections import Counter
 from collections.abc import Collection
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from orchestra.hosts.fleet.cluster_client import SshClusterClient
 from orchestra.hosts.fleet.ssh.shell import CommandFailed
 from orchestra.objects.network.sites import OFF
 
 if TYPE_CHECKING:
-    from orchestra.objects.findings.mesh_status import MeshData
+    from orchestra.objects.findings.mesh_status import MemberData, MeshData
+
+# The meaning of each status of a member, except for "Ready" and "Failed".
+_NOT_READY: Final = {
+    "Starting": "its agent has not created the WireGuard device yet",
+    "NoAnswer": "its agent has not reported its paths in time",
+    "NotConnected": "its agent is not connected to the masters",
+    "Invited": "it is invited to the mesh, and has not joined yet",
+}
 
 
 async def read_status(cluster: SshClusterClient) -> "MeshData":
@@ -66,7 +74,7 @@ def path_problems(status: "MeshData", names: Collection[str]) -> dict[str, str]:
         elif member["error"]:
             problems[name] = f"WireGuard does not work: {member['error']}"
         elif member["status"] != "Ready":
-            problems[name] = f"its status in the mesh is {member['status']}"
+            problems[name] = _why_not_ready(status, member)
     healthy = [name for name in names if name not in problems]
     # The reason for each broken path, by its two ends.
     broken = {}
@@ -82,3 +90,13 @@ def path_problems(status: "MeshData", names: Collection[str]) -> dict[str, str]:
         problems[worst] = next(text for pair, text in broken.items() if worst in pair)
         broken = {pair: text for pair, text in broken.items() if worst not in pair}
     return problems
+
+
+def _why_not_ready(status: "MeshData", member: "MemberData") -> str:
+    """Describes a member's status. The cause is often a broken path, which only its peer reports."""
+    problem = _NOT_READY.get(member["status"], f"its status in the mesh is {member['status']}")
+    for other in status["members"]:
+        for path in other["paths"]:
+            if path["member"] == member["name"] and path["kind"] == "none" and path["problem"]:
+                return f"{problem}, and {other['name']} has no path to it: {path['problem']}"
+    return problem

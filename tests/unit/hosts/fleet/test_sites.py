@@ -164,6 +164,12 @@ def test_the_node_with_most_broken_paths_is_blamed():
     assert path_problems(status, names) == {"c": "a has no path to c: open it"}
     assert path_problems(status, ["a", "b", "d"]) == {"d": "it is no member of the mesh"}
 
+    # A node that needs the mesh to reach the masters cannot report its broken path itself.
+    status["members"][2].update(status="NotConnected", paths=[])
+    assert path_problems(status, names) == {
+        "c": "its agent is not connected to the masters, and a has no path to it: open it"
+    }
+
 
 def test_the_only_relay_between_two_sites_is_needed():
     def member(name, **kinds):
