@@ -17,7 +17,7 @@ from google.protobuf.descriptor import Descriptor, FileDescriptor
 from google.protobuf.internal import api_implementation, builder
 from google.protobuf.message import Message
 
-# `builder` is internal to protobuf, so a later major version keeps its own functions until it has been tested.
+# `builder` is internal to protobuf, so it is replaced only in the major versions that have been tested.
 _NEWEST_TESTED_VERSION = 7
 _build_globals = builder.BuildTopDescriptorsAndMessages
 # Protobuf does not keep the classes that it creates itself. Without this list, it would have to create them
