@@ -149,10 +149,15 @@ async def test_an_answer_has_only_what_its_caller_may_list(master):
         pytest.param("insight/v1/claims?" + "claims=a/b&" * 101, 400, id="too-many-claims"),
         ("handler.py", 404),
         ("lib/%2e%2e/%2e%2e/handler.py", 404),
-        ("session", 405),
+        # This checks the code of a link, and a session's token is no such code.
+        ("session", 401),
     ],
 )
 async def test_a_wrong_request_gets_a_status(master, path, status):
     _, token = await signed_in(master, master.owner)
     answer = await until(lambda: ask(master, "GET", path, token), lambda answer: answer[0] != 503)
     assert answer[0] == status
+
+
+async def test_a_session_refuses_other_methods(master):
+    assert (await ask(master, "PUT", "session", ""))[0] == 405
