@@ -126,6 +126,8 @@ def main() -> int:
     options = parser.parse_args()
     if (options.scenario, options.arch) not in _SCENARIOS:
         parser.error(f"the scenario {options.scenario} does not run on {options.arch}")
+    if options.hold and options.scenario == "mesh-throughput":
+        parser.error("the scenario mesh-throughput does not support --hold")
     scenario, programs = _SCENARIOS[options.scenario, options.arch]
     if code := subprocess.call([ROOT / "scripts/install", programs]):
         return code

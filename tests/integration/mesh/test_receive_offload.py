@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+import sys
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -67,3 +68,14 @@ def test_an_old_wireguard_go_gets_a_device_with_gro_and_ends_with_it():
         assert control_socket.exists()
         assert bool(setting(name, "tun_flags") & IFF_NAPI) == userspace_device.needs_receive_offload(version)
     until_blocking(lambda: not control_socket.exists())
+
+
+@needs_sites
+def test_wireguard_go_still_gets_its_turn_if_the_agent_cannot_create_the_device():
+    create = f"import {userspace_device.__name__} as device; device.create('orchv0')"
+    without_tun = 'mount -t tmpfs tmpfs /dev/net && exec "$@"'
+    words = ["unshare", "--mount", "--net", "sh", "-c", without_tun, "sh", sys.executable, "-c", create]
+    result = subprocess.run(words, capture_output=True, text=True, check=False)
+    error = result.stderr.splitlines()[-1]
+    assert error.startswith(f"OSError: {find_wireguard_go()} has failed: ")
+    assert "/dev/net/tun" in error

@@ -11,10 +11,14 @@ import fcntl
 import re
 import struct
 import subprocess
+from contextlib import ExitStack
 from typing import Final
 
+from orchestra.base.log import get_logger
 from orchestra.base.system.wireguard import find_wireguard_go
 from orchestra.linux import wireguard_userspace
+
+log = get_logger("agent.mesh")
 
 # From this version on, a build may expect a TUN device with other flags. Versions are dates.
 _FIRST_VERSION_WITH_OFFLOADS: Final = 20230223
@@ -30,13 +34,18 @@ def create(name: str) -> None:
     program = find_wireguard_go()
     if not program:
         raise OSError("the kernel has no WireGuard: install wireguard-go, or run `orchestra fleet up`")
-    if not needs_receive_offload(_version_text(program)):
-        wireguard_userspace.start(program, name)
-        return
-    # The device exists for as long as this process or wireguard-go has the file open.
-    with open("/dev/net/tun", "r+b", buffering=0) as tun:
-        fcntl.ioctl(tun, _TUNSETIFF, struct.pack("16sH22x", name.encode(), _IFF_TUN | _IFF_NAPI))
-        wireguard_userspace.start(program, name, tun.fileno())
+    # The device exists for as long as this process or wireguard-go has its file open.
+    with ExitStack() as open_files:
+        tun_fd = None
+        if needs_receive_offload(_version_text(program)):
+            try:
+                tun = open_files.enter_context(open("/dev/net/tun", "r+b", buffering=0))
+                fcntl.ioctl(tun, _TUNSETIFF, struct.pack("16sH22x", name.encode(), _IFF_TUN | _IFF_NAPI))
+                tun_fd = tun.fileno()
+            except OSError as error:
+                # A sandbox may reject only IFF_NAPI. If no TUN device works, wireguard-go reports why.
+                log.info("cannot create a TUN device with receive offload", device=name, why=error)
+        wireguard_userspace.start(program, name, tun_fd)
 
 
 def needs_receive_offload(version_text: str) -> bool:
