@@ -25,6 +25,7 @@ The components in `parts` include:
     streams          serves logs, exec, attach and port-forward
     provisioner      provisions local PersistentVolumes; `disks` reports the free space for them
     known_volumes    remembers those volumes, to correct a cluster that was restored from an old backup
+    mirrors          replicates volumes synchronously to other nodes
     memory_trimmer   returns this process's free memory to the operating system
     address_change   restarts containers after the node's IP address has changed
     rebooter         runs the configured reboot command when the master requests it
@@ -197,6 +198,7 @@ class Agent:
                 parts.supervisor.start("volumes", parts.provisioner.run)
                 parts.supervisor.start("disks", parts.disks.run)
                 parts.supervisor.start("known-volumes", parts.known_volumes.run)
+                parts.supervisor.start("mirrors", parts.mirrors.run)
                 # After the cluster is restored from a backup, the master's objects are out of date. So for a
                 # grace period the node keeps its pods and endpoints. This task runs that period's timers.
                 parts.supervisor.start("restore-grace", parts.updates.run)
@@ -226,6 +228,7 @@ class Agent:
                     parts.registry,
                     parts.context.volumes,
                     parts.csi,
+                    parts.mirrors,
                     parts.store,
                     death_notice,
                     self._stop_pod_updates,

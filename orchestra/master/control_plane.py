@@ -239,6 +239,7 @@ class ControlPlane:
                 partial(last_restore_ns, self.objects, self.informers, guards, cluster),
                 "whether the store was restored",
             )
+            self.liveness.restored_ns = self.hub.restored_ns
         try:
             agents.serve_agents(self.hub)
             await supervisor.wait_for_failure()

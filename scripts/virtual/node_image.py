@@ -2,9 +2,10 @@
 
 `node_machine.py` boots them as a node.
 
-The system's disk is the Debian of `image.py` with AppArmor, NFS, iperf3, `wg` and Orchestra's libraries, and is
-built once. A second disk has the checkout's code, and is made for each run. All Python files are compiled
-here, by the guest's own interpreter in a chroot, because an emulated processor would take minutes for that.
+The system's disk is the Debian of `image.py` with the programs that the scenarios need and Orchestra's
+libraries, and is built once. A second disk has the checkout's code, and is made for each run. All Python
+files are compiled here, by the guest's own interpreter in a chroot, because an emulated processor would take
+minutes for that.
 """
 
 import shutil
@@ -20,12 +21,17 @@ from scripts.virtual.supplies import DEBIAN_13
 # Where the guest mounts the disk with the code.
 CODE = "/opt/orchestra/code"
 _LIBRARIES = "/opt/orchestra/libraries"
-_PACKAGES = f"{image.PACKAGES},apparmor,e2fsprogs,iperf3,nfs-common,nfs-kernel-server,wireguard-tools"
+_PACKAGES = (
+    f"{image.PACKAGES},apparmor,drbd-utils,e2fsprogs,fio,iperf3,kmod,nfs-common,nfs-kernel-server,postgresql,"
+    "sqlite3,wireguard-tools"
+)
 _HOOKS = (
     *image.HOOKS,
     # A command that needs the NFS server starts it. AppArmor is active without its unit, which only compiles
     # the profiles of some hundred programs that are not installed.
     'chroot "$1" systemctl disable nfs-server nfs-client.target nfs-blkmap rpcbind rpcbind.socket apparmor',
+    # PostgreSQL's programs are for pods.
+    'chroot "$1" systemctl disable postgresql',
 )
 _PROGRAM = """#!/usr/bin/python3
 from orchestra.cli.entry import main

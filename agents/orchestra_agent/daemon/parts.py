@@ -63,6 +63,7 @@ from orchestra_agent.volumes.kubelet_views import KubeletViews
 from orchestra_agent.volumes.persistent_volumes.disk_meter import DiskMeter
 from orchestra_agent.volumes.persistent_volumes.folders import DiskFolders
 from orchestra_agent.volumes.persistent_volumes.known_volumes import KnownVolumes
+from orchestra_agent.volumes.persistent_volumes.mirror_loader import MirrorDependencies, MirrorLoader
 from orchestra_agent.volumes.persistent_volumes.provisioner import VolumeProvisioner
 from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
 
@@ -252,20 +253,30 @@ class AgentParts:
         # Restarts containers after the node's IP address has changed.
         self.address_change = AddressChangeHandler(self.address, self.registry, self.reporter.record)
         self.lease = lease
-        # `spawner_root` is a path prefix that leads into the mount namespace of the spawner, the parent
-        # process of all containers. It is "" if the spawner shares the agent's mount namespace. Otherwise
-        # containers get their volumes by bind mounts.
-        folders = DiskFolders(settings.data_dir, are_mounted=bool(runtime.spawner_root))
-        self.provisioner = VolumeProvisioner(
-            settings.name, self.context.volumes, folders, self.session.outbox.report_volume
-        )
-        # Reports the size and the free space of the disks that hold PersistentVolumes.
-        self.disks = DiskMeter(self.session.outbox.report_disks)
         # Keeps on disk a copy of the PersistentVolume object of each volume on this node. If the cluster is
         # restored from a backup that lacks an object or has an older version, it sends the master its copy.
         self.known_volumes = KnownVolumes(
             settings.name, settings.data_dir, self.context.volumes, self.session.outbox.report_volume
         )
+        # Replicates volumes synchronously to other nodes.
+        self.mirrors = self.context.mirrors = MirrorLoader(
+            MirrorDependencies(
+                settings,
+                self.context.volumes,
+                self.registry,
+                save_volume=self.known_volumes.save,
+                send_reports=self.session.outbox.report_mirrors,
+            )
+        )
+        # `spawner_root` is a path prefix that leads into the mount namespace of the spawner, the parent
+        # process of all containers. It is "" if the spawner shares the agent's mount namespace. Otherwise
+        # containers get their volumes by bind mounts.
+        folders = DiskFolders(settings.data_dir, are_mounted=bool(runtime.spawner_root), mirrors=self.mirrors)
+        self.provisioner = VolumeProvisioner(
+            settings.name, self.context.volumes, folders, self.session.outbox.report_volume
+        )
+        # Reports the size and the free space of the disks that hold PersistentVolumes.
+        self.disks = DiskMeter(self.session.outbox.report_disks)
         # Starts and stops pods as the master's updates demand, and passes Services on to the network.
         self.updates = UpdateHandler(self.context, self.registry, self.network, self.session.outbox.report)
         # The node serves Ingresses and Gateways with HAProxy, which runs in a static pod.

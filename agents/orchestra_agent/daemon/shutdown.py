@@ -24,6 +24,7 @@ from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.csi.loader import CsiLoader
 from orchestra_agent.volumes.kubelet_views import kubelet_paths
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+from orchestra_agent.volumes.persistent_volumes.mirror_loader import MirrorLoader
 
 if TYPE_CHECKING:
     from orchestra_agent.pods.worker import PodWorker
@@ -34,6 +35,8 @@ log = get_logger("agent")
 RESTART_SECONDS: Final = 60
 # How long CSI drivers get to unstage the volumes of stopped pods, before their own pods are stopped.
 _UNSTAGE_SECONDS: Final = 5.0
+# How long the mirrored volumes get to be unmounted and disconnected when the machine shuts down.
+_MIRRORS_SECONDS: Final = 20.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +50,7 @@ class AgentShutdown:
     # The node's PersistentVolumes.
     volumes: VolumeCatalog
     csi: CsiLoader
+    mirrors: MirrorLoader
     # The files in which the agent keeps its state across restarts.
     store: NodeStateStore
     # Prepares the "death notice": a gRPC request that the spawner sends to a master after the agent has
@@ -119,6 +123,8 @@ class AgentShutdown:
             stopping_others.cancel()
         left_s = max(seconds - (loop.time() - began), critical_s)
         await node_shutdown.stop_pods(self.registry, left_s, critical_s)
+        notify.extend_stop_timeout(_MIRRORS_SECONDS)
+        await self.mirrors.shut_down(_MIRRORS_SECONDS)
 
     def _may_stop_early(self, worker: "PodWorker") -> bool:
         """Whether a pod is not critical, and neither uses a CSI volume nor can be a CSI driver."""

@@ -29,6 +29,7 @@ from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.csi.loader import CsiLoader
 from orchestra_agent.volumes.kubelet_views import KubeletViews
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+from orchestra_agent.volumes.persistent_volumes.mirror_loader import MirrorLoader
 from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
 
 if TYPE_CHECKING:
@@ -132,6 +133,8 @@ class WorkerContext:
     mount_namespace: str = ""
     # Mounts the volumes of CSI drivers. With None, a pod with such a volume does not start.
     csi: CsiLoader | None = None
+    # Replicates volumes synchronously. It is None in tests that need no such volume.
+    mirrors: MirrorLoader | None = None
     # Shows the pods' volumes in the kubelet's folder, for backup tools.
     volume_views: KubeletViews = field(default_factory=KubeletViews)
     # The PersistentVolumes that the node's pods use.

@@ -129,6 +129,7 @@ class PodWorker(Actor[Message]):
                 context.mount_namespace,
                 partial(context.record, pod, "Normal"),
                 context.volume_views,
+                context.mirrors,
             ),
             context.csi,
         )

@@ -38,6 +38,7 @@ class PodStorage:
         self._catalog = access.catalog
         self._persistent = PersistentVolumes(pod, directory, access, spawner_root)
         self._csi = csi
+        self._mirrors = access.mirrors
 
     @property
     def has_csi_volumes(self) -> bool:
@@ -100,6 +101,9 @@ class PodStorage:
             log.warning("cannot unmount a pod's volume", pod=pod.metadata.name, why=error)
         if self._csi is not None:
             self._csi.release(pod)
+        if self._mirrors is not None:
+            # A pod that has ended must lose nothing if its machine is then switched off.
+            await self._mirrors.flush(self._catalog.used_by(pod.metadata.uid))
         # Records that the pod uses no volumes any more.
         self._catalog.use(pod.metadata.uid, volumes=set())
 

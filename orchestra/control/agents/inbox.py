@@ -146,6 +146,9 @@ class Inbox:
                 self.image_peers.record_report(node, message.node_report.images)
         elif kind == "volume_report":
             session.queue_volume_report(message.volume_report)
+        elif kind == "mirror_reports":
+            now_ns = self.clock.monotonic_ns()
+            self.liveness.record_mirror_reports(node, session.instance, message.mirror_reports, now_ns)
         elif kind == "volumes_in_use":
             self.csi.record_report(session, message.volumes_in_use)
         elif kind == "wake":

@@ -59,6 +59,7 @@ from orchestra.control.controllers.storage.attributes_classes import AttributesC
 from orchestra.control.controllers.storage.binder import BinderReconciler
 from orchestra.control.controllers.storage.command_locks import CommandLocks
 from orchestra.control.controllers.storage.ephemeral_volumes import EphemeralVolumesReconciler
+from orchestra.control.controllers.storage.mirrors.loader import MirrorsLoader
 from orchestra.control.controllers.storage.snapshots.loader import SnapshotsLoader
 from orchestra.control.controllers.storage.storage_classes import StorageClassesReconciler
 from orchestra.control.controllers.storage.volume_copy_inputs import WhyUnplaced
@@ -216,6 +217,7 @@ class ControllerGroup:
                 # Creates the Service kube-dns, whose queries the agents answer.
                 Controller("dns-service", DnsServiceReconciler(context), 1),
             )
+        self._mirrors = MirrorsLoader(context, why_unplaced)
         self._snapshots: SnapshotsLoader | None = None
         if run_commands is not None:
             locks = CommandLocks(run_commands)
@@ -229,6 +231,7 @@ class ControllerGroup:
         supervisor.start("autoscaling", self.autoscaling.run)
         supervisor.start("published-ports", self.published_ports.run)
         supervisor.start("attach-detach", self.attach_detach.run)
+        supervisor.start("volume-mirrors", self._mirrors.run)
         if self._snapshots is not None:
             supervisor.start("volume-snapshots", self._snapshots.run)
         supervisor.start("start-order", self._start_order.run)

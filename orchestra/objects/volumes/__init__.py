@@ -16,7 +16,8 @@ In the submodules, `matching` binds claims to volumes. `copies` describes a volu
 (a periodic copy on another node), and `failover_readiness` says whether that replica is up to date. `backups`
 selects the volumes of a cluster backup. `versions` detects PersistentVolume objects that are outdated because
 the cluster was restored from a backup. `snapshots` is about VolumeSnapshots and clones.
-`csi` has the names and rules of volumes that a CSI driver provides.
+`mirrors` describes the volumes that are replicated synchronously. `csi` has the names and rules of volumes
+that a CSI driver provides.
 """
 
 from collections.abc import Mapping
@@ -27,8 +28,12 @@ from orchestra.pb import core, meta, storage
 
 # The name of the built-in provisioner.
 PROVISIONER: Final = "orchestra.dev/local"
-# The built-in StorageClass whose volumes have no replica. The other built-in class is "replicated".
+# The built-in StorageClass whose volumes have only one copy.
 LOCAL_CLASS: Final = "local"
+# The built-in StorageClass whose volumes are replicated synchronously, and the parameter that makes them so.
+MIRRORED_CLASS: Final = "mirrored"
+REPLICATION_PARAMETER: Final = "replication"
+SYNCHRONOUS: Final = "synchronous"
 # This parameter of a StorageClass names an absolute path on the nodes, to use in place of VOLUMES_FOLDER.
 FOLDER_PARAMETER: Final = "folder"
 # With the value "csi", this parameter of a StorageClass makes its PersistentVolumes look like those of a CSI
@@ -80,6 +85,9 @@ HOLD: Final = "orchestra.dev/hold"
 # The nodes that have a copy of the volume, besides the one in its node affinity, separated by commas. They
 # are sent the PersistentVolume object too, so that they can erase their copies.
 COPY_NODES: Final = "orchestra.dev/copy-nodes"
+# A mirrored volume's record (see `mirrors`), and the nodes that it names, in the same form as COPY_NODES.
+MIRROR: Final = "orchestra.dev/mirror"
+MIRROR_NODES: Final = "orchestra.dev/mirror-nodes"
 # If the value is the volume's own uid, the holders erase the volume. A volume that is recreated from a saved
 # manifest has another uid, and so is not erased.
 ERASE: Final = "orchestra.dev/erase"
@@ -115,6 +123,12 @@ def checked_folder(storage_class: "storage.StorageClass") -> str | None:
     """Returns the folder whose disk must have room for a class's claims, or None if space is not checked."""
     is_checked = storage_class.provisioner == PROVISIONER and space_rule(storage_class) != SPACE_UNCHECKED
     return folder_of(storage_class) if is_checked else None
+
+
+def is_mirrored_class(storage_class: "storage.StorageClass") -> bool:
+    """Whether the volumes of a class are replicated synchronously."""
+    is_synchronous = storage_class.parameters.get(REPLICATION_PARAMETER) == SYNCHRONOUS
+    return is_synchronous and storage_class.provisioner == PROVISIONER
 
 
 def is_external(storage_class: "storage.StorageClass") -> bool:
@@ -181,6 +195,11 @@ def is_provisioned(volume: storage.PersistentVolume) -> bool:
     return is_in_home and volume.metadata.annotations.get(PROVISIONED_BY) == PROVISIONER
 
 
+def is_mirrored(volume: storage.PersistentVolume) -> bool:
+    """Whether a volume is replicated synchronously, or is being converted to that."""
+    return MIRROR in volume.metadata.annotations and is_provisioned(volume)
+
+
 def home_of(volume: storage.PersistentVolume) -> str:
     """Returns the home folder of a provisioned volume. On a node it is `data_dir / home_of(volume)`."""
     return data_path(volume).removesuffix(f"/{DATA_FOLDER}")
@@ -203,14 +222,15 @@ def set_node(volume: storage.PersistentVolume, node: str) -> None:
 
 
 def listed_nodes(volume: storage.PersistentVolume, annotation: str) -> set[str]:
-    """Returns the node names in an annotation of the volume, which is COPY_NODES or ERASED_ON."""
+    """Returns the node names in an annotation of the volume, such as COPY_NODES or ERASED_ON."""
     return set(volume.metadata.annotations.get(annotation, "").split(",")) - {""}
 
 
 def holders(volume: storage.PersistentVolume) -> list[str]:
     """Returns the sorted names of the nodes that have a provisioned volume's data or a copy of it."""
     node = node_of(volume)
-    return sorted({node} | listed_nodes(volume, COPY_NODES)) if node else []
+    others = listed_nodes(volume, COPY_NODES) | listed_nodes(volume, MIRROR_NODES)
+    return sorted({node} | others) if node else []
 
 
 def is_marked_for_erasure(volume: storage.PersistentVolume) -> bool:

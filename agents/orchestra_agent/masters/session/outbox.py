@@ -58,6 +58,9 @@ class AgentOutbox:
         # The newest report on the ports that Services publish on all nodes. Every new stream sends it again.
         self._published_ports: wire.PublishedPortsReport | None = None
         self._published_ports_sent = False
+        # The newest encoded reports on the node's mirrored volumes. Every new stream sends them again.
+        self._mirrors: bytes | None = None
+        self._mirrors_sent = False
         # The CPU and memory usage of pods, for autoscalers.
         self._loads: deque[wire.LoadReport] = deque(maxlen=_LOAD_REPORTS_MAX)
         # NAMESPACE/NAME of the Services whose workloads should be scaled up from zero.
@@ -161,6 +164,12 @@ class AgentOutbox:
         self._proxy_sent = False
         self._changed.set()
 
+    def report_mirrors(self, reports: bytes) -> None:
+        """Queues an encoded MirrorReports message, in place of an older one."""
+        self._mirrors = reports
+        self._mirrors_sent = False
+        self._changed.set()
+
     def report_published_ports(self, report: wire.PublishedPortsReport) -> None:
         """Queues the state of the published ports of Services, in place of an older one."""
         self._published_ports = report
@@ -203,7 +212,7 @@ class AgentOutbox:
         self._idle.clear()
         self._node = None
         self._volumes_in_use = None
-        self._shutdown_sent = self._proxy_sent = self._published_ports_sent = False
+        self._shutdown_sent = self._proxy_sent = self._published_ports_sent = self._mirrors_sent = False
 
     async def wait_for_more(self, *, closing: bool) -> None:
         """Pauses before `send`, so that further reports can join the batch.
@@ -217,6 +226,10 @@ class AgentOutbox:
 
     async def send(self, write: Callable[[wire.AgentMessage], Awaitable[None]]) -> None:
         """Writes everything that was queued before the call."""
+        # These go first, because a pod's writes may be blocked until the master has answered.
+        if self._mirrors is not None and not self._mirrors_sent:
+            self._mirrors_sent = True
+            await write(wire.AgentMessage(mirror_reports=self._mirrors))
         if self._services_to_wake:
             services, self._services_to_wake = sorted(self._services_to_wake), set()
             await write(wire.AgentMessage(wake=wire.Wake(services=services)))

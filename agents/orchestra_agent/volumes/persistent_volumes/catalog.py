@@ -50,6 +50,9 @@ class VolumeCatalog:
         self.last_known: dict[str, storage.PersistentVolume] = {}
         # The volumes that the node has erased, but that a store restored from a backup lists again.
         self.erased: set[str] = set()
+        # The mirrored volumes that are mounted and writable on this node, by name. The value is the size in
+        # bytes that the file system is known to have. The package `volumes.mirrors` maintains it.
+        self.usable_mirrors: dict[str, int] = {}
         # Collects the initial list of a new session with a master. None once that list is complete.
         self._initial_list: VolumeCatalog | None = None
         # The names of the volumes that each pod uses, by the pod's uid.
@@ -85,6 +88,14 @@ class VolumeCatalog:
         """Records a volume's error, and wakes the pods that wait for the volume."""
         self.failures[volume] = why
         self._notify()
+
+    def set_mirror_size(self, volume: str, size: int | None) -> None:
+        """Updates `usable_mirrors`. None means that pods cannot start with the volume."""
+        if self.usable_mirrors.get(volume) != size:
+            self.usable_mirrors.pop(volume, None)
+            if size is not None:
+                self.usable_mirrors[volume] = size
+            self._notify()
 
     def volume_of(self, namespace: str, name: str) -> storage.PersistentVolume | None:
         """Returns the volume that is bound to the claim with this namespace and name, or None."""

@@ -11,8 +11,10 @@ pathlib's `data_dir / home_of(volume)` is just that path.
 
 import asyncio
 import os
+from functools import partial
 from pathlib import Path
 
+from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.log import get_logger
 from orchestra.objects import volumes
 from orchestra.pb import storage
@@ -21,6 +23,7 @@ from orchestra_agent.node.data_dir import DATA_DIR_MODE
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
 from orchestra_agent.runtime.spawner.linux import mountinfo
 from orchestra_agent.volumes.failures import VolumeFailure
+from orchestra_agent.volumes.persistent_volumes.mirror_loader import MirrorLoader
 
 log = get_logger("agent.volumes")
 
@@ -38,6 +41,18 @@ def existing_data(data_dir: Path, volume: storage.PersistentVolume) -> Path:
     return path
 
 
+def make_home(home: Path, data_dir: Path, mode: int = 0o700) -> None:
+    """Creates a volume's home durably, unless it exists. It blocks. Raises: VolumeFailure, OSError."""
+    if home.parent == data_dir / volumes.VOLUMES_FOLDER:
+        home.parent.mkdir(mode=DATA_DIR_MODE, exist_ok=True)
+    elif not home.parent.is_dir():
+        # The folder is not made here: its disk may not be mounted, and the data would fill another disk.
+        raise VolumeFailure(f"this node has no folder {home.parent}, which the volume's class names")
+    home.mkdir(mode=mode, exist_ok=True)
+    for folder in (home.parent, data_dir):
+        SystemDisk().sync_directory(folder)
+
+
 class DiskFolders:
     """Implements `provisioner.VolumeFolders` on the node's real disks.
 
@@ -46,7 +61,8 @@ class DiskFolders:
     open `data` by its path on the node, so every user must be able to pass through the home.
     """
 
-    def __init__(self, data_dir: Path, *, are_mounted: bool) -> None:
+    def __init__(self, data_dir: Path, *, are_mounted: bool, mirrors: MirrorLoader | None = None) -> None:
+        self._mirrors = mirrors
         self._data_dir = data_dir.absolute()
         # DATA_DIR_MODE is 0o711: any user may pass through the directory, but may not list it.
         self._home_mode = 0o700 if are_mounted else DATA_DIR_MODE
@@ -59,39 +75,50 @@ class DiskFolders:
 
         Returns whether a file system quota enforces that limit.
         """
+        if volumes.is_mirrored(volume):
+            # This blocks while the volume's writes do, so it must not hold the lock or a thread of the pool.
+            await in_daemon_thread(partial(self._provide_mirrored, volume))
+            return True
         async with self._providing:
             return await asyncio.to_thread(self._provide, volume)
 
     async def erase(self, volume: storage.PersistentVolume) -> None:
         """Removes a volume's directory with all that is in it, unless something is mounted there."""
+        if self._mirrors is not None and volumes.is_mirrored(volume):
+            await (await self._mirrors.manager()).take_down(volume)
         async with self._erasing:
             await asyncio.to_thread(_erase, self._data_dir / volumes.home_of(volume))
+
+    def _provide_mirrored(self, volume: storage.PersistentVolume) -> None:
+        from orchestra.objects.volumes.mirrors import MOUNT_FOLDER
+
+        if volumes.PROVIDED not in volume.metadata.annotations:
+            # As a subfolder of the file system, the pods' folder does not contain lost+found.
+            _make_data(self._data_dir / volumes.home_of(volume) / MOUNT_FOLDER)
+        existing_data(self._data_dir, volume)
 
     def _provide(self, volume: storage.PersistentVolume) -> bool:
         from orchestra_agent.volumes.persistent_volumes.quota import limit_folder
 
         if volumes.PROVIDED not in volume.metadata.annotations:
-            self._make(self._data_dir / volumes.home_of(volume))
+            home = self._data_dir / volumes.home_of(volume)
+            make_home(home, self._data_dir, self._home_mode)
+            _make_data(home)
         data = existing_data(self._data_dir, volume)
         data.parent.chmod(self._home_mode)
         if volumes.has_unlimited_size(volume):
             return False
         return limit_folder(data, volumes.storage_bytes(volume.spec.capacity))
 
-    def _make(self, home: Path) -> None:
-        if home.parent == self._data_dir / volumes.VOLUMES_FOLDER:
-            home.parent.mkdir(mode=DATA_DIR_MODE, exist_ok=True)
-        elif not home.parent.is_dir():
-            # The folder is not made here: its disk may not be mounted, and the data would fill another disk.
-            raise VolumeFailure(f"this node has no folder {home.parent}, which the volume's class names")
-        home.mkdir(mode=self._home_mode, exist_ok=True)
-        data = home / volumes.DATA_FOLDER
-        data.mkdir(exist_ok=True)
-        if not os.listdir(data):
-            data.chmod(_DATA_MODE)
-        # The folders must survive a power cut once they are reported to the master, so each gets an fsync.
-        for folder in (data, home, home.parent, self._data_dir):
-            SystemDisk().sync_directory(folder)
+
+def _make_data(parent: Path) -> None:
+    data = parent / volumes.DATA_FOLDER
+    data.mkdir(exist_ok=True)
+    if not os.listdir(data):
+        data.chmod(_DATA_MODE)
+    # The folder must survive a power cut once it is reported to the master.
+    for folder in (data, parent):
+        SystemDisk().sync_directory(folder)
 
 
 def _erase(home: Path) -> None:

@@ -75,6 +75,7 @@ class KnownVolumes:
         # A shallow copy of that dictionary. An update replaces a volume's object, so `is` detects it.
         self._seen: dict[str, storage.PersistentVolume] = {}
         self._unsaved: set[str] = set()
+        self._saving = asyncio.Lock()
         self._changed = asyncio.Event()
         catalog.subscribe(self._compare)
 
@@ -94,7 +95,9 @@ class KnownVolumes:
         return self._data_dir / volumes.home_of(volume)
 
     def _has_data(self, volume: storage.PersistentVolume) -> bool:
-        return os.path.isdir(self._home(volume) / volumes.DATA_FOLDER)
+        data = self._home(volume) / volumes.DATA_FOLDER
+        # For a mirrored volume it is a symlink into a file system that may be unmounted or blocked.
+        return os.path.islink(data) or os.path.isdir(data)
 
     def _compare(self) -> None:
         """Handles the catalog's changes. In a new session, also reports the volumes that the master lacks."""
@@ -129,7 +132,7 @@ class KnownVolumes:
             self._report_known_version(name)
         # The annotation PROVIDED is set once the volume's folder has been created. `holders` returns the node
         # that has the volume's data, and the nodes on which Orchestra keeps copies of that data.
-        elif volumes.PROVIDED in volume.metadata.annotations and (
+        elif (volumes.PROVIDED in volume.metadata.annotations or volumes.is_mirrored(volume)) and (
             known or self._node in volumes.holders(volume)
         ):
             catalog.last_known[name] = volume
@@ -162,16 +165,25 @@ class KnownVolumes:
         """Saves changed objects until it is cancelled. After a disk error it retries later."""
         while True:
             await self._changed.wait()
-            name = min(self._unsaved)
+            if self._unsaved and not await self.save(min(self._unsaved)):
+                await asyncio.sleep(_RETRY_SECONDS)
+            if not self._unsaved:
+                self._changed.clear()
+
+    async def save(self, name: str) -> bool:
+        """Saves a volume's object now, if it has changed. Returns False after a disk error."""
+        async with self._saving:
+            if name not in self._unsaved:
+                return True
             self._unsaved.remove(name)
             try:
                 await asyncio.to_thread(self._save, name, self._catalog.last_known.get(name))
             except OSError as error:
                 log.warning("cannot save what this node knows of a volume", volume=name, why=error)
                 self._unsaved.add(name)
-                await asyncio.sleep(_RETRY_SECONDS)
-            if not self._unsaved:
-                self._changed.clear()
+                self._changed.set()
+                return False
+            return True
 
     def _save(self, name: str, volume: storage.PersistentVolume | None) -> None:
         path = self._folder / f"{name}{_SUFFIX}"

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from dataclasses import field
 from pathlib import Path
 
+from orchestra.base.errors import BadRequest
 from orchestra.base.records import dataclass
 from orchestra.objects import volumes
 from orchestra.objects.volumes.csi import is_csi
@@ -25,6 +26,7 @@ from orchestra_agent.volumes.failures import SINGLE_POD_MESSAGE, VolumeFailure
 from orchestra_agent.volumes.kubelet_views import KubeletViews
 from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED_MESSAGE, VolumeCatalog
 from orchestra_agent.volumes.persistent_volumes.folders import existing_data
+from orchestra_agent.volumes.persistent_volumes.mirror_loader import MirrorLoader
 from orchestra_agent.volumes.sources.host_path import check_visible, provide_host_path
 
 
@@ -39,6 +41,7 @@ class VolumeAccess:
     record: Callable[[str, str], None] = lambda reason, message: None
     # Shows the pods' volumes in the kubelet's folder.
     views: KubeletViews = field(default_factory=KubeletViews)
+    mirrors: MirrorLoader | None = None
 
 
 def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) -> storage.PersistentVolume:
@@ -75,12 +78,31 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
     if volumes.is_provisioned(volume):
         if volumes.node_of(volume) != node:
             raise VolumeFailure(f"the data of {title} is on node {volumes.node_of(volume)}")
+        if volumes.is_mirrored(volume):
+            _check_mirror(catalog, volume, title)
         # The annotation PROVIDED is set once this node has reported that it created the volume's folder.
         if volumes.PROVIDED not in volume.metadata.annotations:
             # `failures` has the errors that keep this node from creating or erasing a volume's folder.
             why = catalog.failures.get(volume.metadata.name, "")
             raise VolumeFailure(why) if why else NotKnownYet(f"the folder of {title} is being made")
     return volume
+
+
+def _check_mirror(catalog: VolumeCatalog, volume: storage.PersistentVolume, title: str) -> None:
+    """Checks that a mirrored volume is mounted and writable. Raises: VolumeFailure, NotKnownYet."""
+    from orchestra.objects.volumes import mirrors
+
+    try:
+        mirror = mirrors.read_mirror(volume)
+    except BadRequest as error:
+        raise VolumeFailure(error.message) from None
+    is_usable = volume.metadata.name in catalog.usable_mirrors and mirror.state != mirrors.HANDOVER
+    if is_usable or mirror.is_converting:
+        return
+    why = volume.metadata.annotations.get(mirrors.DEGRADED, "")
+    if why and not why.startswith(mirrors.CONNECTING):
+        raise VolumeFailure(f"the mirrored volume of {title} is not available: {why}")
+    raise NotKnownYet(f"the mirrored volume of {title} is being mounted")
 
 
 class PersistentVolumes:

@@ -112,6 +112,10 @@ class VolumeProvisioner:
             # A volume is on hold while no pod may start with it, for example while it moves to another node.
             is_on_hold = bool(volumes.why_held(volume))
             is_due = stores_data and not is_on_hold
+            if volumes.is_mirrored(volume):
+                # The package `volumes.mirrors` first has to mount the file system with the volume's size.
+                size = volumes.storage_bytes(volume.spec.capacity)
+                is_due = is_due and self._catalog.usable_mirrors.get(name, -1) >= size
         return volume if is_due else None
 
     async def _reconcile(self, name: str) -> None:

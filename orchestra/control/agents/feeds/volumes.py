@@ -11,13 +11,17 @@ Each connected agent has a *session*, whose *outbox* queues the updates (new, ch
 are yet to be sent to it.
 """
 
+import hmac
+import os
 from collections import Counter
 from collections.abc import Callable, Hashable
 
+from orchestra.base.errors import BadRequest
 from orchestra.control.agents.delivery.outbox import encode_update
 from orchestra.control.agents.sessions import SessionTable
+from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject, kind_of
-from orchestra.objects.volumes import holders
+from orchestra.objects.volumes import holders, is_mirrored
 from orchestra.objects.volumes.matching import claim_key, claim_keys, reservation_key
 from orchestra.pb import core, storage
 from orchestra.store.informer import Informers
@@ -38,6 +42,9 @@ class VolumeFeed:
         self.informers = (self._caches.claims, self._caches.volumes)
         # By node: how many of its pods use each claim.
         self._claims: dict[str, Counter[str]] = {}
+        # The secrets of mirrored volumes are derived from this key. It is stored nowhere, because the nodes
+        # need a secret only to begin a link. If they get theirs from different masters, they begin another.
+        self._link_key = os.urandom(32)
 
     def subscribe(self) -> list[Callable[[], None]]:
         """Subscribes to the informers, and returns the functions that unsubscribe."""
@@ -48,7 +55,7 @@ class VolumeFeed:
         found: list[ApiObject] = [*self._caches.volumes.by_index(_BY_HOLDER, node)]
         for key in self._claims.get(node, ()):
             found += self._claim_objects(key)
-        return {_outbox_key(obj): encode_update(obj) for obj in found}
+        return {_outbox_key(obj): encode_update(self._with_link_secret(node, obj)) for obj in found}
 
     def _claim_objects(self, key: str) -> list[storage.PersistentVolume | storage.PersistentVolumeClaim]:
         """Returns the volumes whose spec.claimRef names a claim, and then the claim itself."""
@@ -98,7 +105,27 @@ class VolumeFeed:
 
     def _send(self, node: str, obj: ApiObject, *, removed: bool) -> None:
         if (session := self._sessions.get(node)) is not None:
-            session.outbox.push(_outbox_key(obj), encode_update(obj, removed=removed))
+            update = encode_update(self._with_link_secret(node, obj), removed=removed)
+            session.outbox.push(_outbox_key(obj), update)
+
+    def _with_link_secret(self, node: str, obj: ApiObject) -> ApiObject:
+        """Adds the secret of a mirrored volume's current link, if the node is one of the link's two ends."""
+        if not isinstance(obj, storage.PersistentVolume) or not is_mirrored(obj):
+            return obj
+        from orchestra.objects.volumes.mirrors import LINK_SECRET, read_mirror
+
+        try:
+            mirror = read_mirror(obj)
+        except BadRequest:
+            # The controller of mirrored volumes reports the damage.
+            return obj
+        if node not in mirror.endpoints:
+            return obj
+        digest = hmac.digest(self._link_key, f"{obj.metadata.uid}/{mirror.link}".encode(), "sha256")
+        volume = copy_of(obj)
+        # DRBD accepts at most 63 characters.
+        volume.metadata.annotations[LINK_SECRET] = digest[:24].hex()
+        return volume
 
 
 def _claim_uses(pod: core.Pod | None) -> set[tuple[str, str]]:

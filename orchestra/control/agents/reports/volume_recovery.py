@@ -55,6 +55,8 @@ _RECORD_ANNOTATIONS: Final = (
     VERSION,
     volumes.COPY_NODES,  # The other nodes that have a copy.
     volumes.HOLD,  # If present, no pod may start with the volume. The value is the reason, such as a move.
+    volumes.MIRROR,  # The record of a synchronously replicated volume.
+    volumes.MIRROR_NODES,
     volumes.PROVIDED,  # The volume's size, set once the node has created its folder.
     volumes.QUOTA,  # Whether the file system enforces that size.
     volumes.UNLIMITED_SIZE,  # If present, the volume gets no quota.

@@ -48,6 +48,14 @@ class NodeState:
         return self.since_ns if self.restarting_until_ns is None else self.restarting_until_ns
 
 
+@dataclass(frozen=True, slots=True)
+class ReceivedReports:
+    """An agent's reports on its mirrored volumes, as an encoded MirrorReports message."""
+
+    encoded: bytes
+    received_ns: int
+
+
 class Liveness:
     """The connection states of all nodes. Subscribers are called synchronously, so they must not block."""
 
@@ -72,6 +80,13 @@ class Liveness:
         self.after_planned_stop = False
         # Called with a node's name, before the subscribers, when its session begins or ends. `Sites` sets it.
         self.on_connection_change: Callable[[str], None] = lambda node: None
+        # The wall time of the store's last restore from a backup, or None. It is set before agents connect.
+        self.restored_ns: int | None = None
+        # The latest reports on mirrored volumes, by node. They are dropped with the session that brought
+        # them.
+        self.mirror_reports: dict[str, ReceivedReports] = {}
+        # Called with a node's name when it has sent new reports. The controller of mirrored volumes sets it.
+        self.on_mirror_reports: Callable[[str], None] = lambda node: None
         self._states: dict[str, NodeState] = {}
         self._subscribers: list[Callable[[str], None]] = []
 
@@ -98,6 +113,13 @@ class Liveness:
         previous = self._states.get(node)
         if previous is not None and previous.connected:
             self._states[node] = replace(previous, last_message_ns=now_ns)
+
+    def record_mirror_reports(self, node: str, instance: str, encoded: bytes, now_ns: int) -> None:
+        """Records the reports of an agent, unless it is disconnected or another one has replaced it."""
+        state = self._states.get(node)
+        if state is not None and state.connected and state.instance == instance:
+            self.mirror_reports[node] = ReceivedReports(encoded, now_ns)
+            self.on_mirror_reports(node)
 
     def disconnected(
         self, node: str, restarting_seconds: int | None, now_ns: int, instance: str | None = None
@@ -168,6 +190,7 @@ class Liveness:
         before = self._states.get(state.node)
         self._states[state.node] = state
         if before is None or (before.connected, before.since_ns) != (state.connected, state.since_ns):
+            self.mirror_reports.pop(state.node, None)
             self.on_connection_change(state.node)
         self.notify(state.node)
 

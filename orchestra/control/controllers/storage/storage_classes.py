@@ -1,7 +1,8 @@
-"""Creates the built-in StorageClasses `local` and `replicated`, and recreates them if they are deleted.
+"""Creates the built-in StorageClasses `local`, `replicated` and `mirrored`, also after their deletion.
 
-Both use Orchestra's built-in provisioner, which keeps a volume in a folder on one node. With `replicated` the
-volume is also copied to a second node at intervals. If the first node is lost, the copy takes over.
+All use Orchestra's built-in provisioner, which keeps a volume in a folder on one node. With `replicated` the
+volume is also copied to a second node at intervals, and with `mirrored` each write goes to a second node at
+once. If the first node is lost, the copy takes over.
 
 A class that exists is never changed, so a user's edits stay.
 """
@@ -23,6 +24,7 @@ from orchestra.pb import meta, storage
 BUILT_IN: Final[Mapping[str, Mapping[str, str]]] = {
     volumes.LOCAL_CLASS: {},
     REPLICATED_CLASS: REPLICATED_PARAMETERS,
+    volumes.MIRRORED_CLASS: {volumes.REPLICATION_PARAMETER: volumes.SYNCHRONOUS},
 }
 
 

@@ -135,6 +135,10 @@ class VolumeObserver:
         if snapshots.source_of(volume):
             # It has no data to replicate until it has been filled from its source.
             return None
+        return self.describe(volume)
+
+    def describe(self, volume: storage.PersistentVolume) -> VolumeObserved:
+        """Returns the input for a provisioned volume, even for one that `observe` skips."""
         storage_class = self.caches.classes.get("", volume.spec.storageClassName)
         memory = self.memories.get(volume.metadata.name) or VolumeMemory()
         clock = self._context.clock

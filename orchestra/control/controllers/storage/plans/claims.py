@@ -221,6 +221,10 @@ def new_volume(claim: Claim, storage_class: storage.StorageClass, node: str) -> 
     spec.claimRef.CopyFrom(_reference(claim))
     # Gives the volume a node affinity for this node alone.
     volumes.set_node(volume, node)
+    if volumes.is_mirrored_class(storage_class):
+        from orchestra.objects.volumes.mirrors import Mirror, write_mirror
+
+        write_mirror(volume, Mirror())
     return volume
 
 

@@ -114,8 +114,11 @@ def ties_to_node(
     # The built-in provisioner keeps a volume on one node, unless the StorageClass asks for copies on other
     # nodes. All its parameters are about such copies, except those for the volume's directory and its form.
     local_parameters = {volumes.FOLDER_PARAMETER, volumes.SOURCE_PARAMETER}
+    # A mirrored volume counts as tied, so that its pods need no lease and keep running without the masters.
+    # The controller of mirrored volumes removes them from a lost node itself.
     return any(
-        each.provisioner == volumes.PROVISIONER and set(each.parameters) <= local_parameters
+        volumes.is_mirrored_class(each)
+        or (each.provisioner == volumes.PROVISIONER and set(each.parameters) <= local_parameters)
         for each in classes
         if each.metadata.name == name
     )

@@ -206,8 +206,8 @@ class VolumeObserved:
 
     @property
     def is_replicated(self) -> bool:
-        """Whether the volume's class asks for a replica."""
-        return COPY_SECONDS in self.parameters
+        """Whether the volume's class asks for a replica. A volume that was converted to a mirror has none."""
+        return COPY_SECONDS in self.parameters and not volumes.is_mirrored(self.volume)
 
     def parameter_ns(self, name: str) -> int:
         """Returns a duration from the StorageClass's parameters, or its default if it is unset or invalid."""

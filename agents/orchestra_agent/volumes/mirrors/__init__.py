@@ -1,0 +1,14 @@
+"""The node's part of mirrored volumes, which DRBD replicates synchronously between two nodes.
+
+Read `orchestra/objects/volumes/mirrors.py` first, which defines the protocol and its terms.
+
+- `manager` runs one `worker` for each volume, and sends their reports to the master.
+- `steps` decides what a worker does next and what it reports, without I/O.
+- `copy_files` keeps a volume's copy on the node's disk.
+- `drbd` configures the kernel's DRBD driver, and `drbd_status` reads its state.
+- `file_system` creates, mounts and grows the file system on the DRBD device.
+- `firewall` closes the replication ports to everything but the other node.
+- `programs` runs the system's programs for these modules.
+
+`persistent_volumes/mirror_loader.py` imports this package when the node gets its first such volume.
+"""

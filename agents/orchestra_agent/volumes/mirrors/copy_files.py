@@ -1,0 +1,148 @@
+"""Keeps a node's copy of a mirrored volume in the subfolder `mirror` of the volume's home folder.
+
+    image       the volume's blocks, which contain an ext4 file system
+    metadata    DRBD's metadata: the generation of the data, and the blocks that the other copy lacks
+    label       the `CopyLabel`. It is written last and deleted first, so a copy exists if this file does.
+    mounted     the mount point of the file system, on the primary
+
+All space is allocated in advance, so a full disk fails no write to the volume or to these files.
+`worker.py` calls the methods in a thread. They raise OSError and VolumeFailure.
+"""
+
+import contextlib
+import errno
+import fcntl
+import os
+import struct
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+from orchestra.base.system.disk_space import DiskBudget
+from orchestra.objects.volumes import DATA_FOLDER
+from orchestra.objects.volumes.mirrors import MIRROR_FOLDER, MOUNT_FOLDER, SIZE_MAX
+from orchestra.store.persistence.disk import SystemDisk, replace_file
+from orchestra_agent.node.pressure import EvictionSignal, disk_thresholds
+from orchestra_agent.volumes.failures import VolumeFailure
+from orchestra_agent.volumes.mirrors.steps import CopyLabel
+
+_MIB: Final = 1 << 20
+# A smaller ext4 file system would consist mostly of its journal.
+_SIZE_MIN: Final = 32 * _MIB
+# The metadata file is sparse, and large enough for SIZE_MAX, so that its size never changes. DRBD uses less
+# than 1 MiB at its start, followed by one bit for each 4 KiB of the image.
+_METADATA_BYTES: Final = 128 * _MIB
+_IMAGE_BYTES_PER_METADATA_BYTE: Final = 8 * 4096
+# The label has a fixed size within one sector, so that overwriting it is atomic and needs no new space.
+_LABEL: Final = struct.Struct("<QQ")
+# The ioctl FS_IOC_SETFLAGS, whose number contains the size of a long, and its flag FS_NOCOW_FL.
+_SET_FLAGS: Final = 0x40006602 | struct.calcsize("l") << 16
+_NO_COPY_ON_WRITE: Final = 0x00800000
+
+
+def image_bytes(capacity: int) -> int:
+    """Returns the size of the image for a volume's capacity."""
+    return max(_SIZE_MIN, -(-capacity // _MIB) * _MIB)
+
+
+class CopyFiles:
+    """The files of one volume's copy. `eviction` has the agent's thresholds for evicting pods."""
+
+    def __init__(self, home: Path, eviction: Mapping[EvictionSignal, str]) -> None:
+        self.home = home
+        self._eviction = eviction
+        self._folder = home / MIRROR_FOLDER
+        self.image = self._folder / "image"
+        self.metadata = self._folder / "metadata"
+        self._label = self._folder / "label"
+        self.mount_point = home / MOUNT_FOLDER
+
+    def read_label(self) -> CopyLabel | None:
+        """Returns the copy's label, or None if there is no copy."""
+        try:
+            return CopyLabel(*_LABEL.unpack(self._label.read_bytes()))
+        except FileNotFoundError:
+            return None
+        except struct.error:
+            raise VolumeFailure(f"{self._label} is damaged") from None
+
+    def write_label(self, label: CopyLabel) -> None:
+        """Stores the label durably. The first call marks the copy as complete."""
+        data = _LABEL.pack(label.created_link, label.used_link)
+        if not self._label.exists():
+            replace_file(SystemDisk(), self._label, data)
+            return
+        with self._label.open("r+b", buffering=0) as file:
+            file.write(data)
+            os.fsync(file.fileno())
+
+    def create(self, size: int) -> None:
+        """Creates an image and a metadata file that contain only zeros. The home folder must exist."""
+        self.discard()
+        self._folder.mkdir(0o700, exist_ok=True)
+        SystemDisk().sync_directory(self.home)
+        try:
+            for path in (self.image, self.metadata):
+                _create_file(path)
+            os.truncate(self.metadata, _METADATA_BYTES)
+            self.grow(size)
+        except (OSError, VolumeFailure):
+            self.discard()
+            raise
+
+    def grow(self, size: int) -> None:
+        """Enlarges the image to `size` bytes, unless that would bring the disk close to evicting pods."""
+        if size > SIZE_MAX:
+            raise VolumeFailure(f"a mirrored volume can have at most {SIZE_MAX >> 30}Gi")
+        present = self.image.stat().st_size
+        if size <= present:
+            return
+        room = DiskBudget(self.home, disk_thresholds(self.home, self._eviction)).remaining()[0]
+        if size - present > room:
+            raise VolumeFailure(
+                f"the copy needs {(size - present) // _MIB}Mi more on the disk of {self.home.parent}, which "
+                f"has room for {room // _MIB}Mi"
+            )
+        _allocate(self.metadata, 0, _MIB + size // _IMAGE_BYTES_PER_METADATA_BYTE)
+        _allocate(self.image, present, size)
+
+    def discard(self) -> None:
+        """Deletes the copy, which DRBD must not be using."""
+        if self._label.exists():
+            self._label.unlink()
+            SystemDisk().sync_directory(self._folder)
+        self.image.unlink(missing_ok=True)
+        self.metadata.unlink(missing_ok=True)
+
+    def remove_empty_folders(self) -> None:
+        """After `discard` on a node that has left the volume, removes what nothing else needs."""
+        if (self.home / DATA_FOLDER).is_symlink():
+            (self.home / DATA_FOLDER).unlink()
+        for folder in (self.mount_point, self._folder, self.home):
+            # The home folder may still have snapshots.
+            with contextlib.suppress(OSError):
+                folder.rmdir()
+
+    def set_aside(self, link: int) -> Path:
+        """Renames the copy's folder, and returns the new path of the image."""
+        target = self.home / f"{MIRROR_FOLDER}-before-{link}"
+        self._folder.rename(target)
+        SystemDisk().sync_directory(self.home)
+        return target / self.image.name
+
+
+def _create_file(path: Path) -> None:
+    path.touch(0o600)
+    with path.open("r+b") as file:
+        try:
+            # Without this flag, Btrfs needs new space for each write, even in an allocated file.
+            fcntl.ioctl(file, _SET_FLAGS, struct.pack("i4x", _NO_COPY_ON_WRITE))
+        except OSError as error:
+            if error.errno not in (errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL):
+                raise
+
+
+def _allocate(path: Path, start: int, end: int) -> None:
+    with path.open("r+b") as file:
+        os.posix_fallocate(file.fileno(), start, end - start)
+        os.fsync(file.fileno())

@@ -1,0 +1,238 @@
+"""Configures one DRBD resource for a mirrored volume's copy, with drbdsetup, drbdmeta and losetup.
+
+It writes no file in /etc/drbd.d, because the agent builds the resource again after each boot. The copy's
+files become block devices through the loop driver. All functions raise VolumeFailure and OSError.
+
+Source: drbdsetup-8.4(8), and drivers/block/drbd in Linux.
+"""
+
+import asyncio
+import contextlib
+import hashlib
+import os
+import re
+from pathlib import Path
+from typing import Final
+
+from orchestra.objects.volumes import mirrors
+from orchestra_agent.volumes.failures import VolumeFailure
+from orchestra_agent.volumes.mirrors.copy_files import CopyFiles
+from orchestra_agent.volumes.mirrors.drbd_status import STAND_ALONE, STATUS_FILE, Device, parse_devices
+from orchestra_agent.volumes.mirrors.programs import run
+
+# A device's minor number is also its TCP port, so the two are unique together.
+PORTS: Final = range(7100, 7356)
+RESOURCE_PREFIX: Final = "orchestra-"
+# With this policy, DRBD blocks writes when the connection is lost, until `Resource.resume` is called.
+_BLOCK_WITHOUT_PEER: Final = "--fencing=resource-and-stonith"
+DISK_OPTIONS: Final = (
+    _BLOCK_WITHOUT_PEER,
+    # After a failed write, DRBD marks the copy as inconsistent in its metadata. With `detach` it would not.
+    "--on-io-error=pass_on",
+    # A resynchronization keeps 1 MiB in flight, and slows down to 2 MiB/s while pods use the same disk.
+    "--c-fill-target=1M",
+    "--c-min-rate=2M",
+)
+NETWORK_OPTIONS: Final = (
+    # A write is acknowledged once both nodes have it on disk.
+    "--protocol=C",
+    "--cram-hmac-alg=sha256",
+    # A resynchronization compares checksums first, and sends only the blocks that really differ.
+    "--csums-alg=sha256",
+    "--verify-alg=sha256",
+    "--connect-int=2",
+    f"--ping-int={mirrors.PING_INTERVAL_SECONDS}",
+    # This one is in tenths of a second.
+    f"--ping-timeout={mirrors.PING_TIMEOUT_SECONDS * 10}",
+)
+# The kernel calls this program on certain events, and drbdadm, the default, fails for a resource that has no
+# configuration file. DRBD then refuses to resynchronize. It ignores a program that does not exist.
+_HELPER_SETTING: Final = Path("/sys/module/drbd/parameters/usermode_helper")
+_NO_HELPER: Final = "disabled"
+# Held while a minor number is chosen and taken.
+_ALLOCATING: Final = asyncio.Lock()
+
+
+async def load_driver() -> None:
+    """Loads and prepares the kernel's driver."""
+    if not os.path.exists(STATUS_FILE):
+        await run("modprobe", "drbd")
+    if not Path(STATUS_FILE).read_text().startswith("version: 8.4."):
+        raise VolumeFailure("the kernel module drbd is not version 8.4, which comes with Linux")
+    if _HELPER_SETTING.read_text().strip() != _NO_HELPER:
+        if any(Path("/etc/drbd.d").glob("*.res")):
+            raise VolumeFailure(
+                "this machine has other DRBD resources in /etc/drbd.d, which need drbdadm's hooks"
+            )
+        _HELPER_SETTING.write_text(_NO_HELPER)
+
+
+def read_devices() -> dict[int, Device]:
+    """Returns the state of all DRBD devices of this machine, by their minor numbers."""
+    try:
+        return parse_devices(Path(STATUS_FILE).read_text())
+    except FileNotFoundError:
+        return {}
+
+
+async def _loop_devices(file: Path) -> list[str]:
+    return (await run("losetup", "--noheadings", "--output=NAME", "--associated", str(file))).split()
+
+
+async def _attach_loop_device(file: Path) -> str:
+    device = (await run("losetup", "--find", "--show", str(file))).strip()
+    # Direct I/O keeps the data out of a second page cache. Some file systems do not support it.
+    with contextlib.suppress(VolumeFailure):
+        await run("losetup", "--direct-io=on", device)
+    # Otherwise fstrim would punch holes into the file, and a full disk could then fail a write.
+    Path("/sys/block", Path(device).name, "queue/discard_max_bytes").write_text("0")
+    return device
+
+
+def _address_argument(endpoint: str) -> str:
+    address, _, port = endpoint.rpartition(":")
+    return f"ipv6:[{address}]:{port}" if ":" in address else f"ipv4:{address}:{port}"
+
+
+class Resource:
+    """The DRBD resource of one copy. Call `find` first."""
+
+    def __init__(self, files: CopyFiles) -> None:
+        self._files = files
+        # The name depends on the path, since several agents may share a machine.
+        self.name = RESOURCE_PREFIX + hashlib.sha256(os.fsencode(files.home)).hexdigest()[:16]
+        # The number of the device, or None if the kernel does not have the resource.
+        self.minor: int | None = None
+
+    @property
+    def path(self) -> str:
+        """The path of the block device."""
+        return f"/dev/drbd{self.minor}"
+
+    async def find(self) -> None:
+        """Looks for a resource that an earlier agent has left in the kernel."""
+        self.minor = None
+        if os.path.exists(STATUS_FILE):
+            listing = await run("drbdsetup", "events2", "all", "--now")
+            found = re.search(rf"^exists device name:{self.name} .*\bminor:(\d+)", listing, re.MULTILINE)
+            self.minor = int(found[1]) if found else None
+
+    def size(self) -> int:
+        """Returns the device's size in bytes."""
+        return int(Path(f"/sys/block/drbd{self.minor}/size").read_text()) * 512
+
+    async def _setup(self, verb: str, *arguments: str) -> None:
+        await run("drbdsetup", verb, str(self.minor), *arguments)
+
+    async def _edit_metadata(self, minor: int, device: str, verb: str) -> None:
+        await run("drbdmeta", "--force", str(minor), "v08", device, "flex-external", verb)
+
+    async def create_metadata(self) -> None:
+        """Writes the metadata of a new copy."""
+        await load_driver()
+        await self._release_loop_devices()
+        device = await _attach_loop_device(self._files.metadata)
+        try:
+            # drbdmeta only checks that the device with this number is not in use, and this one never exists.
+            await self._edit_metadata(PORTS.stop, device, "create-md")
+        finally:
+            await self._release_loop_devices()
+
+    async def attach(self) -> None:
+        """Creates the resource, as a secondary without a connection."""
+        await load_driver()
+        await self._release_loop_devices()
+        async with _ALLOCATING:
+            used = read_devices()
+            minor = next((each for each in PORTS if each not in used), None)
+            if minor is None:
+                raise VolumeFailure(f"this machine has {len(PORTS)} copies of mirrored volumes already")
+            await run("drbdsetup", "new-resource", self.name)
+            await run("drbdsetup", "new-minor", self.name, str(minor), "0")
+            self.minor = minor
+        try:
+            image = await _attach_loop_device(self._files.image)
+            metadata = await _attach_loop_device(self._files.metadata)
+            # After a crash of a primary, this marks the areas that it was writing to as out of sync.
+            await self._edit_metadata(minor, metadata, "apply-al")
+            await self._setup("attach", image, metadata, "flexible", *DISK_OPTIONS)
+        except (VolumeFailure, OSError):
+            await self.remove()
+            raise
+
+    async def remove(self) -> None:
+        """Removes the resource, which must be disconnected and not open."""
+        await run("drbdsetup", "down", self.name)
+        self.minor = None
+        await self._release_loop_devices()
+
+    async def _release_loop_devices(self) -> None:
+        for file in (self._files.image, self._files.metadata):
+            for device in await _loop_devices(file):
+                await run("losetup", "--detach", device)
+
+    async def connect(self, own_endpoint: str, other_endpoint: str, secret: str, *, is_peer: bool) -> None:
+        """Makes DRBD connect, and reconnect after interruptions. An endpoint is "ADDRESS:PORT"."""
+        # This also undoes the change of `promote_alone`.
+        await self._setup("disk-options", _BLOCK_WITHOUT_PEER)
+        addresses = map(_address_argument, (own_endpoint, other_endpoint))
+        # If both copies have changed, as after a forced promotion, the peer's changes are overwritten.
+        options = [*NETWORK_OPTIONS, *(["--discard-my-data=yes"] if is_peer else [])]
+        await run("drbdsetup", "connect", self.name, *addresses, *options, f"--shared-secret={secret}")
+
+    async def disconnect(self) -> None:
+        """Drops the connection as if the network had failed, which blocks the primary's writes.
+
+        After an orderly disconnection, the primary would continue without asking the master.
+        """
+        if self.minor is None or read_devices().get(self.minor, Device()).connection == STAND_ALONE:
+            return
+        shown = await run("drbdsetup", "show", self.name)
+        # DRBD identifies a connection by its two addresses, which `show` prints in this order.
+        found = re.findall(r"^\s*address\s+(ipv[46]) (\S+);", shown, re.MULTILINE)
+        if len(found) == 2:
+            other, own = (f"{family}:{address}" for family, address in found)
+            await run("drbdsetup", "disconnect", own, other, "--force=yes")
+
+    async def initialize(self) -> None:
+        """Declares two new, connected copies to be equal."""
+        await self._setup("new-current-uuid", "--clear-bitmap=yes")
+
+    async def promote(self) -> None:
+        """Makes a connected copy the primary. DRBD refuses if the other node still is."""
+        await self._setup("primary")
+
+    async def promote_alone(self, *, by_force: bool = False) -> None:
+        """Makes a disconnected copy the primary. Without force, DRBD refuses an inconsistent copy."""
+        # The option --force would also work, but makes DRBD forget which blocks the peer lacks.
+        await self._setup("disk-options", "--fencing=dont-care")
+        await self._setup("primary", *(["--force=yes"] if by_force else []))
+
+    async def demote(self) -> None:
+        """Makes the copy a secondary. DRBD refuses while the device is open."""
+        await self._setup("secondary")
+
+    async def suspend(self) -> None:
+        """Blocks all reads and writes."""
+        await self._setup("suspend-io")
+
+    async def resume(self) -> None:
+        """Lets blocked writes complete. DRBD acknowledges those that are on the local disk."""
+        await self._setup("resume-io")
+
+    async def detach(self) -> None:
+        """Takes the disk away, so that all new reads and writes fail."""
+        await self._setup("detach", "--force=yes")
+
+    async def verify(self) -> None:
+        """Begins to compare the copies."""
+        await self._setup("verify", "--start=0")
+
+    async def reread_image_size(self) -> None:
+        """Shows DRBD that the image has grown."""
+        for device in await _loop_devices(self._files.image):
+            await run("losetup", "--set-capacity", device)
+
+    async def resize(self) -> None:
+        """Grows the device to the size that both images have. Their new parts contain only zeros."""
+        await self._setup("resize", "--assume-clean=yes")

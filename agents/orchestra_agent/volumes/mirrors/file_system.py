@@ -1,0 +1,100 @@
+"""Creates, mounts and grows the ext4 file system of a mirrored volume, on the primary's DRBD device.
+
+Everything that touches the file system blocks while DRBD is suspended. So `worker.py` runs these functions in
+the background, and they never use it in the event loop. They raise VolumeFailure and OSError.
+"""
+
+import asyncio
+import contextlib
+import os
+import signal
+from pathlib import Path
+from typing import Final
+
+from orchestra.aio.waiting import in_daemon_thread
+from orchestra.objects.volumes import DATA_FOLDER
+from orchestra.objects.volumes.mirrors import MOUNT_FOLDER
+from orchestra.store.persistence.disk import SystemDisk
+from orchestra_agent.node.tree_removal import mounts_below
+from orchestra_agent.volumes.mirrors.programs import run
+
+# No blocks are reserved for root, and the inode tables and the journal are not zeroed: the image has only
+# zeros. The usage type "default" gives a small volume the block size and layout with which it can grow large.
+MKFS_OPTIONS: Final = ("-q", "-m0", "-Tdefault", "-Enodiscard,lazy_itable_init=1,lazy_journal_init=1")
+MOUNT_OPTIONS: Final = "nodev,noinit_itable"
+# The position and the value of the magic number in the superblock, which mkfs.ext4 writes last.
+_MAGIC_OFFSET: Final = 1080
+_MAGIC: Final = b"\x53\xef"
+
+
+def is_mounted(point: Path) -> bool:
+    """Whether something is mounted at `point`. This reads only the kernel's table of mounts."""
+    return bool(mounts_below(point.parent.resolve()))
+
+
+def _has_file_system(device: str) -> bool:
+    with open(device, "rb", buffering=0) as opened:
+        return os.pread(opened.fileno(), len(_MAGIC), _MAGIC_OFFSET) == _MAGIC
+
+
+async def mount(device: str, point: Path, *, may_format: bool) -> None:
+    """Mounts the file system. With `may_format`, it is first created if the device has none."""
+    if may_format and not await in_daemon_thread(lambda: _has_file_system(device)):
+        await run("mkfs.ext4", *MKFS_OPTIONS, device)
+    point.mkdir(0o700, exist_ok=True)
+    await run("mount", "-t", "ext4", "-o", MOUNT_OPTIONS, "--source", device, "--target", str(point))
+
+
+async def unmount(point: Path) -> None:
+    """Unmounts the file system, also in the mount namespaces of containers that see the node's files."""
+    if is_mounted(point):
+        await run("umount", "--lazy", str(point))
+    # Removing a directory unmounts what other namespaces have mounted on it. Source: mount_namespaces(7).
+    with contextlib.suppress(FileNotFoundError):
+        await in_daemon_thread(point.rmdir)
+
+
+async def grow(device: str) -> None:
+    """Enlarges the mounted file system to the size of its device."""
+    await run("resize2fs", device)
+
+
+def link_data(home: Path) -> None:
+    """Makes the home folder's entry `data` a symlink into the mounted file system, unless it exists."""
+    if not os.path.lexists(home / DATA_FOLDER):
+        (home / DATA_FOLDER).symlink_to(f"{MOUNT_FOLDER}/{DATA_FOLDER}")
+        SystemDisk().sync_directory(home)
+
+
+async def flush(point: Path) -> None:
+    """Writes all cached data of the file system to both copies."""
+    await run("sync", "--file-system", str(point))
+
+
+async def kill_users(device: str) -> None:
+    """Sends SIGKILL to each process that has a file of the device open or mapped, except the agent.
+
+    A process that waits for a blocked write cannot exit yet. But once it has the signal, it never returns
+    from that system call, and so cannot tell anybody that the write has succeeded.
+    """
+    number = os.stat(device).st_rdev
+    await asyncio.to_thread(_kill_users, f"{os.major(number)}:{os.minor(number)}")
+
+
+def _kill_users(device_number: str) -> None:
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        # A process may exit at any time.
+        with contextlib.suppress(ProcessLookupError, FileNotFoundError):
+            if int(pid) != os.getpid() and _uses_device(Path("/proc", pid), device_number):
+                os.kill(int(pid), signal.SIGKILL)
+
+
+def _uses_device(process: Path, device_number: str) -> bool:
+    """Whether a process has a file open or mapped on the device "MAJOR:MINOR"."""
+    major, minor = map(int, device_number.split(":"))
+    for descriptor in os.listdir(process / "fd"):
+        # ext4 answers this from the cached inode. Another file system may refuse, or the file may be closed.
+        with contextlib.suppress(OSError):
+            if (process / "fd" / descriptor).stat().st_dev == os.makedev(major, minor):
+                return True
+    return f" {major:02x}:{minor:02x} ".encode() in (process / "maps").read_bytes()

@@ -1,0 +1,453 @@
+"""Keeps this node's copy of one mirrored volume in the state that the volume's record demands.
+
+`manager.py` runs a worker for each volume. The worker observes DRBD, asks `steps.py` for the next action,
+carries it out, and prepares the report for the master.
+"""
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Awaitable, Callable, Coroutine
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from orchestra.aio.backoff import Backoff
+from orchestra.base.errors import OrchestraError
+from orchestra.base.log import get_logger
+from orchestra.base.records import dataclass
+from orchestra.objects import volumes
+from orchestra.objects.volumes import mirrors
+from orchestra.pb import storage
+from orchestra.pb.mirrors_v1_pb2 import MirrorReport
+from orchestra_agent.settings import AgentSettings
+from orchestra_agent.volumes.failures import VolumeFailure, describe_error
+from orchestra_agent.volumes.mirrors import file_system, steps
+from orchestra_agent.volumes.mirrors.copy_files import CopyFiles, image_bytes
+from orchestra_agent.volumes.mirrors.drbd import Resource, read_devices
+from orchestra_agent.volumes.mirrors.drbd_status import CONNECTED, DISKLESS, STAND_ALONE, Device
+from orchestra_agent.volumes.mirrors.steps import Action, CopyLabel, NodeView
+from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+from orchestra_agent.volumes.persistent_volumes.folders import make_home
+
+log = get_logger("agent.mirrors")
+
+_RETRY_MS: Final = 500
+_RETRY_MAX_MS: Final = 10_000
+# How long to wait for a killed pod's mounts to disappear, before demoting fails and is tried again.
+_CLOSE_SECONDS: Final = 10.0
+_CLOSE_POLL_SECONDS: Final = 0.2
+_CLEAN_UNMOUNT_SECONDS: Final = 5.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WorkerServices:
+    """What the workers need from the rest of the agent."""
+
+    settings: AgentSettings
+    catalog: VolumeCatalog
+    # Saves the newest object of the volume with this name on disk.
+    save_volume: Callable[[str], Awaitable[object]]
+    # Kills the pods that use the volume with this name. It takes a message, and whether to kill only the pods
+    # that must not run twice.
+    stop_pods: Callable[[str, str, bool], Awaitable[None]]
+    # Updates the firewall for the workers' `endpoints`.
+    protect_links: Callable[[], Awaitable[None]]
+    # Called after a worker has changed its `report`.
+    report_changed: Callable[[], None]
+
+
+class MirrorWorker:
+    """One volume's copy on this node. The caller runs `run`, and calls `wake` after each change."""
+
+    def __init__(self, volume: storage.PersistentVolume, services: WorkerServices) -> None:
+        self.name = volume.metadata.name
+        self.uid = volume.metadata.uid
+        self._services = services
+        self._catalog = services.catalog
+        self._node = services.settings.name
+        self._data_dir = services.settings.data_dir.absolute()
+        self.files = CopyFiles(self._data_dir / volumes.home_of(volume), services.settings.eviction)
+        self.resource = Resource(self.files)
+        # The report for the master without `disconnected_ms`, or None if there is nothing to report.
+        self.report: MirrorReport | None = None
+        # This node's and the other node's "ADDRESS:PORT" for the current link, or None if none is open.
+        self.endpoints: tuple[str, str] | None = None
+        # The monotonic times since which DRBD has been disconnected and suspended, or None while it is not.
+        self.disconnected_since: float | None = None
+        self._suspended_since: float | None = None
+        self._label: CopyLabel | None = None
+        self._is_mounted = False
+        # The size of the image, and the size to which this agent process has grown the file system, in bytes.
+        self._image_size = 0
+        self._file_system_size = 0
+        # Whether this process has made DRBD connect, and has not seen the connection established or refused.
+        self._is_connecting = False
+        self._refusals = 0
+        # The link in which the comparison that the record asks for was begun, or 0.
+        self._verified_link = 0
+        # The running operation on the file system. There is at most one, and it may be blocked.
+        self._background: asyncio.Task[None] | None = None
+        # Why the last action, and the last operation in the background, has failed.
+        self._problem = ""
+        self._background_problem = ""
+        self._backoff = Backoff(_RETRY_MS, _RETRY_MAX_MS)
+        # Set by `leave`. The worker then takes the copy from DRBD, whatever the record says.
+        self._is_leaving = False
+        self._changed = asyncio.Event()
+
+    def wake(self) -> None:
+        """Makes the worker look at the volume and at DRBD again."""
+        self._changed.set()
+
+    def leave(self) -> None:
+        """Makes `run` take the copy from DRBD and return. The files stay."""
+        self._is_leaving = True
+        self.wake()
+
+    async def run(self) -> None:
+        """Reconciles until `leave` has taken effect. A failed action is retried."""
+        is_loaded = False
+        timeout: float | None
+        while True:
+            self._changed.clear()
+            try:
+                if not is_loaded:
+                    await self._load()
+                    is_loaded = True
+                if self._is_leaving:
+                    await self._try_clean_demotion()
+                    await self._take_down()
+                    return
+                await self._reconcile()
+            except (VolumeFailure, OrchestraError, OSError) as error:
+                self._record_failure(error)
+                timeout = self._backoff.next_ms() / 1000
+            else:
+                timeout = self._seconds_until_due()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(timeout):
+                    await self._changed.wait()
+
+    async def _load(self) -> None:
+        """Finds out what an earlier agent process has left."""
+        await self.resource.find()
+        self._label = await asyncio.to_thread(self.files.read_label)
+        self._is_mounted = file_system.is_mounted(self.files.mount_point)
+        device = self._device()
+        if device is not None and device.disk == DISKLESS and not device.is_primary:
+            # That process has died in the middle of ATTACH or TAKE_DOWN, or the disk of a peer has failed.
+            await self._take_down()
+
+    def _device(self) -> Device | None:
+        return None if self.resource.minor is None else read_devices().get(self.resource.minor)
+
+    def _volume(self) -> storage.PersistentVolume | None:
+        """Returns the volume's object, or None while the master lacks it or has an outdated one."""
+        volume = self._catalog.volumes.get(self.name)
+        is_usable = (
+            volume is not None
+            and volume.metadata.uid == self.uid
+            and volumes.is_mirrored(volume)
+            and not self._catalog.is_outdated(self.name)
+        )
+        return volume if is_usable else None
+
+    def _observe(self, volume: storage.PersistentVolume) -> NodeView:
+        """Returns the input for `steps.py`, and updates what the worker remembers of DRBD's states."""
+        mirror = mirrors.read_mirror(volume)
+        device = self._device()
+        now = time.monotonic()
+        is_connected = device is not None and device.is_connected
+        self.disconnected_since = None if is_connected else self.disconnected_since or now
+        self._suspended_since = (self._suspended_since or now) if device and device.is_suspended else None
+        if self._is_connecting and device and (is_connected or device.connection == STAND_ALONE):
+            self._is_connecting = False
+            self._refusals = 0 if is_connected else self._refusals + 1
+        if not mirror.wants_verification:
+            self._verified_link = 0
+        elif device is not None and device.is_verifying:
+            self._verified_link = mirror.link
+        ends = mirror.endpoints.get(self._node), *(v for k, v in mirror.endpoints.items() if k != self._node)
+        self.endpoints = (ends[0], ends[1]) if len(ends) == 2 and ends[0] and ends[1] else None
+        return NodeView(
+            node=self._node,
+            mirror=mirror,
+            primary=volumes.node_of(volume),
+            is_current=self._catalog.is_current,
+            label=self._label,
+            device=device,
+            is_mounted=self._is_mounted,
+            is_in_use=bool(self._catalog.users(self.name)) and not mirror.is_converting,
+            refusals=self._refusals,
+            has_begun_verification=self._verified_link == mirror.link,
+        )
+
+    async def _reconcile(self) -> None:
+        """Carries out actions until the worker has to wait, and then reports."""
+        previous_view = None
+        while (volume := self._volume()) is not None and not self._is_leaving:
+            view = self._observe(volume)
+            action = steps.next_action(view)
+            if action in (None, Action.MOUNT, Action.UNMOUNT):
+                await self._stop_pods_if_blocked()
+                self._problem = ""
+                self._start_background_work(action, volume, view)
+                self._publish(view)
+                self._backoff.reset()
+                return
+            assert action is not None
+            if view == previous_view:
+                raise VolumeFailure(f"the attempt to {action.value} has had no effect")
+            previous_view = view
+            log.info(action.value, volume=self.name, link=view.mirror.link)
+            await self._services.save_volume(self.name)
+            await self._carry_out(action, volume, view)
+        self._set_report(None)
+
+    async def _carry_out(self, action: Action, volume: storage.PersistentVolume, view: NodeView) -> None:
+        match action:
+            case Action.CREATE:
+                await self._create(volume, view.mirror.link)
+            case Action.DISCARD:
+                await asyncio.to_thread(self.files.discard)
+                self._label = None
+                if self._node != view.mirror.peer:
+                    await asyncio.to_thread(self.files.remove_empty_folders)
+            case Action.SET_ASIDE:
+                image = await asyncio.to_thread(self.files.set_aside, view.mirror.link)
+                self._label = None
+                log.warning(
+                    "the volume's former data is kept as a file system", volume=self.name, image=image
+                )
+            case Action.TAKE_DOWN:
+                await self._take_down()
+            case Action.CONNECT:
+                await self._connect(volume, view)
+            case Action.DISCONNECT:
+                self._is_connecting = False
+                await self.resource.disconnect()
+            case Action.PROMOTE_ALONE | Action.PROMOTE_BY_FORCE:
+                await self.resource.promote_alone(by_force=action is Action.PROMOTE_BY_FORCE)
+            case Action.VERIFY:
+                await self.resource.verify()
+                self._verified_link = view.mirror.link
+            case _:
+                resource = self.resource
+                commands = {
+                    Action.ATTACH: resource.attach,
+                    Action.INITIALIZE: resource.initialize,
+                    Action.PROMOTE: resource.promote,
+                    Action.DEMOTE: resource.demote,
+                    Action.SUSPEND: resource.suspend,
+                    Action.RESUME: resource.resume,
+                }
+                await commands[action]()
+
+    async def _create(self, volume: storage.PersistentVolume, link: int) -> None:
+        await asyncio.to_thread(make_home, self.files.home, self._data_dir)
+        await asyncio.to_thread(self.files.create, _wanted_size(volume))
+        try:
+            await self.resource.create_metadata()
+        except (VolumeFailure, OSError):
+            await asyncio.to_thread(self.files.discard)
+            raise
+        await self._write_label(CopyLabel(created_link=link))
+        self._image_size = 0
+        self._refusals = 0
+
+    async def _write_label(self, label: CopyLabel) -> None:
+        await asyncio.to_thread(self.files.write_label, label)
+        self._label = label
+
+    async def _connect(self, volume: storage.PersistentVolume, view: NodeView) -> None:
+        secret = volume.metadata.annotations.get(mirrors.LINK_SECRET)
+        if self._label is None or self.endpoints is None or not secret:
+            raise VolumeFailure("the master has not sent the addresses and the secret of the link")
+        endpoints = self.endpoints
+        await self._services.protect_links()
+        await self._write_label(replace(self._label, used_link=view.mirror.link))
+        await self.resource.connect(*endpoints, secret, is_peer=self._node != view.primary)
+        self._is_connecting = True
+
+    async def _try_clean_demotion(self) -> None:
+        """Unmounts an unused volume while its writes still work, so that the next mount needs no recovery."""
+        self._catalog.set_mirror_size(self.name, None)
+        device = self._device()
+        if device is None or not device.is_primary or device.is_suspended or self._catalog.users(self.name):
+            return
+        if self._background is None:
+            self._start(self._unmount())
+        assert self._background is not None
+        await asyncio.wait([self._background], timeout=_CLEAN_UNMOUNT_SECONDS)
+        # If this fails, the caller takes the device down by force.
+        with contextlib.suppress(VolumeFailure):
+            await self.resource.demote()
+
+    async def _take_down(self) -> None:
+        """Takes the copy from DRBD, without waiting for the other node or acknowledging a blocked write."""
+        self._catalog.set_mirror_size(self.name, None)
+        device = self._device()
+        if device is None:
+            return
+        self._is_connecting = False
+        await self.resource.disconnect()
+        if device.is_primary:
+            if device.disk != DISKLESS:
+                await self.resource.detach()
+            # Resuming completes the blocked writes, some of them successfully. No process may learn that.
+            message = "the node has lost its role as the primary of the pod's mirrored volume"
+            await self._services.stop_pods(self.name, message, False)
+            await file_system.kill_users(self.resource.path)
+            await self.resource.resume()
+            if self._background is not None:
+                await asyncio.wait([self._background])
+            await self._unmount()
+            await self._demote_when_closed()
+        await self.resource.remove()
+
+    async def _demote_when_closed(self) -> None:
+        deadline = time.monotonic() + _CLOSE_SECONDS
+        while True:
+            try:
+                await self.resource.demote()
+            except VolumeFailure:
+                if time.monotonic() > deadline:
+                    raise
+                await asyncio.sleep(_CLOSE_POLL_SECONDS)
+            else:
+                return
+
+    async def _stop_pods_if_blocked(self) -> None:
+        """Stops the pods that must not run twice, if the master may be about to replace them elsewhere."""
+        since = self._suspended_since
+        if since is not None and time.monotonic() - since >= mirrors.BLOCKED_SECONDS_MAX:
+            message = (
+                f"the node has reached neither the other copy of the pod's mirrored volume nor a master for "
+                f"{mirrors.BLOCKED_SECONDS_MAX} s, so the pod may be replaced elsewhere"
+            )
+            await self._services.stop_pods(self.name, message, True)
+
+    def _seconds_until_due(self) -> float | None:
+        """Returns when `_stop_pods_if_blocked` has to run again, or None."""
+        if self._suspended_since is None:
+            return None
+        return max(1.0, self._suspended_since + mirrors.BLOCKED_SECONDS_MAX - time.monotonic())
+
+    def _start_background_work(
+        self, action: Action | None, volume: storage.PersistentVolume, view: NodeView
+    ) -> None:
+        if self._background is not None or view.device is None:
+            return
+        size = _wanted_size(volume)
+        if volume.metadata.annotations.get(volumes.PROVIDED) == volume.spec.capacity["storage"].string:
+            self._file_system_size = size
+        if action is Action.MOUNT:
+            self._start(self._mount(may_format=not view.mirror.is_formatted))
+        elif action is Action.UNMOUNT:
+            self._start(self._unmount())
+        elif self._image_size < size:
+            self._start(self._grow_image(size))
+        elif self._is_mounted and self._file_system_size < size and self._can_grow(view.device, size):
+            self._start(self._grow_file_system(size))
+
+    def _can_grow(self, device: Device, size: int) -> bool:
+        return self.resource.size() >= size or (device.is_synced and device.connection == CONNECTED)
+
+    def _start(self, work: Coroutine[None, None, None]) -> None:
+        async def run() -> None:
+            try:
+                await work
+                self._background_problem = ""
+            except (VolumeFailure, OSError) as error:
+                if describe_error(error) != self._background_problem:
+                    log.warning("an operation on a mirrored volume has failed", volume=self.name, why=error)
+                self._background_problem = describe_error(error)
+                self.wake()
+                await asyncio.sleep(2)
+            finally:
+                self._background = None
+                self.wake()
+
+        self._background = asyncio.create_task(run())
+
+    async def _mount(self, *, may_format: bool) -> None:
+        await file_system.mount(self.resource.path, self.files.mount_point, may_format=may_format)
+        self._is_mounted = True
+
+    async def _unmount(self) -> None:
+        await file_system.unmount(self.files.mount_point)
+        self._is_mounted = False
+
+    async def _grow_image(self, size: int) -> None:
+        await asyncio.to_thread(self.files.grow, size)
+        await self.resource.reread_image_size()
+        self._image_size = size
+
+    async def _grow_file_system(self, size: int) -> None:
+        if self.resource.size() < size:
+            await self.resource.resize()
+            # The new size is known once the peer has answered.
+            await asyncio.sleep(0.5)
+        if self.resource.size() < size:
+            raise VolumeFailure("the volume cannot grow until the other node has enlarged its copy")
+        await file_system.grow(self.resource.path)
+        self._file_system_size = size
+
+    def _publish(self, view: NodeView) -> None:
+        """Updates the report, and tells the pods whether they may start."""
+        mirror = view.mirror
+        device = view.device or Device()
+        is_primary = self._node == view.primary and self._node not in mirror.superseded
+        is_usable = (
+            is_primary and self._is_mounted and mirror.is_formatted and mirror.state != mirrors.HANDOVER
+        )
+        if is_usable and not mirror.is_converting:
+            file_system.link_data(self.files.home)
+        size = self._file_system_size if is_usable and not device.is_suspended else None
+        self._catalog.set_mirror_size(self.name, size)
+        report = MirrorReport(
+            serial=mirror.serial,
+            condition=steps.condition(view),
+            used_link=self._label.used_link if self._label else 0,
+            is_consistent=device.is_consistent,
+            is_mounted=self._is_mounted,
+            port=self.resource.minor or 0,
+            problem=self._problem or self._background_problem,
+        )
+        if report.condition == MirrorReport.FAILED:
+            report.problem = f"{self.files.image} is {'damaged or unreadable' if self._label else 'missing'}"
+        if device.is_resyncing:
+            missing = device.out_of_sync_bytes / max(self.resource.size(), 1)
+            report.synced_percent = min(int((1 - missing) * 10), 9) * 10
+        if view.has_begun_verification and device.connection == CONNECTED:
+            report.differing_bytes = device.out_of_sync_bytes
+        self._set_report(report)
+
+    def _record_failure(self, error: VolumeFailure | OrchestraError | OSError) -> None:
+        """Reports a failed action. Without a device, the copy is unusable until a retry succeeds."""
+        problem = describe_error(error) if isinstance(error, OSError) else str(error)
+        if problem != self._problem:
+            log.warning("a step for a mirrored volume has failed", volume=self.name, why=problem)
+        self._problem = problem
+        volume = self._volume()
+        if volume is None:
+            return
+        # A damaged record has no serial that a report could name. The master reports that damage itself.
+        with contextlib.suppress(OrchestraError):
+            serial = mirrors.read_mirror(volume).serial
+            condition = MirrorReport.FAILED if self._device() is None else MirrorReport.BUSY
+            self._set_report(MirrorReport(serial=serial, condition=condition, problem=problem))
+
+    def _set_report(self, report: MirrorReport | None) -> None:
+        self.report = report
+        self._services.report_changed()
+
+    @property
+    def mount_point(self) -> Path | None:
+        """Where the file system is mounted, or None if it is not."""
+        return self.files.mount_point if self._is_mounted else None
+
+
+def _wanted_size(volume: storage.PersistentVolume) -> int:
+    return image_bytes(volumes.storage_bytes(volume.spec.capacity))

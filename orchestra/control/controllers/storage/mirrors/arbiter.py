@@ -1,0 +1,302 @@
+"""Decides the next change of a mirrored volume's record: links, failovers, handovers and new peers.
+
+`reconciler.py` calls the pure function `decide`, and stores the result if the record is still the same. So
+does the deterministic simulation in tests/simulation/mirrors. `orchestra/objects/volumes/mirrors.py` defines
+the terms, and the rules that keep the data safe. Times only decide when a change is made, never whether it is
+safe.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import field, replace
+from typing import Final
+
+from orchestra.base.records import dataclass
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.controllers.storage.plans.copies.model import VolumeEvent
+from orchestra.objects.volumes import mirrors
+from orchestra.objects.volumes.mirrors import ALONE, HANDOVER, IN_SYNC, LINKING, Mirror
+from orchestra.pb.mirrors_v1_pb2 import MirrorReport
+
+# How long the primary's node must be lost before a failover. This outlasts a reconnection of its agent.
+FAILOVER_AFTER_NS: Final = 3 * NS_PER_SECOND
+# A peer is replaced after this many links in a row that did not bring its copy up to date.
+ATTEMPTS_MAX: Final = 8
+_BACKOFF_SECONDS_MAX: Final = 60
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Situation:
+    """Everything that the arbiter knows about one volume at one moment. Durations are in nanoseconds."""
+
+    mirror: Mirror
+    primary: str
+    # The latest report of each connected node, by the node's name. It may refer to an older record.
+    reports: Mapping[str, MirrorReport]
+    # For each of the record's nodes whose agent is not connected to this master: for how long.
+    lost_for_ns: Mapping[str, int] = field(default_factory=dict)
+    # The record's nodes whose Node objects have been deleted.
+    deleted_nodes: frozenset[str] = frozenset()
+    # The IP addresses of the primary and the peer, by the node's name.
+    addresses: Mapping[str, str]
+    # How long the record has been unchanged, as far as this master has seen.
+    unchanged_for_ns: int = 0
+    # The nodes that could become the peer, best first. It excludes the current peer.
+    candidates: Sequence[str] = ()
+    # The node that must have the second copy, as during a move to that node, or "" if any node will do.
+    wanted_peer: str = ""
+    # Whether the volume's pods are waiting to run on the peer, and none is left on the primary.
+    wants_handover: bool = False
+    # Why the volume's pods could not follow a failover to the peer, or "" if they could.
+    why_no_failover: str = ""
+    replace_after_ns: int = mirrors.DEFAULT_SECONDS[mirrors.REPLACE_SECONDS] * NS_PER_SECOND
+    is_verification_due: bool = False
+    # The wall time of the store's last restore from a backup, or 0.
+    restored_ns: int = 0
+    # The Unix time.
+    wall_seconds: int = 0
+
+    def report(self, node: str) -> MirrorReport:
+        """Returns a node's report about the current record. Without one, it is empty and has the serial 0."""
+        found = self.reports.get(node)
+        return found if found is not None and found.serial == self.mirror.serial else MirrorReport()
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """A new record, with the node that is the primary under it."""
+
+    mirror: Mirror
+    primary: str
+    event: VolumeEvent | None = None
+
+
+def decide(situation: Situation) -> Change | None:
+    """Returns the change to make now, or None."""
+    mirror = situation.mirror
+    if mirror.confirmed_restore_ns != situation.restored_ns:
+        change = _confirm_after_restore(situation)
+    else:
+        change = (
+            _fail_over(situation)
+            or _close_link(situation)
+            or _record_sync(situation)
+            or _choose_peer(situation)
+            or _open_link(situation)
+            or _hand_over(situation)
+            or _verify(situation)
+            or _forget_nodes(situation)
+        )
+    if change is None:
+        return None
+    return replace(change, mirror=replace(change.mirror, serial=mirror.serial + 1))
+
+
+def unconfirmed_nodes(situation: Situation) -> list[str]:
+    """Returns the nodes that may have acted on a newer record than the one that was restored from a backup.
+
+    A node that knows a newer record sends that to the master, and no report about this one.
+    """
+    mirror = situation.mirror
+    if mirror.confirmed_restore_ns == situation.restored_ns:
+        return []
+    nodes = {situation.primary, mirror.peer} - {""} - situation.deleted_nodes
+    return sorted(node for node in nodes if not situation.report(node).serial)
+
+
+def _confirm_after_restore(situation: Situation) -> Change | None:
+    if unconfirmed_nodes(situation):
+        return None
+    return Change(replace(situation.mirror, confirmed_restore_ns=situation.restored_ns), situation.primary)
+
+
+def _next_link(situation: Situation) -> Mirror:
+    """Returns the record of a new link, in which the peer is out of date."""
+    mirror = situation.mirror
+    used_links = (situation.report(node).used_link for node in (situation.primary, mirror.peer))
+    link = max(mirror.link, *used_links) + 1
+    return replace(mirror, state=ALONE, link=link, endpoints={}, wants_verification=False)
+
+
+def needs_failover(situation: Situation) -> bool:
+    """Whether the primary's node is lost, or its copy is unusable."""
+    primary = situation.primary
+    is_lost = situation.lost_for_ns.get(primary, -1) >= FAILOVER_AFTER_NS
+    return is_lost or situation.report(primary).condition == MirrorReport.FAILED
+
+
+def why_peer_cannot_take_over(situation: Situation) -> str:
+    """Returns why the peer must not become the primary, or "" if it may."""
+    mirror = situation.mirror
+    report = situation.report(mirror.peer)
+    if not mirror.peer or not mirror.is_formatted:
+        return "it has no second copy"
+    if not mirror.is_in_sync:
+        return f"the copy on node {mirror.peer} is out of date"
+    if not report.serial:
+        return f"node {mirror.peer}, which has the other copy, is not connected"
+    if not report.is_consistent or report.used_link != mirror.link:
+        return f"the copy on node {mirror.peer} is unusable"
+    return ""
+
+
+def _fail_over(situation: Situation) -> Change | None:
+    if not needs_failover(situation) or why_peer_cannot_take_over(situation) or situation.why_no_failover:
+        return None
+    old = situation.primary
+    new = situation.mirror.peer
+    cause = f"Node {old} is lost" if old in situation.lost_for_ns else f"The copy on node {old} has failed"
+    message = f"{cause}. The volume continues on node {new}, with all acknowledged writes"
+    mirror = replace(_next_link(situation), peer=old, peer_since_link=0)
+    return Change(mirror, new, VolumeEvent("Warning", "VolumeFailover", message))
+
+
+def _close_link(situation: Situation) -> Change | None:
+    """Records that the peer is out of date, so that the primary can continue by itself."""
+    mirror = situation.mirror
+    primary = situation.report(situation.primary)
+    is_broken = primary.condition == MirrorReport.BROKEN
+    if mirror.is_in_sync:
+        # Only the primary's report counts here. If it were dead, the peer's copy would be the one to keep.
+        if not is_broken:
+            return None
+        cause = f"The connection to node {mirror.peer} is lost"
+        if primary.differing_bytes:
+            cause = f"{primary.differing_bytes} bytes differ on node {mirror.peer}, and are copied again"
+        event = VolumeEvent(
+            "Warning", "VolumeDegraded", f"{cause}. Only node {situation.primary} is up to date"
+        )
+        return Change(_next_link(situation), situation.primary, event)
+    is_peer_broken = situation.report(mirror.peer).condition in (MirrorReport.BROKEN, MirrorReport.FAILED)
+    has_new_address = any(
+        endpoint.rpartition(":")[0] != situation.addresses.get(node)
+        for node, endpoint in mirror.endpoints.items()
+    )
+    # In ALONE, a node reports BROKEN only if it has used this link already, before the store was restored.
+    is_peer_ahead = situation.report(mirror.peer).used_link >= mirror.link
+    if is_broken or (is_peer_broken or has_new_address if mirror.state == LINKING else is_peer_ahead):
+        return Change(_next_link(situation), situation.primary)
+    return None
+
+
+def _record_sync(situation: Situation) -> Change | None:
+    mirror = situation.mirror
+    report = situation.report(situation.primary)
+    if mirror.state != LINKING or report.condition != MirrorReport.SYNCED:
+        return None
+    # The primary mounts a new volume after it has created the file system.
+    if not (mirror.is_formatted or report.is_mounted):
+        return None
+    verified_at = mirror.verified_at or situation.wall_seconds
+    changed = replace(mirror, state=IN_SYNC, attempts=0, is_formatted=True, verified_at=verified_at)
+    message = f"The volume is mirrored on the nodes {situation.primary} and {mirror.peer}"
+    return Change(changed, situation.primary, VolumeEvent("Normal", "VolumeRedundant", message))
+
+
+def _choose_peer(situation: Situation) -> Change | None:
+    """Chooses the first peer, or replaces one that is unusable or not the wanted one."""
+    mirror = situation.mirror
+    # Without a working primary, the peer's copy may be all that is left.
+    primary = situation.report(situation.primary)
+    if not primary.serial or primary.condition == MirrorReport.FAILED:
+        return None
+    if situation.wanted_peer:
+        node = situation.wanted_peer
+    elif not mirror.is_in_sync and _is_peer_unusable(situation):
+        node = next(iter(situation.candidates), "")
+    else:
+        return None
+    if node in ("", mirror.peer, situation.primary) or node in mirror.superseded:
+        return None
+    former_peers = sorted({*mirror.former_peers, mirror.peer} - {node, ""})
+    changed = _next_link(situation)
+    changed = replace(changed, peer=node, peer_since_link=changed.link, attempts=0, former_peers=former_peers)
+    if not mirror.peer:
+        return Change(changed, situation.primary)
+    message = f"Node {node} replaces node {mirror.peer} for the volume's second copy"
+    return Change(changed, situation.primary, VolumeEvent("Normal", "VolumePeerReplaced", message))
+
+
+def _is_peer_unusable(situation: Situation) -> bool:
+    mirror = situation.mirror
+    if not mirror.peer or mirror.peer in situation.deleted_nodes or mirror.attempts >= ATTEMPTS_MAX:
+        return True
+    if mirror.peer in situation.lost_for_ns:
+        # A new volume has no data on the peer that is worth waiting for.
+        patience_ns = situation.replace_after_ns if mirror.is_formatted else FAILOVER_AFTER_NS
+        return situation.lost_for_ns[mirror.peer] >= patience_ns
+    if situation.report(mirror.peer).condition == MirrorReport.FAILED:
+        # The pause keeps the arbiter from cycling quickly through nodes that all fail.
+        return situation.unchanged_for_ns >= _backoff_ns(len(mirror.former_peers) + 1)
+    is_syncing = situation.report(situation.primary).HasField("synced_percent")
+    return not is_syncing and situation.unchanged_for_ns >= situation.replace_after_ns
+
+
+def _backoff_ns(failures: int) -> int:
+    """Returns the pause after this many failures: none at first, and then 2 s, 4 s and so on."""
+    return min(1 << min(failures, 10), _BACKOFF_SECONDS_MAX) * NS_PER_SECOND if failures else 0
+
+
+def _open_link(situation: Situation) -> Change | None:
+    mirror = situation.mirror
+    nodes = situation.primary, mirror.peer
+    is_ready = all(
+        situation.report(node).condition == MirrorReport.READY and node in situation.addresses
+        for node in nodes
+    )
+    if mirror.state != ALONE or not is_ready or situation.unchanged_for_ns < _backoff_ns(mirror.attempts):
+        return None
+    endpoints = {node: f"{situation.addresses[node]}:{situation.report(node).port}" for node in nodes}
+    changed = replace(mirror, state=LINKING, endpoints=endpoints, attempts=mirror.attempts + 1)
+    return Change(changed, situation.primary)
+
+
+def _hand_over(situation: Situation) -> Change | None:
+    """Swaps the roles of two healthy nodes. Their link stays up, so the volume stays redundant."""
+    mirror = situation.mirror
+    condition = situation.report(situation.primary).condition
+    if mirror.state == HANDOVER and not situation.wants_handover:
+        return Change(replace(mirror, state=IN_SYNC), situation.primary)
+    if not situation.wants_handover or why_peer_cannot_take_over(situation):
+        return None
+    if mirror.state == IN_SYNC and condition == MirrorReport.SYNCED:
+        return Change(replace(mirror, state=HANDOVER, wants_verification=False), situation.primary)
+    if mirror.state == HANDOVER and condition == MirrorReport.RELEASED:
+        changed = replace(mirror, state=IN_SYNC, peer=situation.primary, peer_since_link=0)
+        message = f"The volume is now used on node {mirror.peer}, and mirrored on node {situation.primary}"
+        return Change(changed, mirror.peer, VolumeEvent("Normal", "VolumeHandover", message))
+    return None
+
+
+def _verify(situation: Situation) -> Change | None:
+    """Begins or ends a comparison of the copies. One that finds differences ends in `_close_link`."""
+    mirror = situation.mirror
+    report = situation.report(situation.primary)
+    if mirror.state != IN_SYNC or report.condition != MirrorReport.SYNCED:
+        return None
+    if mirror.wants_verification and report.HasField("differing_bytes"):
+        changed = replace(mirror, wants_verification=False, verified_at=situation.wall_seconds)
+        event = VolumeEvent("Normal", "VolumeVerified", "The volume's two copies are identical")
+        return Change(changed, situation.primary, event)
+    if not mirror.wants_verification and situation.is_verification_due:
+        return Change(replace(mirror, wants_verification=True), situation.primary)
+    return None
+
+
+def _forget_nodes(situation: Situation) -> Change | None:
+    """Drops the former peers and superseded nodes that have no copy any more, or no longer exist."""
+    mirror = situation.mirror
+    gone = {
+        node
+        for node in (*mirror.former_peers, *mirror.superseded)
+        if node in situation.deleted_nodes
+        # While the volume has no second copy, `former_peers` also shows which nodes have been tried.
+        or (
+            situation.report(node).condition == MirrorReport.GONE
+            and (mirror.is_in_sync or node in mirror.superseded)
+        )
+    }
+    if not gone:
+        return None
+    former_peers = [node for node in mirror.former_peers if node not in gone]
+    superseded = [node for node in mirror.superseded if node not in gone]
+    return Change(replace(mirror, former_peers=former_peers, superseded=superseded), situation.primary)

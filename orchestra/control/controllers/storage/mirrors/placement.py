@@ -1,0 +1,184 @@
+"""Decides on which nodes the pods of a mirrored volume need its copies, and which pods are stranded.
+
+`reconciler.py` calls these pure functions, and passes their results on to `arbiter.py`. A pod can only run
+where all of its volumes are, so the volumes that share pods (a *group*) need the same primary and the same
+peer. The group's volume whose name sorts first leads, and the others follow it.
+"""
+
+import zlib
+from typing import Final
+
+from orchestra.base.errors import BadRequest
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.controllers.plans.pods import is_deleting
+from orchestra.control.controllers.storage.plans.copies.model import VolumeObserved
+from orchestra.objects import volumes
+from orchestra.objects.network.sites import SITE_LABEL
+from orchestra.objects.nodes import is_marked_as_master
+from orchestra.objects.pods.fencing import is_fenced, is_pinned
+from orchestra.objects.volumes import copies as record
+from orchestra.objects.volumes import mirrors
+from orchestra.objects.volumes.mirror_support import why_unsupported
+from orchestra.objects.volumes.mirrors import Mirror
+from orchestra.pb import core
+
+_ZONE: Final = "topology.kubernetes.io/zone"
+# How long after the new primary has lost the link the old primary has stopped the pods that must not run
+# twice: it notices the loss, its writes stay blocked, and then it gets 2 s to kill the pods.
+PODS_STOPPED_AFTER_NS: Final = NS_PER_SECOND * (
+    mirrors.PING_INTERVAL_SECONDS + mirrors.PING_TIMEOUT_SECONDS + mirrors.BLOCKED_SECONDS_MAX + 2
+)
+
+
+def _node_named(observed: VolumeObserved, name: str) -> core.Node | None:
+    return next((node for node in observed.nodes() if node.metadata.name == name), None)
+
+
+def _mirror_of(member: VolumeObserved) -> Mirror | None:
+    """Returns the record of another volume of the group, or None if its pods use no mirrored data."""
+    try:
+        mirror = mirrors.read_mirror(member.volume) if volumes.is_mirrored(member.volume) else None
+    except BadRequest:
+        # That volume's own reconciliation reports the damage.
+        return None
+    return None if mirror is None or mirror.is_converting else mirror
+
+
+def _leading_volume(observed: VolumeObserved) -> tuple[str, Mirror] | None:
+    """Returns the primary and the record of the volume that this one follows, or None if this one leads."""
+    for member in observed.group.others:
+        mirror = _mirror_of(member)
+        if mirror is not None and member.volume.metadata.name < observed.volume.metadata.name:
+            return member.node, mirror
+    return None
+
+
+def _move_target(observed: VolumeObserved) -> str:
+    """Returns the node to which a user is moving the volume, or ""."""
+    task = observed.copies().task
+    return task.node if task and task.verb == record.MOVE and task.stage != record.ASKED else ""
+
+
+def candidates(observed: VolumeObserved, mirror: Mirror) -> list[str]:
+    """Returns the nodes that could become the peer, best first."""
+    primary = _node_named(observed, observed.node)
+    if primary is None:
+        return []
+
+    def rank(node: core.Node) -> tuple[bool, bool, bool, bool, bool, int]:
+        name = node.metadata.name
+        labels = node.metadata.labels
+        # With the link's number in the hash, all former peers get another try in turn.
+        salt = mirror.link if name in mirror.former_peers else 0
+        return (
+            name in mirror.former_peers,
+            # Each write waits for the peer, so a node at another site is the last resort.
+            labels.get(SITE_LABEL) != primary.metadata.labels.get(SITE_LABEL),
+            bool(observed.why_unschedulable(node)),
+            labels.get(_ZONE) == primary.metadata.labels.get(_ZONE),
+            # If the only master fails together with the peer, nothing can unblock the primary.
+            is_marked_as_master(node),
+            zlib.crc32(f"{name}/{observed.volume.metadata.name}/{salt}".encode()),
+        )
+
+    suitable = [
+        node
+        for node in observed.nodes()
+        if node.metadata.name not in (observed.node, mirror.peer, *mirror.superseded)
+        and observed.is_connected(node.metadata.name)
+        and not node.spec.unschedulable
+        and not why_unsupported(node)
+        and not observed.why_ruled_out(node, include_transient_taints=True)
+    ]
+    return [node.metadata.name for node in sorted(suitable, key=rank)]
+
+
+def wanted_peer(observed: VolumeObserved, mirror: Mirror) -> str:
+    """Returns the node that must have the second copy, or "" if the arbiter may choose."""
+    target = _move_target(observed)
+    if target:
+        return target if target != observed.node else mirror.peer
+    leading = _leading_volume(observed)
+    if leading is not None:
+        primary, other = leading
+        node = other.peer if primary == observed.node else primary
+        # An up-to-date copy is not given up for a node that cannot take a new one.
+        return node if observed.is_connected(node) else ""
+    peer = _node_named(observed, mirror.peer)
+    if peer is not None and observed.why_ruled_out(peer):
+        # The pods' selectors or the node's taints have changed, so the pods could never fail over to it.
+        return next(iter(candidates(observed, mirror)), "")
+    return ""
+
+
+def wants_handover(observed: VolumeObserved, mirror: Mirror) -> bool:
+    """Whether the peer should become the primary, because the pods cannot start on the current one."""
+    task = observed.copies().task
+    if task is not None and task.verb == record.MOVE:
+        return task.stage == record.INSTALLING and task.node == mirror.peer
+    pods = observed.group.pods
+    is_held = volumes.HOLD in observed.volume.metadata.annotations
+    if is_held or mirror.is_converting or not pods or any(pod.spec.nodeName == observed.node for pod in pods):
+        return False
+    leading = _leading_volume(observed)
+    if leading is not None:
+        return leading[0] == mirror.peer
+    primary = _node_named(observed, observed.node)
+    peer = _node_named(observed, mirror.peer)
+    if primary is None or peer is None or _why_group_stays(observed, mirror):
+        return False
+    return bool(observed.why_unfit(primary)) and not observed.why_unfit(peer)
+
+
+def _why_group_stays(observed: VolumeObserved, mirror: Mirror) -> str:
+    """Returns why another volume of the group cannot be used on this volume's peer, or ""."""
+    for member in observed.group.others:
+        other = _mirror_of(member)
+        if member.node == mirror.peer:
+            continue
+        if other is None:
+            return f"its pods also need {member.claim}, which is not mirrored"
+        if other.peer != mirror.peer or not other.is_in_sync:
+            return f"its pods also need {member.claim}, which has no up-to-date copy on node {mirror.peer}"
+    return ""
+
+
+def why_no_failover(observed: VolumeObserved, mirror: Mirror) -> str:
+    """Returns why the pods could not follow the volume to its peer, or ""."""
+    task = observed.copies().task
+    if mirror.is_converting:
+        return "it is still being converted"
+    if task is not None and task.stage == record.INSTALLING and task.verb != record.MOVE:
+        return f"the {record.title(task)} is replacing its data"
+    if why := _why_group_stays(observed, mirror):
+        return why
+    peer = _node_named(observed, mirror.peer)
+    # A peer that is only cordoned or full is still the better place: from there, the volume can be moved.
+    if peer is not None and (why := observed.why_ruled_out(peer)):
+        return f"node {mirror.peer} {why}"
+    if observed.is_connected(observed.node):
+        return ""
+    for pod in observed.pods:
+        # Any other pod that is still on the lost node has a toleration that keeps it there.
+        is_leaving = is_deleting(pod) or (is_fenced(pod) and _has_controller(pod))
+        if pod.spec.nodeName == observed.node and not is_leaving:
+            return f'pod "{pod.metadata.name}" has not been evicted from node {observed.node}'
+    return ""
+
+
+def _has_controller(pod: core.Pod) -> bool:
+    return any(owner.controller for owner in pod.metadata.ownerReferences)
+
+
+def stranded_pods(observed: VolumeObserved) -> tuple[list[core.Pod], list[core.Pod]]:
+    """Returns the pods that are on another node than the volume, in two lists.
+
+    The first has the pods on connected nodes, which can be deleted normally. The second has the pinned pods
+    on lost nodes. Nothing else removes those, and they may be force-deleted after PODS_STOPPED_AFTER_NS.
+    """
+    stranded = [pod for pod in observed.pods if pod.spec.nodeName not in ("", observed.node)]
+    # A pod without a controller names its node itself. It waits there, with an event that says why.
+    stranded = [pod for pod in stranded if _has_controller(pod) or is_deleting(pod)]
+    reachable = [pod for pod in stranded if observed.is_connected(pod.spec.nodeName) and not is_deleting(pod)]
+    lost = [pod for pod in stranded if not observed.is_connected(pod.spec.nodeName) and is_pinned(pod)]
+    return reachable, lost

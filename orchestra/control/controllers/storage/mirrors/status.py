@@ -1,0 +1,61 @@
+"""Explains why a mirrored volume is not redundant. `reconciler.py` writes that to the annotation DEGRADED."""
+
+from typing import Final
+
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.controllers.storage.mirrors import arbiter
+from orchestra.control.controllers.storage.mirrors.arbiter import Situation
+from orchestra.objects.volumes.mirrors import CONNECTING, LINKING
+from orchestra.pb.mirrors_v1_pb2 import MirrorReport
+
+# Two nodes that reach each other have connected by this time.
+_CONNECT_NS: Final = 20 * NS_PER_SECOND
+
+
+def why_degraded(situation: Situation) -> str | None:
+    """Returns the explanation, "" if the volume is redundant, or None if that is unknown for a moment.
+
+    It is unknown while a connected node has not reported on the current record yet.
+    """
+    mirror = situation.mirror
+    primary = situation.report(situation.primary)
+    peer = situation.report(mirror.peer)
+    if nodes := arbiter.unconfirmed_nodes(situation):
+        return (
+            f"the cluster was restored from a backup, and node {' and node '.join(nodes)} may have newer "
+            "data: start the machine, or delete its Node if it is gone permanently"
+        )
+    if arbiter.needs_failover(situation):
+        return _why_unavailable(situation)
+    if situation.primary in situation.lost_for_ns:
+        return f"node {situation.primary} is not connected"
+    if mirror.peer in situation.lost_for_ns:
+        return f"node {mirror.peer}, which has the second copy, is not connected"
+    for node, report in ((situation.primary, primary), (mirror.peer, peer)):
+        if report.problem:
+            return f"node {node}: {report.problem}"
+    if not mirror.peer and not situation.candidates:
+        return "no second node supports mirrored volumes and can run its pods"
+    if not (primary.serial and peer.serial):
+        return None
+    if mirror.is_in_sync:
+        if primary.condition == MirrorReport.BROKEN:
+            return None
+        return f"it cannot fail over: {situation.why_no_failover}" if situation.why_no_failover else ""
+    if primary.HasField("synced_percent"):
+        return f"resynchronizing node {mirror.peer} ({primary.synced_percent}%)"
+    is_overdue = mirror.state == LINKING and situation.unchanged_for_ns >= _CONNECT_NS
+    if is_overdue and primary.HasField("disconnected_ms"):
+        endpoints = " and ".join(mirror.endpoints.values())
+        return (
+            f"the nodes {situation.primary} and {mirror.peer} cannot connect: allow TCP between {endpoints}"
+        )
+    return f"{CONNECTING} {mirror.peer}"
+
+
+def _why_unavailable(situation: Situation) -> str:
+    """Returns why a volume whose primary is lost or has failed does not fail over."""
+    problem = situation.report(situation.primary).problem
+    cause = f"node {situation.primary}: {problem}" if problem else f"node {situation.primary} is lost"
+    why = arbiter.why_peer_cannot_take_over(situation) or situation.why_no_failover
+    return f"{cause}, and the volume cannot fail over: {why}" if why else cause
