@@ -48,6 +48,11 @@ class Machine:
 
     def power_on(self) -> None:
         """Returns when root can log in."""
+        self.start()
+        self.until("sshd does not answer", self.boot_id)
+
+    def start(self) -> None:
+        """Starts qemu, and returns at once. The file `console` has the console's output of all boots."""
         # Source: systemd.system-credentials(7).
         key = base64.b64encode((self.folder / "key.pub").read_bytes()).decode()
         # With the same addresses in each process, qemu translates a library only once.
@@ -60,13 +65,13 @@ class Machine:
         words = [
             "qemu-system-x86_64", *processor, "-m", self._memory, "-nodefaults", "-display", "none",
             "-kernel", str(self._image / "kernel"), "-initrd", str(self._image / "initrd"), "-append", kernel,
-            "-drive", "file=disk,format=raw,if=virtio,cache=unsafe", "-serial", "file:console",
+            "-drive", "file=disk,format=raw,if=virtio,cache=unsafe",
+            "-chardev", "file,id=console,path=console,append=on", "-serial", "chardev:console",
             "-netdev", f"user,id=net,restrict=on,{forwards}", "-device", "virtio-net-pci,netdev=net,romfile=",
             *self._devices,
         ]  # fmt: skip
         # In a process group of its own, qemu outlives a Ctrl-C, so that the caller can still fetch logs.
         self._qemu = subprocess.Popen(words, cwd=self.folder, stdin=subprocess.DEVNULL, process_group=0)
-        self.until("sshd does not answer", self.boot_id)
 
     def shut_down(self) -> None:
         """Returns when the guest has switched itself off."""

@@ -1,0 +1,184 @@
+"""A cluster for the scenarios of mirrored volumes in `./scripts/vm`, whose nodes need a kernel with DRBD.
+
+The nodes are virtual machines. The masters run natively, each in a network namespace. All are on one bridge,
+whose nftables rules make the partitions. The calling thread and the threads that it starts are on that
+bridge's router, which is never cut off.
+"""
+
+import itertools
+import os
+import shutil
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+from typing import TypeVar
+
+from orchestra.base.errors import OrchestraError
+from scripts.site_network.layout import Lan
+from scripts.site_network.network import router_of
+from scripts.tour import expect
+from scripts.virtual import node_image, node_machine
+from scripts.virtual.machine import Machine
+from tests.integration.sites_cluster import SitesCluster, is_ready
+
+T = TypeVar("T")
+
+_LAN = "192.168.1"
+_FIRST_NODE_HOST = 21
+_WAIT_SECONDS = 600
+_POLL_SECONDS = 0.5
+# qemu writes the console to a file of this machine, so these logs survive a power cut and a full disk.
+_LOG_TO_CONSOLE = {
+    "/etc/sysctl.d/console.conf": "kernel.printk = 7\n",
+    "/etc/systemd/journald.conf": "[Journal]\nStorage=volatile\nForwardToConsole=yes\n",
+}
+
+
+def until(problem: str, probe: Callable[[], T | None], seconds: float = _WAIT_SECONDS) -> T:
+    """Polls until `probe` returns a true value, and returns it. Raises: Failed, with `problem` as its text."""
+    deadline = time.monotonic() + seconds
+    while True:
+        last_error = ""
+        try:
+            if found := probe():
+                return found
+        except (subprocess.CalledProcessError, OrchestraError, LookupError) as error:
+            # A command fails while its object is missing, or while the masters elect a leader.
+            last_error = f" ({error!r})"
+        expect(time.monotonic() < deadline, f"{problem} after {seconds:.0f} s{last_error}")
+        time.sleep(_POLL_SECONDS)
+
+
+class MirrorCluster:
+    """The running cluster. `mirror_cluster` makes it. All methods raise Failed or SubprocessError."""
+
+    def __init__(self, control: SitesCluster, masters: Sequence[str], master_flags: Sequence[str]) -> None:
+        # Runs commands as the administrator: see its methods `cli`, `read` and `apply`.
+        self.control = control
+        self.masters = tuple(masters)
+        # The virtual machines, by the names of their nodes. `Machine.run` runs a script in one.
+        self.machines: dict[str, Machine] = {}
+        self._master_flags = master_flags
+
+    def address(self, node: str) -> str:
+        """Returns a node's IP address."""
+        return f"{_LAN}.{_FIRST_NODE_HOST + list(self.machines).index(node)}"
+
+    def add_nodes(self, *nodes: str, settings: Mapping[str, str] | None = None) -> None:
+        """Boots these machines for the first time, in parallel, and waits until their nodes are ready."""
+        all_settings = {"join": self.control.cli("token", "create").strip(), **(settings or {})}
+
+        def add(node: str) -> None:
+            machine = self.machines[node]
+            node_machine.start_agent(machine, self.address(node), f"{_LAN}.1", all_settings, _LOG_TO_CONSOLE)
+            machine.run("dmesg -n 7; systemctl restart systemd-journald; sync")
+
+        with ThreadPoolExecutor(len(nodes)) as threads:
+            list(threads.map(add, nodes))
+        self.wait_until_ready(*nodes)
+
+    def wait_until_ready(self, *nodes: str) -> None:
+        """Waits until these nodes are ready."""
+        for node in nodes:
+            until(f"node {node} is not ready", lambda node=node: is_ready(self.control.read("node", node)))
+
+    def cut_power(self, *names: str) -> None:
+        """Kills virtual machines or masters with SIGKILL."""
+        for name in names:
+            if name in self.machines:
+                self.machines[name].close()
+            else:
+                self.control.cut_power(name)
+
+    def power_on(self, *names: str) -> None:
+        """Starts virtual machines or masters again. It does not wait until a machine has booted."""
+        for name in names:
+            if name in self.machines:
+                self.machines[name].start()
+            else:
+                self.control.start_master(name, *self._master_flags, patient=False)
+
+    def partition(self, one: Iterable[str], other: Iterable[str]) -> None:
+        """Drops all packets between two groups of nodes and masters, until `heal`."""
+        rules = [
+            "add table bridge cuts",
+            "add chain bridge cuts forward { type filter hook forward priority 0; }",
+        ]
+        for pair in itertools.product(map(self._port, one), map(self._port, other)):
+            for source, destination in (pair, reversed(pair)):
+                rules.append(f'add rule bridge cuts forward iifname "{source}" oifname "{destination}" drop')
+        _nft(rules)
+
+    def heal(self) -> None:
+        """Ends all partitions."""
+        _nft(["add table bridge cuts", "delete table bridge cuts"])
+
+    def save_logs(self, folder: Path) -> None:
+        """Copies the masters' logs and the machines' consoles, which have the agents' and the kernels' logs."""
+        for log in self.control.directory.glob("*.log"):
+            shutil.copy(log, folder)
+        for node, machine in self.machines.items():
+            if (machine.folder / "console").exists():
+                shutil.copy(machine.folder / "console", folder / f"{node}.log")
+        for kind in ("events", "pods", "persistentvolumes", "nodes"):
+            try:
+                text = self.control.cli("get", kind, "--all-namespaces", "-o", "yaml")
+            except (subprocess.CalledProcessError, OrchestraError) as error:
+                text = f"# {error}\n"
+            (folder / f"{kind}.yaml").write_text(text)
+
+    def _port(self, name: str) -> str:
+        return name if name in self.machines else f"port-{name}"
+
+
+def _nft(rules: Sequence[str]) -> None:
+    subprocess.run(["nft", "-f", "-"], input="\n".join(rules) + "\n", text=True, check=True)
+
+
+@contextmanager
+def mirror_cluster(
+    folder: Path,
+    nodes: Sequence[str] = ("a", "b"),
+    *,
+    spare_nodes: Sequence[str] = (),
+    masters: Sequence[str] = ("m1",),
+    master_flags: Sequence[str] = (),
+) -> Iterator[MirrorCluster]:
+    """Runs a cluster with ready nodes. If the block raises, the logs are saved and their folder is printed.
+
+    Args:
+        folder: An empty folder for the disks and the masters' data.
+        nodes: The names of the nodes.
+        spare_nodes: Further machines, which stay switched off until `MirrorCluster.add_nodes`.
+        masters: The names of the masters.
+        master_flags: Their flags.
+    """
+    expect(os.geteuid() == 0, "only root can make the cluster's network")
+    system = node_image.system_image()
+    code = node_image.make_code_disk(system, folder)
+    with ExitStack() as stack:
+        control = stack.enter_context(SitesCluster(folder, [Lan("home", masters, f"{_LAN}.0/24")]))
+        stack.enter_context(control.network.entered(router_of("home")))
+        cluster = MirrorCluster(control, masters, master_flags)
+        for number, node in enumerate((*nodes, *spare_nodes), 1):
+            machine = node_machine.new_machine(folder / node, number, system, code)
+            cluster.machines[node] = stack.enter_context(closing(machine))
+        try:
+            cluster.power_on(*masters)
+            cluster.add_nodes(*nodes)
+            yield cluster
+        except (Exception, KeyboardInterrupt):
+            keep_logs(cluster)
+            raise
+
+
+def keep_logs(cluster: MirrorCluster) -> None:
+    """Saves the logs in a new folder that outlasts the run, and prints its path."""
+    logs = Path(tempfile.mkdtemp(prefix="orchestra-vm-logs-"))
+    print(f"vm: the logs are in {logs}", flush=True)
+    cluster.heal()
+    cluster.save_logs(logs)
