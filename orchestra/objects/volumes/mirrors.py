@@ -61,6 +61,7 @@ MIRROR_FOLDER: Final = "mirror"
 # Where the primary mounts that file system, relative to the home folder. It has the subfolder `data` for the
 # pods, and the home folder's entry `data` is a symlink to that.
 MOUNT_FOLDER: Final = f"{MIRROR_FOLDER}/mounted"
+MIRRORED_DATA_FOLDER: Final = f"{MOUNT_FOLDER}/{volumes.DATA_FOLDER}"
 # DRBD's metadata file has room for a volume of this many bytes.
 SIZE_MAX: Final = 3900 << 30
 

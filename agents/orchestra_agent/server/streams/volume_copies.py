@@ -19,6 +19,9 @@ Those that matter here are:
 - INSTALL makes `source` the new `data`.
 - RETIRE renames `data` to `target`.
 - REMOVE deletes `folders`.
+
+The `data` of a mirrored volume is a symlink into a file system that only the volume's node has mounted, and
+not at all times. Commands that use it wait for the mount.
 """
 
 import asyncio
@@ -31,9 +34,11 @@ from typing import Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.objects import volumes
+from orchestra.objects.volumes import mirrors
 from orchestra.objects.volumes.copies import COPY_FOLDER
+from orchestra.pb import storage
 from orchestra.pb import streams_v1_pb2 as streams
-from orchestra.pb.copies_v1_pb2 import CopyCommand
+from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra_agent.node.data_dir import DATA_DIR_MODE
 from orchestra_agent.node.pressure import disk_thresholds
@@ -45,6 +50,7 @@ from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED_MESSAGE,
 # How long a command waits to become safe, or for deleted pods to stop, before it fails.
 _WAIT_S: Final = 60.0
 _PIECE_BYTES: Final = 256 << 10
+_INSTALLS: Final = (CopyCommand.INSTALL, CopyCommand.INSTALL_MIRRORED)
 
 
 def why_unsafe(command: CopyCommand, catalog: VolumeCatalog, node: str) -> str:
@@ -65,20 +71,55 @@ def why_unsafe(command: CopyCommand, catalog: VolumeCatalog, node: str) -> str:
     if catalog.is_outdated(command.volume):
         return OUTDATED_MESSAGE
     is_on_hold = volumes.HOLD in volume.metadata.annotations
-    removes_data = command.verb == CopyCommand.RETIRE or volumes.DATA_FOLDER in command.folders
+    if why := _why_mirror_unready(command, catalog, volume):
+        return why
+    names_data = command.verb == CopyCommand.RETIRE or volumes.DATA_FOLDER in command.folders
+    # For a mirrored volume, these commands affect only a plain folder that is left from before a conversion.
+    removes_data = names_data and not mirrors.uses_mirror(volume)
     # `node_of` returns the node in the volume's nodeAffinity. Pods use that node's `data`, so it must stay.
     if removes_data and volumes.node_of(volume) == node:
         return "the volume's data is on this node"
-    if command.verb == CopyCommand.INSTALL and not is_on_hold:
+    if command.verb in _INSTALLS and not is_on_hold:
         return "the volume is not on hold"
     # Moving a volume ends with a SEND of `data` on the old node and an INSTALL on the new one. Restoring
     # older data ends with an INSTALL. A pod that still ran during these steps would lose writes.
-    is_last_step = is_on_hold and (
-        command.verb == CopyCommand.INSTALL or command.source == volumes.DATA_FOLDER
-    )
+    is_last_step = is_on_hold and (command.verb in _INSTALLS or command.source == volumes.DATA_FOLDER)
     if (removes_data or is_last_step) and catalog.users(command.volume):
         return "a pod still uses the volume"
     return ""
+
+
+def _why_mirror_unready(
+    command: CopyCommand, catalog: VolumeCatalog, volume: storage.PersistentVolume
+) -> str:
+    """The part of `why_unsafe` that is about mirrored volumes. Raises: BadRequest for a damaged record."""
+    uses_mirror = mirrors.uses_mirror(volume)
+    is_converting = volumes.is_mirrored(volume) and not uses_mirror
+    fills_mirror = command.target == mirrors.MIRRORED_DATA_FOLDER
+    replaces_files = command.verb == CopyCommand.INSTALL or mirrors.MIRROR_FOLDER in command.folders
+    if replaces_files and volumes.is_mirrored(volume):
+        return "the volume is mirrored"
+    if command.verb == CopyCommand.INSTALL_MIRRORED and not uses_mirror:
+        return "the volume is not mirrored"
+    if fills_mirror and not is_converting:
+        return "the volume is not being converted"
+    uses_data = command.source == volumes.DATA_FOLDER or command.verb in (
+        CopyCommand.CHECK,
+        CopyCommand.LOOK,
+        CopyCommand.INSTALL_MIRRORED,
+    )
+    if (fills_mirror or (uses_data and uses_mirror)) and command.volume not in catalog.usable_mirrors:
+        why = mirrors.why_not_redundant(volume)
+        return f"the mirrored volume is not mounted: {why}" if why else "the mirrored volume is not mounted"
+    return ""
+
+
+def _has_lost_mirror(command: CopyCommand, catalog: VolumeCatalog, data_dir: Path) -> bool:
+    """Whether the node lacks its copy of a mirrored volume, so that waiting for the mount is pointless."""
+    volume = catalog.volumes.get(command.volume)
+    if volume is None or not mirrors.uses_mirror(volume) or not mirrors.read_mirror(volume).is_formatted:
+        return False
+    return not (data_dir / volumes.home_of(volume) / mirrors.MIRROR_FOLDER).is_dir()
 
 
 async def _until_safe(command: CopyCommand, catalog: VolumeCatalog, node: str) -> None:
@@ -154,7 +195,12 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
     # of a deleted pod. A SEND's `target` is the receiver's folder. An EXPORT sets it too, but writes nothing.
     if (command.source, command.target) == (volumes.DATA_FOLDER, COPY_FOLDER):
         await _until_stopped(catalog, command.volume)
+    if command.verb == CopyCommand.LOOK and _has_lost_mirror(command, catalog, settings.data_dir):
+        await call.send(result=CopyResult(kept=False).SerializeToString())
+        return
     await _until_safe(command, catalog, node=settings.name)
+    if mirrors.MIRROR_FOLDER in command.folders and context.mirrors is not None:
+        await (await context.mirrors.manager()).take_down(catalog.volumes[command.volume])
     home = settings.data_dir / volumes.home_of(catalog.volumes[command.volume])
     try:
         if command.verb in (CopyCommand.RECEIVE, CopyCommand.IMPORT):

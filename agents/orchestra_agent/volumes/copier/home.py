@@ -8,7 +8,8 @@ The home contains the entries below. Folders change roles only by renames, each 
 a power cut each folder except `draft` and `trash` is complete or absent. The hashes of each 64 KiB block of a
 folder's files are cached, and let a transfer skip the blocks that the receiver already has.
 
-    data            the live data, which pods mount
+    data            the live data, which pods mount; for a mirrored volume, a symlink into `mirror`
+    mirror          a mirrored volume's image and the mount point of its file system (see `mirrored.py`)
     copy            the last complete copy that was received from another node
     snapshots/NAME  a snapshot
     restored        a copy of a snapshot that is about to become `data`
@@ -32,6 +33,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.system.disk_space import DiskBudget
 from orchestra.objects.volumes import DATA_FOLDER
 from orchestra.objects.volumes.copies import COPY_FOLDER, RESTORED_FOLDER, SNAPSHOTS_FOLDER
+from orchestra.objects.volumes.mirrors import MIRROR_FOLDER, MOUNT_FOLDER
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
 from orchestra_agent.runtime.spawner.linux import mountinfo
 from orchestra_agent.volumes.copier.tree import opened, sync_directory
@@ -55,6 +57,8 @@ class VolumeHome:
         self.disk_budget = DiskBudget(path, thresholds)
         self.draft = path / "draft"
         self._next_copy = path / "next-copy"
+        self._task_file = path / "installed"
+        self.mount_point = path / MOUNT_FOLDER
 
     @contextlib.contextmanager
     def locked(self) -> Iterator[None]:
@@ -88,7 +92,10 @@ class VolumeHome:
 
     def hashes(self, folder: Path) -> Path:
         """Returns the path of the file with a folder's cached block hashes."""
-        return self._path / "hashes" / str(folder.stat().st_ino)
+        status = folder.stat()
+        # The file system of a mirrored volume has inode numbers of its own.
+        prefix = "" if status.st_dev == self._path.stat().st_dev else "mounted-"
+        return self._path / "hashes" / f"{prefix}{status.st_ino}"
 
     def open_draft(self) -> Path:
         """Returns the folder to receive into, and creates it if it is missing."""
@@ -128,39 +135,52 @@ class VolumeHome:
 
         Any previous data folder is renamed to `old_data_name`. Returns whether a folder of that name exists.
         """
-        task_file = self._path / "installed"
         source_folder = self.folder(source)
-        is_done = not source_folder.exists() and task_file.exists() and task_file.read_text() == task
+        is_done = not source_folder.exists() and self.installed_task() == task
         if not is_done:
             self.existing(source)
-            with opened(task_file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_SYNC) as fd:
-                os.write(fd, task.encode())
-            sync_directory(self._path)
+            self.record_installed_task(task)
             self.retire(old_data_name)
             self._rename(source_folder, self.folder(DATA_FOLDER))
         return self.folder(old_data_name).exists()
 
+    def installed_task(self) -> str | None:
+        """Returns the id of the last task that has replaced `data`, or None."""
+        return self._task_file.read_text() if self._task_file.exists() else None
+
+    def record_installed_task(self, task: str) -> None:
+        """Stores the result of `installed_task` durably."""
+        with opened(self._task_file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_SYNC) as fd:
+            os.write(fd, task.encode())
+        sync_directory(self._path)
+
+    def _is_link_to_mirror(self, path: Path) -> bool:
+        """Whether a path is the symlink `data` of a mirrored volume, which is never renamed or removed."""
+        return path.is_symlink() and path.readlink().is_relative_to(MOUNT_FOLDER)
+
     def retire(self, name: str) -> bool:
         """Renames `data`, if it exists, to `name`. Returns whether a folder of that name now exists."""
         data = self.folder(DATA_FOLDER)
-        if data.exists():
+        if not self._is_link_to_mirror(data) and data.exists():
             self._rename(data, self.folder(name))
         return self.folder(name).exists()
 
     def remove(self, names: Iterable[str]) -> bool:
         """Removes these folders and the draft, and returns whether any of them existed.
 
-        The volume's directory is removed too if that leaves no data, copy or snapshot in it.
+        The volume's directory is removed too if that leaves no data, copy, snapshot or mirror in it.
         """
-        paths = [self.draft, *map(self.folder, names)]
+        # The agent lets a command name MIRROR_FOLDER only if the volume is not mirrored.
+        named = [self._path / name if name == MIRROR_FOLDER else self.folder(name) for name in names]
+        paths = [path for path in (self.draft, *named) if not self._is_link_to_mirror(path)]
         found = any(path.exists() for path in paths)
         for path in paths:
             self._remove(path)
         with contextlib.suppress(OSError):
             (self._path / SNAPSHOTS_FOLDER).rmdir()
-        if not {DATA_FOLDER, COPY_FOLDER, SNAPSHOTS_FOLDER} & set(os.listdir(self._path)):
+        if not {DATA_FOLDER, COPY_FOLDER, SNAPSHOTS_FOLDER, MIRROR_FOLDER} & set(os.listdir(self._path)):
             remove_tree(self._path / "hashes")
-            (self._path / "installed").unlink(missing_ok=True)
+            self._task_file.unlink(missing_ok=True)
             with contextlib.suppress(OSError):
                 self._path.rmdir()
         return found

@@ -15,6 +15,9 @@ pods mount, and the others have copies and snapshots. The verbs are:
     CHECK           fail if the data folder is missing
     LOOK            report whether the data folder exists
 
+Two more verbs are for mirrored volumes (see `mirrored.py`). INSTALL_MIRRORED is their INSTALL, and MEASURE
+reports how large one must be for the files in the data folder.
+
 A transfer is a stream of messages called "frames". It is received into a folder called the "draft", which
 then becomes the command's `target`. `home.hashes` is the file with a folder's cached block hashes, by which a
 transfer skips unchanged blocks.
@@ -24,18 +27,20 @@ folder. INSTALL, RETIRE and REMOVE report it for `target`, after they have run.
 """
 
 import contextlib
-import socket
-from collections.abc import Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.volumes import DATA_FOLDER
+from orchestra.objects.volumes.mirrors import MIRRORED_DATA_FOLDER
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
-from orchestra_agent.volumes.copier.frames import FrameStream, Interrupted
+from orchestra_agent.volumes.copier import mirrored
+from orchestra_agent.volumes.copier.frames import FrameStream
 from orchestra_agent.volumes.copier.home import VolumeHome
 from orchestra_agent.volumes.copier.receiver import receive_tree
 from orchestra_agent.volumes.copier.sender import Pause, send_tree
+from orchestra_agent.volumes.copier.transfer import transfer_locally
 from orchestra_agent.volumes.copier.tree import NoSpaceForCopy
 
 
@@ -72,6 +77,10 @@ def run_command(
                 return _copy(command, home, pause)
             case CopyCommand.INSTALL:
                 return CopyResult(kept=home.install(command.task, command.source, command.target))
+            case CopyCommand.INSTALL_MIRRORED:
+                return _install_mirrored(command, home)
+            case CopyCommand.MEASURE:
+                return CopyResult(size=mirrored.needed_bytes(home.existing(DATA_FOLDER)))
             case CopyCommand.RETIRE:
                 return CopyResult(kept=home.retire(command.target))
             case CopyCommand.RECEIVE:
@@ -112,26 +121,17 @@ def _receive(command: CopyCommand, home: VolumeHome, frames: FrameStream) -> Non
     frames.send(end=checksum)
 
 
-@contextlib.contextmanager
-def _frames_on(link: socket.socket) -> Iterator[FrameStream]:
-    with link, link.makefile("rb") as reader, link.makefile("wb") as writer:
-        yield FrameStream(reader, writer)
-
-
 def _copy(command: CopyCommand, home: VolumeHome, pause: Pause) -> CopyResult:
-    """Copies a folder within this node, with the receiver in a thread."""
-    sender_socket, receiver_socket = socket.socketpair()
+    """Copies a folder within this node."""
+    if command.target == MIRRORED_DATA_FOLDER:
+        return mirrored.copy_into_mirror(home, home.existing(command.source), home.mount_point / DATA_FOLDER)
+    return transfer_locally(
+        lambda frames: _send(command, home, frames, pause), lambda frames: _receive(command, home, frames)
+    )
 
-    def receive() -> None:
-        with _frames_on(receiver_socket) as frames:
-            _receive(command, home, frames)
 
-    with ThreadPoolExecutor(1) as thread:
-        receiving = thread.submit(receive)
-        try:
-            with _frames_on(sender_socket) as frames:
-                return _send(command, home, frames, pause)
-        except (Interrupted, ConnectionError):
-            # If the receiver has failed, this raises its error, which is the real cause.
-            receiving.result()
-            raise
+def _install_mirrored(command: CopyCommand, home: VolumeHome) -> CopyResult:
+    saving = CopyCommand(source=DATA_FOLDER, target=command.target)
+    # No pod uses the volume, so there is nothing to pause.
+    save_old = partial(_copy, saving, home, contextlib.nullcontext)
+    return CopyResult(kept=mirrored.install(home, command.task, command.source, command.target, save_old))

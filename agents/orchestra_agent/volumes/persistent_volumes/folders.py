@@ -34,6 +34,12 @@ _DATA_MODE = 0o777
 def existing_data(data_dir: Path, volume: storage.PersistentVolume) -> Path:
     """Returns the data folder of a provisioned volume. Raises: VolumeFailure if it is gone."""
     path = data_dir.absolute() / volumes.home_of(volume) / volumes.DATA_FOLDER
+    if volumes.is_mirrored(volume) and not path.is_symlink() and path.is_dir():
+        from orchestra.objects.volumes.mirrors import uses_mirror
+
+        if uses_mirror(volume):
+            # A clean-up is about to replace the folder with the symlink to the mirrored file system.
+            raise VolumeFailure(f"{path} is still the folder from before the volume was mirrored")
     if not path.is_dir():
         raise VolumeFailure(
             f"{path} is missing: mount its disk, restore the folder, or make an empty one to start over"

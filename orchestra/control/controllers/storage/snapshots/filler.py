@@ -18,7 +18,7 @@ from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.control.controllers.storage.volume_copies import RunCommands
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME
-from orchestra.objects.volumes import snapshots
+from orchestra.objects.volumes import mirrors, snapshots
 from orchestra.objects.volumes.copies import RESTORED_FOLDER, SNAPSHOTS_FOLDER, read_copies
 from orchestra.objects.volumes.versions import advance
 from orchestra.pb import storage
@@ -67,6 +67,10 @@ def _needs_copy(volume: storage.PersistentVolume) -> bool:
     return is_unfilled and not volumes.is_marked_for_erasure(volume)
 
 
+def _mirror_record(volume: storage.PersistentVolume) -> str:
+    return volume.metadata.annotations.get(volumes.MIRROR, "")
+
+
 class VolumeFiller:
     """The reconciler of volumes that are not filled yet. Its keys are their names."""
 
@@ -113,7 +117,7 @@ class VolumeFiller:
             self._failures.pop(name, None)
             if name in self._abandoned:
                 self._abandoned[name].set()
-        elif old is None or not _needs_copy(old):
+        elif old is None or not _needs_copy(old) or _mirror_record(old) != _mirror_record(new):
             self.queue.add(name)
 
     async def reconcile(self, key: str) -> ReconcileResult:
@@ -144,6 +148,12 @@ class VolumeFiller:
         )
         if source is not None and is_usable and _is_busy(source):
             return
+        is_mirrored = volumes.is_mirrored(volume)
+        if is_mirrored and not mirrors.read_mirror(volume).is_formatted:
+            why = volume.metadata.annotations.get(mirrors.DEGRADED, mirrors.CONNECTING)
+            if not why.startswith(mirrors.CONNECTING):
+                raise Unavailable(why)
+            return
         # The data exists already if an earlier leader has failed just before its last write. It also does if
         # the cluster was restored from a backup, and pods may then have written to it.
         has_data = (await self._run_commands([_command(volume, CopyCommand.LOOK)])).kept
@@ -159,7 +169,8 @@ class VolumeFiller:
                 ]
             )
             # The target is where INSTALL would keep older data, of which there is none.
-            install = _command(volume, CopyCommand.INSTALL, RESTORED_FOLDER, f"{SNAPSHOTS_FOLDER}/found")
+            verb = CopyCommand.INSTALL_MIRRORED if is_mirrored else CopyCommand.INSTALL
+            install = _command(volume, verb, RESTORED_FOLDER, f"{SNAPSHOTS_FOLDER}/found")
             await self._run_commands([install])
         await self._writes.mutate(volume.metadata.name, volume, _mark_filled)
 
