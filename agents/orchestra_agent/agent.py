@@ -199,6 +199,7 @@ class Agent:
                 parts.supervisor.start("disks", parts.disks.run)
                 parts.supervisor.start("known-volumes", parts.known_volumes.run)
                 parts.supervisor.start("mirrors", parts.mirrors.run)
+                parts.supervisor.start("mirror-support", parts.mirror_support.run)
                 # After the cluster is restored from a backup, the master's objects are out of date. So for a
                 # grace period the node keeps its pods and endpoints. This task runs that period's timers.
                 parts.supervisor.start("restore-grace", parts.updates.run)

@@ -17,12 +17,14 @@ measure and report the free space. Those measurements stay in memory, because th
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from orchestra.objects import volumes
 from orchestra.objects.kinds import ApiObject, name_of
 from orchestra.objects.selectors import Selector, selector_from
 from orchestra.pb import storage
+
+K = TypeVar("K")
 
 # The number of bytes that stands in for a size that is neither measured nor declared.
 UNLIMITED: Final = 1 << 80
@@ -85,6 +87,9 @@ class CapacityTracker:
         # (node, folder) -> class name -> the declared bytes of the volumes there. A volume also counts on
         # each other node that keeps a copy of its data, such as a replica for failover.
         self._volume_bytes: dict[tuple[str, str], Counter[str]] = {}
+        # (node, folder) -> the bytes of new mirrored volumes. Their copies take their full size from the disk
+        # at once, which the measurements may not show yet.
+        self._unallocated_bytes: Counter[tuple[str, str]] = Counter()
         # A claim's uid -> the number of volumes whose claimRef has that uid.
         self._claims_with_volumes: Counter[str] = Counter()
         # By the claim's uid.
@@ -147,7 +152,12 @@ class CapacityTracker:
                 capacity = volume.spec.capacity
                 # This is empty for all other volumes, which are therefore not counted.
                 nodes_with_data = volumes.holders(volume)
+                is_new_mirror = (
+                    volumes.is_mirrored(volume) and volumes.PROVIDED not in volume.metadata.annotations
+                )
                 for node in nodes_with_data:
+                    if is_new_mirror:
+                        _add(self._unallocated_bytes, (node, folder), sign * volumes.storage_bytes(capacity))
                     by_class = self._volume_bytes.setdefault((node, folder), Counter())
                     class_name = volumes.storage_class_name_of(volume)
                     _add(by_class, class_name, sign * volumes.storage_bytes(capacity))
@@ -259,11 +269,19 @@ class CapacityTracker:
             rule = self._classes.get(class_name, _UNKNOWN_CLASS).rule
             if rule == volumes.SPACE_RESERVED or (demand.reserves and rule == volumes.SPACE_MEASURED):
                 unreserved -= declared_bytes
-        available = min(unreserved, free)
+        available = min(unreserved, free - self._unallocated_bytes[demand.node, demand.folder])
         for class_name, assumed_bytes in self._assumed_bytes.get(demand.node, {}).items():
             if self._classes.get(class_name, _UNKNOWN_CLASS).folder == demand.folder:
                 available -= assumed_bytes
         return available
+
+    def with_reserve(self, demand: DiskDemand) -> DiskDemand:
+        """Adds the space that an agent keeps free when it allocates the copy of a mirrored volume."""
+        from orchestra.base.system.disk_space import default_reserve
+
+        return demand._replace(
+            requested_bytes=demand.requested_bytes + default_reserve(self._disk(demand)[0])
+        )
 
     def _disk(self, demand: DiskDemand) -> tuple[int, int]:
         """Returns the size and the free space, in bytes, of the disk that a demand refers to."""
@@ -320,7 +338,7 @@ def _claim_id(claim: storage.PersistentVolumeClaim) -> str:
     return claim.metadata.uid or name_of(claim)
 
 
-def _add(counter: Counter[str], key: str, amount: int) -> None:
+def _add(counter: Counter[K], key: K, amount: int) -> None:
     """Adds to a count, and removes the key when the count reaches zero."""
     counter[key] += amount
     if not counter[key]:

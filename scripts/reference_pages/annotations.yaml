@@ -550,6 +550,10 @@ sections:
       by: the leader
       means: The nodes besides the volume's own that have a copy of its data, separated by commas.
       see: how-to/volume-copies.md
+    orchestra.dev/degraded:
+      where: PersistentVolume
+      by: the leader
+      means: Why a mirrored volume would not survive the loss of its node right now. A redundant volume does not have it.
     orchestra.dev/erase:
       where: PersistentVolume
       by: the leader
@@ -589,6 +593,21 @@ sections:
         While it is present, no new pod starts with the volume. The value gives the reason, such as a move to
         another node.
       see: how-to/volume-copies.md#move
+    orchestra.dev/link-secret:
+      where: PersistentVolume
+      by: the leader
+      means: >-
+        The secret with which the two nodes of a mirrored volume authenticate each other. It is sent only to these nodes, and
+        never stored in the cluster.
+    orchestra.dev/mirror:
+      where: PersistentVolume
+      by: the leader
+      means: >-
+        The record of a mirrored volume, as JSON: its second node, and whether that node's copy is up to date. Do not edit it.
+    orchestra.dev/mirror-nodes:
+      where: PersistentVolume
+      by: the leader
+      means: The nodes besides a mirrored volume's own that may have a copy of it, separated by commas.
     orchestra.dev/no-failover:
       where: PersistentVolume
       by: the leader

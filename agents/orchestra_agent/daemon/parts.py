@@ -40,6 +40,7 @@ from orchestra_agent.network.vpn.loader import VpnLoader
 from orchestra_agent.node import facts, memory
 from orchestra_agent.node.address import LOOPBACK, NodeAddress
 from orchestra_agent.node.kubelet_root import KubeletRoot
+from orchestra_agent.node.mirror_support import MirrorSupport
 from orchestra_agent.node.reboots import Rebooter
 from orchestra_agent.plugins.device_loader import NodeDevices
 from orchestra_agent.plugins.loader import NodePlugins
@@ -155,6 +156,8 @@ class AgentParts:
         self._has_site_tasks = False
         # Returns this process's free memory to the operating system.
         self.memory_trimmer = memory.MemoryTrimmer()
+        # Reports whether the machine has what mirrored volumes need.
+        self.mirror_support = MirrorSupport(self.reporter.node_changed)
         # Reboots the machine on the master's request.
         self.rebooter = Rebooter(settings.reboot_command, boot_id(), self.reporter.node_changed)
 
@@ -328,7 +331,11 @@ class AgentParts:
             self.address,
             self.network,
             self.clock,
-            lambda: [*self.evictions.conditions(), *self.rebooter.conditions(self.clock.wall_ns())],
+            lambda: [
+                *self.evictions.conditions(),
+                *self.rebooter.conditions(self.clock.wall_ns()),
+                self.mirror_support.condition(self.clock.wall_ns()),
+            ],
             self.images.report,
             self.devices,
             self.kubelet_api.listen,

@@ -26,6 +26,11 @@ def capped_percentage(capacity: int, percentage_and_maximum: tuple[int, int]) ->
     return min(capacity * percentage // 100, maximum)
 
 
+def default_reserve(capacity: int) -> int:
+    """Returns the bytes that a `DiskBudget` with the default thresholds keeps free on a disk of this size."""
+    return capped_percentage(capacity, BYTES_THRESHOLD) + capped_percentage(capacity, _BYTES_MARGIN)
+
+
 def format_mebibytes(count: int) -> str:
     """Formats a number of bytes for a message, as in "1.5 MiB"."""
     return f"{count / (1 << 20):.1f}".removesuffix(".0") + " MiB"

@@ -105,6 +105,9 @@ class Binder:
             if preemption is not None:
                 await self._preempt(pod, preemption, needs.obstacle)
             elif node is None:
+                for claim in needs.mirrored:
+                    message = f"its pod {pod.metadata.name} fits no node: {needs.obstacle}"
+                    self._recorder.record(claim, "Warning", "ProvisioningFailed", message)
                 await self._report_unschedulable(pod, needs.obstacle)
             else:
                 # The message names a claim that will wait for an external provisioner, such as a CSI driver.

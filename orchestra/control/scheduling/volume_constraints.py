@@ -10,7 +10,7 @@ knows the free space of each folder's disk. A claim is "assumed" on a node if th
 there before its volume exists.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import field
 from typing import Final
 
@@ -26,6 +26,9 @@ from orchestra.store.storage_capacity import UNLIMITED, CapacityTracker, DiskDem
 
 NO_VOLUME: Final = "node(s) didn't find available persistent volumes to bind"
 NO_SPACE: Final = "node(s) did not have enough free storage"
+NO_SECOND_NODE: Final = (
+    "node(s) had no partner: a mirrored volume needs two nodes that support it, are schedulable and have room"
+)
 TOO_MANY_VOLUMES: Final = "node(s) exceed max volume count"
 
 
@@ -39,6 +42,8 @@ class VolumeNeeds:
     nodes: list[tuple[frozenset[str], str]] = field(default_factory=list)
     # The claims that the volume controller binds once a node is selected. The pod waits for that binding.
     unbound: list[storage.PersistentVolumeClaim] = field(default_factory=list)
+    # The claims in `unbound` that need a new mirrored volume.
+    mirrored: list[storage.PersistentVolumeClaim] = field(default_factory=list)
     # One item for each disk that is too full for the claims, with the space that they need there. The
     # scheduler tries the pod again as soon as one of these disks has that space.
     refused: list[DiskDemand] = field(default_factory=list)
@@ -175,14 +180,46 @@ class PodClaims:
         claim_options = [self._options_of(needs, claim) for claim in claims]
         with_volumes = set()
         with_space = set()
+        # The new mirrored volumes that the pod would get on each node, by the node's name.
+        mirrored: dict[str, list[_ClaimOptions]] = {}
         for node in self._view.nodes.values():
             if (to_provision := _claims_to_provision(claim_options, node)) is not None:
                 with_volumes.add(node.name)
                 if self._has_room(needs, to_provision, node):
                     with_space.add(node.name)
+                if needs.mirrored and any(each.is_mirrored for each in to_provision):
+                    mirrored[node.name] = [each for each in to_provision if each.is_mirrored]
         needs.nodes.append((frozenset(with_volumes), NO_VOLUME))
+        if mirrored:
+            self._add_mirror_support(needs, mirrored.keys())
         if len(with_space) < len(with_volumes):
             needs.nodes.append((frozenset(with_space), NO_SPACE))
+        if mirrored:
+            self._add_second_copy(needs, mirrored)
+
+    def _add_mirror_support(self, needs: VolumeNeeds, names: Iterable[str]) -> None:
+        """Excludes the named nodes that do not support mirrored volumes, with what each of them lacks."""
+        by_reason: dict[str, set[str]] = {}
+        for name in names:
+            if why := self._view.nodes[name].why_no_mirrors:
+                by_reason.setdefault(why, set()).add(name)
+        for why, lacking in by_reason.items():
+            reason = f"node(s) didn't support mirrored volumes ({why})"
+            needs.nodes.append((frozenset(self._view.nodes.keys() - lacking), reason))
+
+    def _add_second_copy(self, needs: VolumeNeeds, mirrored: Mapping[str, Sequence["_ClaimOptions"]]) -> None:
+        """Excludes each node of `mirrored` if no other one could take the second copies of the volumes."""
+        peers: list[str] = []
+        for name, claim_options in mirrored.items():
+            node = self._view.nodes[name]
+            is_usable = node.ready and not node.unschedulable and not node.why_no_mirrors
+            if is_usable and self._has_room(needs, claim_options, node):
+                peers.append(name)
+            if len(peers) == 2:
+                # Every node differs from at least one of these two.
+                return
+        alone = peers or mirrored.keys()
+        needs.nodes.append((frozenset(self._view.nodes.keys() - alone), NO_SECOND_NODE))
 
     def _options_of(self, needs: VolumeNeeds, claim: storage.PersistentVolumeClaim) -> "_ClaimOptions":
         """Returns how a claim can get a volume. It may set the obstacle or the message in `needs`."""
@@ -202,9 +239,13 @@ class PodClaims:
             needs.provisioner_message = (
                 f'persistentvolumeclaim "{name}" {matching.waiting_for_provisioner_message(storage_class)}'
             )
+        is_mirrored = volumes.is_mirrored_class(storage_class)
+        if is_mirrored:
+            needs.mirrored.append(claim)
         return _ClaimOptions(
             matching_volumes,
             storage_class,
+            is_mirrored=is_mirrored,
             size_bytes=volumes.storage_bytes(claim.spec.resources.requests),
             # The class's "space rule" is its annotation orchestra.dev/space. The folder is None if that rule
             # is "unchecked", or if the class does not use the built-in provisioner.
@@ -232,7 +273,9 @@ class PodClaims:
             # For the default folder, in the node agent's data directory, this counts as the disk's size.
             allocatable = node.allocatable.get("ephemeral-storage", UNLIMITED)
             demand = DiskDemand(node.name, folder, reserves, allocatable, size)
-            if self.space.available_bytes(demand) < size:
+            if needs.mirrored and any(each.is_mirrored and each.folder == folder for each in claim_options):
+                demand = self.space.with_reserve(demand)
+            if self.space.available_bytes(demand) < demand.requested_bytes:
                 needs.refused.append(demand)
                 return False
         return True
@@ -255,6 +298,7 @@ class _ClaimOptions:
     # The class that can provision a volume for the claim, or None. The other fields describe that volume.
     storage_class: storage.StorageClass | None = None
     size_bytes: int = 0
+    is_mirrored: bool = False
     # The folder whose disk must have space, or None if Orchestra does not check the disk.
     folder: str | None = None
     # If False, the claim only has to fit into the disk's free space. If True, each existing volume also

@@ -7,7 +7,7 @@ A violation that is added to `errors.lenient` is an error in the Kubernetes-comp
 Orchestra's own gRPC API it is by default only a warning, because release 0.4.0 accepted such objects.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from orchestra.base.errors import Violation
 from orchestra.objects import names
@@ -20,10 +20,12 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.volumes import (
     FOLDER_PARAMETER,
     PROVISIONER,
+    REPLICATION_PARAMETER,
     SOURCE_PARAMETER,
     SOURCE_TYPES,
     SPACE_ANNOTATION,
     SPACE_RULES,
+    SYNCHRONOUS,
     is_default,
     space_rule,
 )
@@ -87,6 +89,11 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
         errors.one_of("volumeBindingMode", obj.volumeBindingMode, _BINDING_MODES, optional=False)
         _validate_topologies(errors, obj)
 
+    def validate_create(self, errors: FieldErrors, obj: storage.StorageClass) -> None:
+        # Parameters are immutable, and earlier releases stored classes without checking these.
+        if obj.provisioner == PROVISIONER and obj.parameters:
+            _validate_replication(errors, obj.parameters)
+
     def validate_update(
         self, errors: FieldErrors, new: storage.StorageClass, old: storage.StorageClass
     ) -> None:
@@ -128,6 +135,30 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
         out.values("MountOptions", obj.mountOptions)
         out.field("ReclaimPolicy", obj.reclaimPolicy)
         out.field("VolumeBindingMode", obj.volumeBindingMode)
+
+
+def _validate_replication(errors: FieldErrors, parameters: Mapping[str, str]) -> None:
+    """Checks the parameters of mirrored volumes, so that a mistake never gives a volume with one copy."""
+    from orchestra.objects.volumes.copies import REPLICATED_PARAMETERS, seconds_of
+
+    synchronous = f"`{REPLICATION_PARAMETER}: {SYNCHRONOUS}`"
+    replication = parameters.get(REPLICATION_PARAMETER)
+    if replication is not None:
+        errors.one_of(f"parameters[{REPLICATION_PARAMETER}]", replication, (SYNCHRONOUS,), optional=False)
+        for name in sorted(REPLICATED_PARAMETERS.keys() & parameters.keys()):
+            errors.forbidden(f"parameters[{name}]", f"may not be used with {synchronous}")
+    if not parameters.keys() - {REPLICATION_PARAMETER, *REPLICATED_PARAMETERS}:
+        # Each master creates the built-in classes, and should not load the module below for them.
+        return
+    from orchestra.objects.volumes.mirrors import REPLACE_SECONDS, VERIFY_SECONDS
+
+    for name in (REPLACE_SECONDS, VERIFY_SECONDS):
+        if name not in parameters:
+            continue
+        if replication is None:
+            errors.forbidden(f"parameters[{name}]", f"may only be used with {synchronous}")
+        elif not seconds_of(parameters[name]):
+            errors.invalid(f"parameters[{name}]", parameters[name], "must be a number from 1 to 999999999")
 
 
 def _validate_topologies(errors: FieldErrors, obj: storage.StorageClass) -> None:

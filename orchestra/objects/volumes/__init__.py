@@ -34,6 +34,8 @@ LOCAL_CLASS: Final = "local"
 MIRRORED_CLASS: Final = "mirrored"
 REPLICATION_PARAMETER: Final = "replication"
 SYNCHRONOUS: Final = "synchronous"
+# This Node condition says whether the node can hold copies of such volumes, and otherwise what it lacks.
+MIRRORS_SUPPORTED: Final = "MirrorsSupported"
 # This parameter of a StorageClass names an absolute path on the nodes, to use in place of VOLUMES_FOLDER.
 FOLDER_PARAMETER: Final = "folder"
 # With the value "csi", this parameter of a StorageClass makes its PersistentVolumes look like those of a CSI
@@ -122,7 +124,8 @@ def space_rule(storage_class: "storage.StorageClass") -> str:
 def checked_folder(storage_class: "storage.StorageClass") -> str | None:
     """Returns the folder whose disk must have room for a class's claims, or None if space is not checked."""
     is_checked = storage_class.provisioner == PROVISIONER and space_rule(storage_class) != SPACE_UNCHECKED
-    return folder_of(storage_class) if is_checked else None
+    # The copies of a mirrored volume take their full size at once, so they always have to fit.
+    return folder_of(storage_class) if is_checked or is_mirrored_class(storage_class) else None
 
 
 def is_mirrored_class(storage_class: "storage.StorageClass") -> bool:

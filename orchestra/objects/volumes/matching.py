@@ -148,6 +148,8 @@ def why_not_provisioned(claim: storage.PersistentVolumeClaim, storage_class: sto
         return f'storageclass "{storage_class.metadata.name}" lacks the provisioner {volumes.PROVISIONER}'
     if claim.spec.volumeMode == "Block":
         return "a block device has to be declared as a persistentvolume"
+    if volumes.is_mirrored_class(storage_class) and (why := why_too_large_to_mirror(claim)):
+        return why
     if awaits_restore(claim):
         return ""
     if claim.spec.HasField("selector"):
@@ -155,6 +157,14 @@ def why_not_provisioned(claim: storage.PersistentVolumeClaim, storage_class: sto
     if snapshots.has_data_source(claim) and not snapshots.data_source(claim)[0]:
         return "its data source is neither a VolumeSnapshot nor a claim of the same namespace"
     return ""
+
+
+def why_too_large_to_mirror(claim: storage.PersistentVolumeClaim) -> str:
+    """Returns the limit on the size of a mirrored volume if a claim exceeds it, and otherwise ""."""
+    from orchestra.objects.volumes.mirrors import SIZE_MAX
+
+    is_too_large = volumes.storage_bytes(claim.spec.resources.requests) > SIZE_MAX
+    return f"a mirrored volume can have at most {SIZE_MAX >> 30}Gi" if is_too_large else ""
 
 
 def waiting_for_provisioner_message(storage_class: storage.StorageClass) -> str:

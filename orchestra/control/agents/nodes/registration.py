@@ -27,6 +27,7 @@ from orchestra.objects.nodes.images import largest_images
 from orchestra.objects.nodes.reboot_conditions import REBOOT_CONDITIONS
 from orchestra.objects.pods.network import POD_NETWORK, POLICIES_ENFORCED
 from orchestra.objects.pods.resources import amount_of, is_extended
+from orchestra.objects.volumes import MIRRORS_SUPPORTED
 from orchestra.objects.volumes.csi import CONTROLLER_MANAGED
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, meta
@@ -43,11 +44,12 @@ LABEL_OS: Final = "kubernetes.io/os"
 ANNOTATION_RESOURCES: Final = "orchestra.dev/agent-resources"
 # The Node conditions that agents may set. Only the node lifecycle controller sets Ready. Orchestra's own are:
 # PodsIsolated (pods get Linux namespaces), LimitsEnforced (resource limits take effect), POD_NETWORK (pods
-# get their own addresses, and Services work), POLICIES_ENFORCED (NetworkPolicies can be enforced), and
+# get their own addresses, and Services work), POLICIES_ENFORCED (NetworkPolicies can be enforced),
+# MIRRORS_SUPPORTED (the node can hold copies of mirrored volumes), and
 # REBOOT_CONDITIONS (whether the node can be rebooted, and whether it needs a reboot).
 AGENT_CONDITIONS: Final = (
     "MemoryPressure", "DiskPressure", "PIDPressure", "PodsIsolated", "LimitsEnforced", "NetworkUnavailable",
-    POD_NETWORK, POLICIES_ENFORCED, *REBOOT_CONDITIONS,
+    POD_NETWORK, POLICIES_ENFORCED, MIRRORS_SUPPORTED, *REBOOT_CONDITIONS,
 )  # fmt: skip
 _INSTANCE_CHARS_MAX: Final = 128
 # How long admission webhooks may take each time that `write_node` writes the Node. It is short, because a
@@ -235,7 +237,8 @@ def update_node_status(node: core.Node, register: agent.Register) -> bool:
         update_volumes_in_use(node, register.volumes_in_use)
     update_conditions(node, register.conditions)
     # These conditions are removed from the Node when the agent no longer reports them.
-    withdrawn = {POLICIES_ENFORCED, *REBOOT_CONDITIONS} - {each.type for each in register.conditions}
+    optional = {POLICIES_ENFORCED, MIRRORS_SUPPORTED, *REBOOT_CONDITIONS}
+    withdrawn = optional - {each.type for each in register.conditions}
     for condition in [each for each in status.conditions if each.type in withdrawn]:
         status.conditions.remove(condition)
     _update_images(node, register.images)

@@ -23,7 +23,7 @@ from orchestra.control.controllers.framework.contract import (
 )
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.control.controllers.plans.pods import is_finished
-from orchestra.control.controllers.storage.plans.claims import ClaimObserved, plan_claim
+from orchestra.control.controllers.storage.plans.claims import CANNOT_MIRROR, ClaimObserved, plan_claim
 from orchestra.control.controllers.storage.plans.volumes import BinderStep, plan_volume
 from orchestra.objects import volumes
 from orchestra.objects.kinds import (
@@ -35,6 +35,7 @@ from orchestra.objects.kinds import (
     ObjectT,
 )
 from orchestra.objects.volumes.matching import UNBOUND, claim_key, default_class
+from orchestra.objects.volumes.mirror_support import why_unsupported
 from orchestra.objects.volumes.snapshots import source_of
 from orchestra.pb import core, storage
 from orchestra.store.informer import latest
@@ -117,7 +118,11 @@ class BinderReconciler:
             self._enqueue(
                 [volume for volume in self._caches.volumes.list() if volumes.is_marked_for_erasure(volume)]
             )
-        elif old is None or old.metadata.labels != new.metadata.labels:
+        elif (
+            old is None
+            or old.metadata.labels != new.metadata.labels
+            or why_unsupported(old) != why_unsupported(new)
+        ):
             self._enqueue(self._caches.claims_for(UNBOUND))
 
     async def reconcile(self, key: Key) -> ReconcileResult:
@@ -131,6 +136,10 @@ class BinderReconciler:
                 return DONE
             obj: ApiObject = claim
             step = await self._plan_claim(claim)
+            if step.event is not None and step.event[1] == CANNOT_MIRROR:
+                # A pod that names its node gets no Event from the scheduler.
+                for pod in filter(_may_mount_volumes, caches.pods_using(claim_key(claim))):
+                    self._recorder.record(pod, *step.event)
         else:
             volume = caches.volumes.get(*key)
             if volume is None:
@@ -179,6 +188,7 @@ class BinderReconciler:
             default_class=default_class(caches.classes.list()) if pods else "",
             node=self._nodes.get("", node),
             users=[pod.metadata.name for pod in users],
+            nodes=self._nodes.list,
         )
         return plan_claim(claim, observed)
 

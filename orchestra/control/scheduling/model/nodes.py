@@ -17,6 +17,7 @@ from orchestra.control.scheduling.model.pod_shape import PodShape, Taint
 from orchestra.control.scheduling.model.work_budget import WorkBudget
 from orchestra.objects.pods.network import gives_pods_addresses, why_no_policies
 from orchestra.objects.pods.resources import amounts_of
+from orchestra.objects.volumes.mirror_support import why_unsupported
 from orchestra.pb import core
 
 K = TypeVar("K", bound=Hashable)
@@ -47,6 +48,7 @@ class NodeView:
         "scored_memory_bytes",
         "taints",
         "unschedulable",
+        "why_no_mirrors",
         "why_no_policies",
     )
 
@@ -63,6 +65,8 @@ class NodeView:
         self.has_pod_network = False
         # Why the node cannot enforce NetworkPolicies, or "" if it can.
         self.why_no_policies = ""
+        # Why the node cannot hold a copy of a mirrored volume, or "" if it can.
+        self.why_no_mirrors = ""
         # The sizes in bytes of the node's images, by each name of an image.
         self.images: dict[str, int] = {}
         # By resource, without "pods". Here and in `requested`, cpu is in millicores and memory in bytes.
@@ -88,6 +92,7 @@ class NodeView:
         self.ready = any(c.type == "Ready" and c.status == "True" for c in node.status.conditions)
         self.has_pod_network = gives_pods_addresses(node)
         self.why_no_policies = why_no_policies(node)
+        self.why_no_mirrors = why_unsupported(node)
         self.images = {name: each.sizeBytes for each in node.status.images for name in each.names}
         return self._fields_read_by_filters() != before
 
@@ -102,6 +107,7 @@ class NodeView:
             self.allocatable,
             self.pods_allowed,
             network,
+            self.why_no_mirrors,
         )
 
     def copy(self) -> "NodeView":

@@ -160,14 +160,12 @@ def test_overdue_nodes_are_drained_but_only_one_with_pods_at_a_time():
     assert len({"b", "c"} & set(plan(nodes, pods("bc"), overdue=set("bcde")).stages)) == 1
 
 
-def _volume(*, provisioned: bool) -> storage.PersistentVolume:
+def _volume(*, provisioned: bool, copies: str = volumes.COPY_NODES) -> storage.PersistentVolume:
     made = storage.PersistentVolume(metadata=meta.ObjectMeta(name="v"))
     made.spec.persistentVolumeSource.local.path = "volumes/v/data"
     volumes.set_node(made, "a" if provisioned else "b")
     if provisioned:
-        made.metadata.annotations.update(
-            {volumes.PROVISIONED_BY: volumes.PROVISIONER, volumes.COPY_NODES: "b"}
-        )
+        made.metadata.annotations.update({volumes.PROVISIONED_BY: volumes.PROVISIONER, copies: "b"})
     return made
 
 
@@ -203,6 +201,9 @@ KEEPS = {
     "a pod that names it": lambda node, pod: {"owners": {"w": TIED}},
     "a budget": lambda node, pod: {"budgets": [SPENT]},
     "a volume's copy": lambda node, pod: {"volumes": [_volume(provisioned=True)]},
+    "the second copy of a mirrored volume": lambda node, pod: {
+        "volumes": [_volume(provisioned=True, copies=volumes.MIRROR_NODES)]
+    },
     "a CSI volume that no other node reaches": lambda node, pod: {"volumes": [_csi_volume("b")]},
     "a local volume": lambda node, pod: {"volumes": [_volume(provisioned=False)]},
 }

@@ -11,7 +11,7 @@ The verb "status" means an update of the status subresource. Unlike Kubernetes, 
 provisioner, which creates volumes that are folders on one node.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias
 
 from orchestra.base.records import dataclass
@@ -29,6 +29,7 @@ from orchestra.control.controllers.storage.plans.volumes import (
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
 from orchestra.objects.volumes import csi, matching, snapshots
+from orchestra.objects.volumes.mirror_support import why_no_pair, why_unsupported
 from orchestra.pb import core, meta, storage
 
 Claim: TypeAlias = storage.PersistentVolumeClaim
@@ -36,6 +37,8 @@ Volume: TypeAlias = storage.PersistentVolume
 
 # Marks a claim of a CSI volume as bound, for programs that do not read its status, such as other schedulers.
 _BIND_COMPLETED: Final = "pv.kubernetes.io/bind-completed"
+# The reason of the Event about a claim for which no mirrored volume can be created.
+CANNOT_MIRROR: Final = "ProvisioningFailed"
 # The external-resizer sets this annotation of a volume to its old size, until its file system has grown too.
 _PRE_RESIZE_CAPACITY: Final = "volume.alpha.kubernetes.io/pre-resize-capacity"
 
@@ -58,6 +61,8 @@ class ClaimObserved:
     node: core.Node | None = None
     # The names of the pods that may have the claim's volume mounted.
     users: Sequence[str] = ()
+    # Returns all nodes of the cluster.
+    nodes: Callable[[], Sequence[core.Node]] = tuple
 
 
 def plan_claim(claim: Claim, observed: ClaimObserved) -> BinderStep:
@@ -138,6 +143,10 @@ def _provision(claim: Claim, observed: ClaimObserved) -> BinderStep:
     storage_class = observed.storage_class
     node = observed.node
     name = volumes.storage_class_name_of(claim)
+    if why := _why_no_mirror(claim, observed):
+        return _refuse(
+            claim, ("Warning", CANNOT_MIRROR, f'claim "{claim.metadata.name}" gets no volume: {why}')
+        )
     if storage_class is None:
         why = f'storageclass "{name}" does not exist' if name else "the claim has no class"
     elif node is None and matching.waits_for_pod(storage_class):
@@ -162,7 +171,22 @@ def _provision(claim: Claim, observed: ClaimObserved) -> BinderStep:
             message = f"made the volume {volume.metadata.name} on node {node.metadata.name}"
             return BinderStep("create", volume, ("Normal", "ProvisioningSucceeded", message))
     why = why or "the allowedTopologies of its class exclude its pod's node"
-    event: Event = "Warning", "FailedBinding", f"no persistentvolume suits the claim, and {why}"
+    return _refuse(claim, ("Warning", "FailedBinding", f"no persistentvolume suits the claim, and {why}"))
+
+
+def _why_no_mirror(claim: Claim, observed: ClaimObserved) -> str:
+    """Returns why a claim of a mirrored class cannot get a volume, or "" if it can or has another class."""
+    storage_class = observed.storage_class
+    if storage_class is None or not volumes.is_mirrored_class(storage_class):
+        return ""
+    # The scheduler chooses only nodes that support the class, but a pod may name its node itself.
+    if observed.node is not None and (why := why_unsupported(observed.node)):
+        return f"node {observed.node.metadata.name} does not support mirrored volumes ({why})"
+    return matching.why_too_large_to_mirror(claim) or why_no_pair(observed.nodes())
+
+
+def _refuse(claim: Claim, event: Event) -> BinderStep:
+    """Returns the step for a claim for which no volume can be provisioned."""
     if volumes.SELECTED_NODE in claim.metadata.annotations:
         # Removing this annotation makes the scheduler choose a node again.
         return BinderStep("update", without_annotations(claim, volumes.SELECTED_NODE), event)
@@ -259,6 +283,8 @@ def _plan_bound(claim: Claim, volume: Volume, storage_class: storage.StorageClas
         volumes.is_provisioned(volume) and storage_class is not None and storage_class.allowVolumeExpansion
     )
     if may_grow and volumes.storage_bytes(requests) > volumes.storage_bytes(volume.spec.capacity):
+        if volumes.is_mirrored(volume) and (why := matching.why_too_large_to_mirror(claim)):
+            return BinderStep(event=("Warning", "VolumeResizeFailed", why))
         grown = copy_of(volume)
         grown.spec.capacity["storage"].CopyFrom(requests["storage"])
         return BinderStep(
