@@ -29,9 +29,9 @@ DISK_OPTIONS: Final = (
     _BLOCK_WITHOUT_PEER,
     # After a failed write, DRBD marks the copy as inconsistent in its metadata. With `detach` it would not.
     "--on-io-error=pass_on",
-    # A resynchronization keeps 1 MiB in flight, and slows down to 2 MiB/s while pods use the same disk.
+    # A resynchronization keeps 1 MiB in flight, and slows down to 8 MiB/s while pods use the same disk.
     "--c-fill-target=1M",
-    "--c-min-rate=2M",
+    "--c-min-rate=8M",
 )
 NETWORK_OPTIONS: Final = (
     # A write is acknowledged once both nodes have it on disk.

@@ -6,7 +6,9 @@ the background, and they never use it in the event loop. They raise VolumeFailur
 
 import asyncio
 import contextlib
+import errno
 import os
+import re
 import signal
 from pathlib import Path
 from typing import Final
@@ -16,6 +18,7 @@ from orchestra.objects.volumes import DATA_FOLDER
 from orchestra.objects.volumes.mirrors import MOUNT_FOLDER
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra_agent.node.tree_removal import mounts_below
+from orchestra_agent.runtime.spawner.linux import mountinfo
 from orchestra_agent.volumes.mirrors.programs import run
 
 # No blocks are reserved for root, and the inode tables and the journal are not zeroed: the image has only
@@ -25,6 +28,8 @@ MOUNT_OPTIONS: Final = "nodev,noinit_itable"
 # The position and the value of the magic number in the superblock, which mkfs.ext4 writes last.
 _MAGIC_OFFSET: Final = 1080
 _MAGIC: Final = b"\x53\xef"
+# Two lines of a file in /proc/PID/fdinfo.
+_DESCRIPTOR: Final = re.compile(rb"^flags:\s*(?P<flags>[0-7]+)\nmnt_id:\s*(?P<mount>\d+)", re.MULTILINE)
 
 
 def is_mounted(point: Path) -> bool:
@@ -90,11 +95,27 @@ def _kill_users(device_number: str) -> None:
 
 
 def _uses_device(process: Path, device_number: str) -> bool:
-    """Whether a process has a file open or mapped on the device "MAJOR:MINOR"."""
+    """Whether a process has a file open or mapped on the device "MAJOR:MINOR".
+
+    It reads only /proc. A call of stat on an open file could hang, for example on a dead NFS server.
+    """
     major, minor = map(int, device_number.split(":"))
-    for descriptor in os.listdir(process / "fd"):
-        # ext4 answers this from the cached inode. Another file system may refuse, or the file may be closed.
-        with contextlib.suppress(OSError):
-            if (process / "fd" / descriptor).stat().st_dev == os.makedev(major, minor):
+    if f" {major:02x}:{minor:02x} ".encode() in (process / "maps").read_bytes():
+        return True
+    try:
+        mounts = mountinfo.read(str(process / "mountinfo"))
+    except OSError as error:
+        # A process that has exited has no mount namespace.
+        if error.errno == errno.EINVAL:
+            return False
+        raise
+    mount_ids = {each.id for each in mounts if each.device == device_number}
+    if not mount_ids:
+        return False
+    for descriptor in (process / "fdinfo").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            found = _DESCRIPTOR.search(descriptor.read_bytes())
+            # A descriptor with O_PATH can neither write nor sync. The container runtime holds such ones.
+            if found and int(found["mount"]) in mount_ids and not int(found["flags"], 8) & os.O_PATH:
                 return True
-    return f" {major:02x}:{minor:02x} ".encode() in (process / "maps").read_bytes()
+    return False

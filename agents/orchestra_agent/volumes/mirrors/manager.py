@@ -137,7 +137,10 @@ class MirrorManager:
         registry = self._agent.registry
         for uid in self._catalog.users(volume):
             worker = registry.get(uid)
-            if worker is not None and (is_fenced(worker.pod) or not only_fenced):
+            if worker is None or registry.is_ending(uid):
+                continue
+            if is_fenced(worker.pod) or not only_fenced:
+                log.warning("stopping a pod", pod=worker.title, why=message)
                 await registry.tell(worker, events.PodFailed(VOLUME_LOST, message, grace_ns=0))
 
     async def flush(self, name: str) -> None:
