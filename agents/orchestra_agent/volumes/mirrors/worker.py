@@ -273,6 +273,9 @@ class MirrorWorker:
     async def _try_clean_demotion(self) -> None:
         """Unmounts an unused volume while its writes still work, so that the next mount needs no recovery."""
         self._catalog.set_mirror_size(self.name, None)
+        volume = self._catalog.volumes.get(self.name)
+        if volume is not None and volumes.is_marked_for_erasure(volume):
+            await self._wait_for_primary_to_leave()
         device = self._device()
         if device is None or not device.is_primary or device.is_suspended or self._catalog.users(self.name):
             return
@@ -283,6 +286,15 @@ class MirrorWorker:
         # If this fails, the caller takes the device down by force.
         with contextlib.suppress(VolumeFailure):
             await self.resource.demote()
+
+    async def _wait_for_primary_to_leave(self) -> None:
+        """On the peer, waits briefly. Leaving first would fill the primary's kernel log with I/O errors."""
+        deadline = time.monotonic() + _CLEAN_UNMOUNT_SECONDS
+        while time.monotonic() < deadline:
+            device = self._device()
+            if device is None or device.is_primary or not device.is_connected:
+                return
+            await asyncio.sleep(_CLOSE_POLL_SECONDS)
 
     async def _take_down(self) -> None:
         """Takes the copy from DRBD, without waiting for the other node or acknowledging a blocked write."""

@@ -100,7 +100,9 @@ def _check_mirror(catalog: VolumeCatalog, volume: storage.PersistentVolume, titl
     if is_usable or mirror.is_converting:
         return
     why = volume.metadata.annotations.get(mirrors.DEGRADED, "")
-    if why and not why.startswith(mirrors.CONNECTING):
+    # Only a new volume needs its peer. Any other is mounted in a moment, even if it is not redundant.
+    is_about_peer = why.startswith((f"node {mirror.peer},", f"node {mirror.peer}:", "resynchronizing"))
+    if why and not why.startswith(mirrors.CONNECTING) and not (is_about_peer and mirror.is_formatted):
         raise VolumeFailure(f"the mirrored volume of {title} is not available: {why}")
     raise NotKnownYet(f"the mirrored volume of {title} is being mounted")
 
