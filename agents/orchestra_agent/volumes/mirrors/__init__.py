@@ -7,6 +7,7 @@ Read `orchestra/objects/volumes/mirrors.py` first, which defines the protocol an
 - `copy_files` keeps a volume's copy on the node's disk.
 - `drbd` configures the kernel's DRBD driver, and `drbd_status` reads its state.
 - `file_system` creates, mounts and grows the file system on the DRBD device.
+- `mounter` runs those operations in the background.
 - `firewall` closes the replication ports to everything but the other node.
 - `programs` runs the system's programs for these modules.
 

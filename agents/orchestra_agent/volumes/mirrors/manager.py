@@ -18,7 +18,6 @@ from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.mirrors import file_system
 from orchestra_agent.volumes.mirrors.drbd import read_devices
-from orchestra_agent.volumes.mirrors.drbd_status import Device
 from orchestra_agent.volumes.mirrors.firewall import protect_links
 from orchestra_agent.volumes.mirrors.worker import MirrorWorker, WorkerServices
 from orchestra_agent.volumes.persistent_volumes.mirror_loader import MirrorDependencies
@@ -57,17 +56,15 @@ class MirrorManager:
 
     async def run(self) -> None:
         """Starts and wakes the workers until it is cancelled. DRBD keeps running without them."""
-        devices: dict[int, Device] = {}
         try:
             async with asyncio.TaskGroup() as tasks:
                 while True:
                     if self._changed.is_set() or not self._workers:
                         self._changed.clear()
                         self._update_workers(tasks)
-                    before, devices = devices, read_devices()
+                    devices = read_devices()
                     for worker in self._workers.values():
-                        minor = worker.resource.minor or 0
-                        if before.get(minor) != devices.get(minor):
+                        if devices.get(worker.resource.minor or 0) != worker.observed_device:
                             worker.wake()
                     with contextlib.suppress(TimeoutError):
                         async with asyncio.timeout(_POLL_SECONDS if self._workers else None):
@@ -146,11 +143,11 @@ class MirrorManager:
     async def flush(self, name: str) -> None:
         """Waits for a limited time until the writes that an ended pod has left in the cache are on disk."""
         worker = self._workers.get(name)
-        if worker is None or worker.mount_point is None or name not in self._catalog.usable_mirrors:
+        if worker is None or name not in self._catalog.usable_mirrors:
             return
         try:
             async with asyncio.timeout(_FLUSH_SECONDS):
-                await file_system.flush(worker.mount_point)
+                await file_system.flush(worker.files.mount_point)
         except (VolumeFailure, TimeoutError) as error:
             log.warning("cannot flush a mirrored volume", volume=name, why=str(error) or "it takes too long")
 

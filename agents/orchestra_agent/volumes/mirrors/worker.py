@@ -7,9 +7,8 @@ carries it out, and prepares the report for the master.
 import asyncio
 import contextlib
 import time
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from pathlib import Path
 from typing import Final
 
 from orchestra.aio.backoff import Backoff
@@ -26,6 +25,7 @@ from orchestra_agent.volumes.mirrors import file_system, steps
 from orchestra_agent.volumes.mirrors.copy_files import CopyFiles, image_bytes
 from orchestra_agent.volumes.mirrors.drbd import Resource, read_devices
 from orchestra_agent.volumes.mirrors.drbd_status import CONNECTED, DISKLESS, STAND_ALONE, Device
+from orchestra_agent.volumes.mirrors.mounter import Mounter
 from orchestra_agent.volumes.mirrors.steps import Action, CopyLabel, NodeView
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 from orchestra_agent.volumes.persistent_volumes.folders import make_home
@@ -69,28 +69,24 @@ class MirrorWorker:
         self._data_dir = services.settings.data_dir.absolute()
         self.files = CopyFiles(self._data_dir / volumes.home_of(volume), services.settings.eviction)
         self.resource = Resource(self.files)
+        self.mounter = Mounter(self.files, self.resource, self.wake)
         # The report for the master without `disconnected_ms`, or None if there is nothing to report.
         self.report: MirrorReport | None = None
         # This node's and the other node's "ADDRESS:PORT" for the current link, or None if none is open.
         self.endpoints: tuple[str, str] | None = None
+        # DRBD's state when the worker last looked. The manager wakes the worker when that is out of date.
+        self.observed_device: Device | None = None
         # The monotonic times since which DRBD has been disconnected and suspended, or None while it is not.
         self.disconnected_since: float | None = None
         self._suspended_since: float | None = None
         self._label: CopyLabel | None = None
-        self._is_mounted = False
-        # The size of the image, and the size to which this agent process has grown the file system, in bytes.
-        self._image_size = 0
-        self._file_system_size = 0
         # Whether this process has made DRBD connect, and has not seen the connection established or refused.
         self._is_connecting = False
         self._refusals = 0
         # The link in which the comparison that the record asks for was begun, or 0.
         self._verified_link = 0
-        # The running operation on the file system. There is at most one, and it may be blocked.
-        self._background: asyncio.Task[None] | None = None
-        # Why the last action, and the last operation in the background, has failed.
+        # Why the last action has failed, or "".
         self._problem = ""
-        self._background_problem = ""
         self._backoff = Backoff(_RETRY_MS, _RETRY_MAX_MS)
         # Set by `leave`. The worker then takes the copy from DRBD, whatever the record says.
         self._is_leaving = False
@@ -133,7 +129,7 @@ class MirrorWorker:
         """Finds out what an earlier agent process has left."""
         await self.resource.find()
         self._label = await asyncio.to_thread(self.files.read_label)
-        self._is_mounted = file_system.is_mounted(self.files.mount_point)
+        self.mounter.is_mounted = file_system.is_mounted(self.files.mount_point)
         device = self._device()
         if device is not None and device.disk == DISKLESS and not device.is_primary:
             # That process has died in the middle of ATTACH or TAKE_DOWN, or the disk of a peer has failed.
@@ -156,7 +152,7 @@ class MirrorWorker:
     def _observe(self, volume: storage.PersistentVolume) -> NodeView:
         """Returns the input for `steps.py`, and updates what the worker remembers of DRBD's states."""
         mirror = mirrors.read_mirror(volume)
-        device = self._device()
+        device = self.observed_device = self._device()
         now = time.monotonic()
         is_connected = device is not None and device.is_connected
         self.disconnected_since = None if is_connected else self.disconnected_since or now
@@ -168,8 +164,10 @@ class MirrorWorker:
             self._verified_link = 0
         elif device is not None and device.is_verifying:
             self._verified_link = mirror.link
-        ends = mirror.endpoints.get(self._node), *(v for k, v in mirror.endpoints.items() if k != self._node)
-        self.endpoints = (ends[0], ends[1]) if len(ends) == 2 and ends[0] and ends[1] else None
+        others = [endpoint for node, endpoint in mirror.endpoints.items() if node != self._node]
+        self.endpoints = None
+        if self._node in mirror.endpoints and others:
+            self.endpoints = mirror.endpoints[self._node], others[0]
         return NodeView(
             node=self._node,
             mirror=mirror,
@@ -177,7 +175,7 @@ class MirrorWorker:
             is_current=self._catalog.is_current,
             label=self._label,
             device=device,
-            is_mounted=self._is_mounted,
+            is_mounted=self.mounter.is_mounted,
             is_in_use=bool(self._catalog.users(self.name)) and not mirror.is_converting,
             refusals=self._refusals,
             has_begun_verification=self._verified_link == mirror.link,
@@ -188,12 +186,13 @@ class MirrorWorker:
         previous_view = None
         while (volume := self._volume()) is not None and not self._is_leaving:
             view = self._observe(volume)
+            self._update_catalog(volume, view)
+            await self._stop_pods_if_blocked(view)
             action = steps.next_action(view)
             if action in (None, Action.MOUNT, Action.UNMOUNT):
-                await self._stop_pods_if_blocked()
                 self._problem = ""
                 self._start_background_work(action, volume, view)
-                self._publish(view)
+                self._report_on(view)
                 self._backoff.reset()
                 return
             assert action is not None
@@ -253,7 +252,7 @@ class MirrorWorker:
             await asyncio.to_thread(self.files.discard)
             raise
         await self._write_label(CopyLabel(created_link=link))
-        self._image_size = 0
+        self.mounter.image_size = 0
         self._refusals = 0
 
     async def _write_label(self, label: CopyLabel) -> None:
@@ -279,10 +278,8 @@ class MirrorWorker:
         device = self._device()
         if device is None or not device.is_primary or device.is_suspended or self._catalog.users(self.name):
             return
-        if self._background is None:
-            self._start(self._unmount())
-        assert self._background is not None
-        await asyncio.wait([self._background], timeout=_CLEAN_UNMOUNT_SECONDS)
+        self.mounter.start_unmount()
+        await self.mounter.wait(_CLEAN_UNMOUNT_SECONDS)
         # If this fails, the caller takes the device down by force.
         with contextlib.suppress(VolumeFailure):
             await self.resource.demote()
@@ -312,9 +309,8 @@ class MirrorWorker:
             await self._services.stop_pods(self.name, message, False)
             await file_system.kill_users(self.resource.path)
             await self.resource.resume()
-            if self._background is not None:
-                await asyncio.wait([self._background])
-            await self._unmount()
+            await self.mounter.wait()
+            await self.mounter.unmount()
             await self._demote_when_closed()
         await self.resource.remove()
 
@@ -330,10 +326,14 @@ class MirrorWorker:
             else:
                 return
 
-    async def _stop_pods_if_blocked(self) -> None:
+    async def _stop_pods_if_blocked(self, view: NodeView) -> None:
         """Stops the pods that must not run twice, if the master may be about to replace them elsewhere."""
         since = self._suspended_since
-        if since is not None and time.monotonic() - since >= mirrors.BLOCKED_SECONDS_MAX:
+        if (
+            since is not None
+            and not view.may_write_alone
+            and time.monotonic() - since >= mirrors.BLOCKED_SECONDS_MAX
+        ):
             message = (
                 f"the node has reached neither the other copy of the pod's mirrored volume nor a master for "
                 f"{mirrors.BLOCKED_SECONDS_MAX} s, so the pod may be replaced elsewhere"
@@ -349,83 +349,37 @@ class MirrorWorker:
     def _start_background_work(
         self, action: Action | None, volume: storage.PersistentVolume, view: NodeView
     ) -> None:
-        if self._background is not None or view.device is None:
-            return
-        size = _wanted_size(volume)
-        if volume.metadata.annotations.get(volumes.PROVIDED) == volume.spec.capacity["storage"].string:
-            self._file_system_size = size
         if action is Action.MOUNT:
-            self._start(self._mount(may_format=not view.mirror.is_formatted))
+            self.mounter.start_mount(may_format=not view.mirror.is_formatted)
         elif action is Action.UNMOUNT:
-            self._start(self._unmount())
-        elif self._image_size < size:
-            self._start(self._grow_image(size))
-        elif self._is_mounted and self._file_system_size < size and self._can_grow(view.device, size):
-            self._start(self._grow_file_system(size))
+            self.mounter.start_unmount()
+        elif view.device is not None:
+            self.mounter.start_growth(view.device, _wanted_size(volume))
 
-    def _can_grow(self, device: Device, size: int) -> bool:
-        return self.resource.size() >= size or (device.is_synced and device.connection == CONNECTED)
+    def _update_catalog(self, volume: storage.PersistentVolume, view: NodeView) -> None:
+        """Tells the pods whether they may start, and the provisioner which size the volume has."""
+        mirror = view.mirror
+        if volume.metadata.annotations.get(volumes.PROVIDED) == volume.spec.capacity["storage"].string:
+            self.mounter.file_system_size = _wanted_size(volume)
+        is_primary = self._node == view.primary and self._node not in mirror.superseded
+        is_mounted = is_primary and view.is_mounted and mirror.is_formatted
+        if is_mounted and not mirror.is_converting:
+            file_system.link_data(self.files.home)
+        is_writable = view.device is not None and not view.device.is_suspended
+        is_usable = is_mounted and is_writable and mirror.state != mirrors.HANDOVER
+        self._catalog.set_mirror_size(self.name, self.mounter.file_system_size if is_usable else None)
 
-    def _start(self, work: Coroutine[None, None, None]) -> None:
-        async def run() -> None:
-            try:
-                await work
-                self._background_problem = ""
-            except (VolumeFailure, OSError) as error:
-                if describe_error(error) != self._background_problem:
-                    log.warning("an operation on a mirrored volume has failed", volume=self.name, why=error)
-                self._background_problem = describe_error(error)
-                self.wake()
-                await asyncio.sleep(2)
-            finally:
-                self._background = None
-                self.wake()
-
-        self._background = asyncio.create_task(run())
-
-    async def _mount(self, *, may_format: bool) -> None:
-        await file_system.mount(self.resource.path, self.files.mount_point, may_format=may_format)
-        self._is_mounted = True
-
-    async def _unmount(self) -> None:
-        await file_system.unmount(self.files.mount_point)
-        self._is_mounted = False
-
-    async def _grow_image(self, size: int) -> None:
-        await asyncio.to_thread(self.files.grow, size)
-        await self.resource.reread_image_size()
-        self._image_size = size
-
-    async def _grow_file_system(self, size: int) -> None:
-        if self.resource.size() < size:
-            await self.resource.resize()
-            # The new size is known once the peer has answered.
-            await asyncio.sleep(0.5)
-        if self.resource.size() < size:
-            raise VolumeFailure("the volume cannot grow until the other node has enlarged its copy")
-        await file_system.grow(self.resource.path)
-        self._file_system_size = size
-
-    def _publish(self, view: NodeView) -> None:
-        """Updates the report, and tells the pods whether they may start."""
+    def _report_on(self, view: NodeView) -> None:
         mirror = view.mirror
         device = view.device or Device()
-        is_primary = self._node == view.primary and self._node not in mirror.superseded
-        is_usable = (
-            is_primary and self._is_mounted and mirror.is_formatted and mirror.state != mirrors.HANDOVER
-        )
-        if is_usable and not mirror.is_converting:
-            file_system.link_data(self.files.home)
-        size = self._file_system_size if is_usable and not device.is_suspended else None
-        self._catalog.set_mirror_size(self.name, size)
         report = MirrorReport(
             serial=mirror.serial,
             condition=steps.condition(view),
             used_link=self._label.used_link if self._label else 0,
             is_consistent=device.is_consistent,
-            is_mounted=self._is_mounted,
+            is_mounted=self.mounter.is_mounted,
             port=self.resource.minor or 0,
-            problem=self._problem or self._background_problem,
+            problem=self._problem or self.mounter.problem,
         )
         if report.condition == MirrorReport.FAILED:
             report.problem = f"{self.files.image} is {'damaged or unreadable' if self._label else 'missing'}"
@@ -454,11 +408,6 @@ class MirrorWorker:
     def _set_report(self, report: MirrorReport | None) -> None:
         self.report = report
         self._services.report_changed()
-
-    @property
-    def mount_point(self) -> Path | None:
-        """Where the file system is mounted, or None if it is not."""
-        return self.files.mount_point if self._is_mounted else None
 
 
 def _wanted_size(volume: storage.PersistentVolume) -> int:

@@ -1,0 +1,108 @@
+"""Mounts, unmounts and grows one mirrored volume in the background, for `worker.py`.
+
+These operations block while DRBD is suspended, and only the worker can end that. So the worker never waits
+for them before it has resumed DRBD.
+"""
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from typing import Final
+
+from orchestra.base.log import get_logger
+from orchestra_agent.volumes.failures import VolumeFailure, describe_error
+from orchestra_agent.volumes.mirrors import file_system
+from orchestra_agent.volumes.mirrors.copy_files import CopyFiles
+from orchestra_agent.volumes.mirrors.drbd import Resource
+from orchestra_agent.volumes.mirrors.drbd_status import CONNECTED, Device
+
+log = get_logger("agent.mirrors")
+
+# The pause after a failed operation.
+_RETRY_SECONDS: Final = 2.0
+# How long the peer gets to answer a request to grow the device.
+_RESIZE_SECONDS: Final = 0.5
+
+
+class Mounter:
+    """Runs at most one operation at a time, and calls `changed` when it has ended."""
+
+    def __init__(self, files: CopyFiles, resource: Resource, changed: Callable[[], None]) -> None:
+        self._files = files
+        self._resource = resource
+        self._changed = changed
+        self.is_mounted = False
+        # The sizes that the image and the file system are known to have, in bytes. 0 means unknown.
+        self.image_size = 0
+        self.file_system_size = 0
+        # Why the last operation has failed, or "".
+        self.problem = ""
+        self._task: asyncio.Task[None] | None = None
+
+    def start_mount(self, *, may_format: bool) -> None:
+        """Begins to mount the volume, unless an operation is running."""
+        self._start(lambda: self._mount(may_format=may_format))
+
+    def start_unmount(self) -> None:
+        """Begins to unmount the volume, unless an operation is running."""
+        self._start(self.unmount)
+
+    def start_growth(self, device: Device, size: int) -> None:
+        """Begins the next step towards a volume of `size` bytes, if one is needed and possible."""
+        # DRBD grows a device only together with the peer's.
+        can_resize = device.is_synced and device.connection == CONNECTED
+        if self.image_size < size:
+            self._start(lambda: self._grow_image(size))
+        elif (
+            self.is_mounted and self.file_system_size < size and (can_resize or self._resource.size() >= size)
+        ):
+            self._start(lambda: self._grow_file_system(size))
+
+    async def wait(self, seconds: float | None = None) -> None:
+        """Waits until no operation is running, but at most `seconds`."""
+        if self._task is not None:
+            await asyncio.wait([self._task], timeout=seconds)
+
+    async def unmount(self) -> None:
+        """Unmounts the volume in the foreground. Raises: VolumeFailure, OSError."""
+        await file_system.unmount(self._files.mount_point)
+        self.is_mounted = False
+
+    def _start(self, operation: Callable[[], Coroutine[None, None, None]]) -> None:
+        if self._task is None:
+            self._task = asyncio.create_task(self._run(operation()))
+
+    async def _run(self, operation: Coroutine[None, None, None]) -> None:
+        try:
+            await operation
+            self.problem = ""
+        except (VolumeFailure, OSError) as error:
+            if describe_error(error) != self.problem:
+                log.warning(
+                    "an operation on a mirrored volume has failed", folder=self._files.home, why=error
+                )
+            self.problem = describe_error(error)
+            self._changed()
+            await asyncio.sleep(_RETRY_SECONDS)
+        finally:
+            self._task = None
+            self._changed()
+
+    async def _mount(self, *, may_format: bool) -> None:
+        # An earlier agent process may have begun a mount that has ended only now.
+        if not file_system.is_mounted(self._files.mount_point):
+            await file_system.mount(self._resource.path, self._files.mount_point, may_format=may_format)
+        self.is_mounted = True
+
+    async def _grow_image(self, size: int) -> None:
+        await asyncio.to_thread(self._files.grow, size)
+        await self._resource.reread_image_size()
+        self.image_size = size
+
+    async def _grow_file_system(self, size: int) -> None:
+        if self._resource.size() < size:
+            await self._resource.resize()
+            await asyncio.sleep(_RESIZE_SECONDS)
+        if self._resource.size() < size:
+            raise VolumeFailure("the volume cannot grow until the other node has enlarged its copy")
+        await file_system.grow(self._resource.path)
+        self.file_system_size = size
