@@ -83,6 +83,15 @@ DEBIAN = {
         "wireguard-go": "wireguard-go",
         "wg": "wireguard-tools",
     },
+    "vm-mirror": {
+        "qemu-system-x86_64": "qemu-system-x86",
+        "mmdebstrap": "mmdebstrap",
+        "mke2fs": "e2fsprogs",
+        "ssh": "openssh-client",
+        "nft": "nftables",
+        "nbdkit": "nbdkit",
+        "psql": "postgresql-client",
+    },
     "vm-arm64": {
         "qemu-system-aarch64": "qemu-system-arm",
         "mmdebstrap": "mmdebstrap",
@@ -159,6 +168,7 @@ _NOT_FOR_TESTS = (
     "vm",
     "vm-install",
     "vm-mesh",
+    "vm-mirror",
     "vm-arm64",
     "cert-manager",
     "device-plugins",

@@ -34,6 +34,12 @@ _OTHER_SPECS = {
     "--autoscaling": ("the specs of autoscalers for cpu and memory", _AUTOSCALING),
     "--beyond": ("the other specs that an ordinary cluster should pass, on six nodes,", beyond.LABELS),
 }
+# The options whose specs `drivers/run.py` runs.
+_DRIVER_SPECS = {
+    "csi": "CSI drivers",
+    "dra": "dynamic resource allocation",
+    "mirrored": "external storage for the class mirrored, on two virtual machines,",
+}
 
 
 def _options() -> argparse.Namespace:
@@ -69,7 +75,7 @@ def _options() -> argparse.Namespace:
     for flag, (what, labels) in _OTHER_SPECS.items():
         text = f"run {what} in place of the conformance specs"
         parser.add_argument(flag, dest="labels", action="store_const", const=labels, help=text)
-    for name, what in (("csi", "CSI drivers"), ("dra", "dynamic resource allocation")):
+    for name, what in _DRIVER_SPECS.items():
         text = f"run the specs of {what} in place of the conformance specs"
         parser.add_argument(f"--{name}", dest="drivers", action="store_const", const=name, help=text)
     parser.add_argument(
@@ -80,21 +86,24 @@ def _options() -> argparse.Namespace:
         "the folder has the driver's program and manifests",
     )
     parser.add_argument(
-        "--spec-minutes", type=float, default=15, help="for one spec of --csi or --dra (default: %(default)s)"
+        "--spec-minutes",
+        type=float,
+        default=15,
+        help="for one spec of --csi, --dra or --mirrored (default: %(default)s)",
     )
     parser.add_argument(
         "--procs",
         type=int,
         default=12,
         help="specs at a time (default: 12; 5 with --autoscaling, 20 with --beyond, 6 with --csi or --dra, "
-        "4 with --vm)",
+        "4 with --vm or --mirrored)",
     )
     parser.add_argument(
         "--minutes",
         type=float,
         default=25,
         help="for the parallel specs, and again for the serial ones (default: 25; 60 with --autoscaling, 40 with --beyond, "
-        "120 with --csi, --dra or --vm)",
+        "120 with --csi, --dra, --mirrored or --vm)",
     )
     parser.add_argument("--masters", type=int, default=1, choices=(1, 3, 5), help="(default: %(default)s)")
     parser.add_argument(
@@ -111,6 +120,9 @@ def _options() -> argparse.Namespace:
     if parser.parse_args().drivers:
         # Each of these specs starts a driver of its own.
         parser.set_defaults(procs=6, minutes=120)
+    if parser.parse_args().drivers == "mirrored":
+        # DRBD needs a kernel for each copy.
+        parser.set_defaults(vm=2)
     if parser.parse_args().vm:
         parser.set_defaults(procs=4, minutes=120)
     options = parser.parse_args()
@@ -120,6 +132,8 @@ def _options() -> argparse.Namespace:
         if problem := nfs_driver.why_incomplete(options.nfs):
             parser.error(problem)
         options.vm = 2
+    if options.drivers == "mirrored" and options.vm < 2:
+        parser.error("--mirrored needs at least two nodes")
     if options.vm and options.gateway:
         parser.error("--vm does not go with --gateway")
     if options.drivers and (options.gateway or options.network_policies or options.labels != "Conformance"):
@@ -200,6 +214,8 @@ def _cluster_for(options: argparse.Namespace, work: Path, logs: Path) -> Abstrac
     if options.nfs:
         provide = partial(nfs_driver.provide, options.nfs)
         return start(work, logs, options.masters, provide, storage=nfs_driver.STORAGE)
+    if options.drivers == "mirrored":
+        return start(work, logs, options.masters, images.provide_beyond, storage=images.BEYOND_STORAGE)
     if options.drivers:
         return drivers.cluster(start, options, work, logs)
     if options.labels == beyond.LABELS:

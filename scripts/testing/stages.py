@@ -100,6 +100,7 @@ def all_stages() -> list[Stage]:
         vm_stage("vm", "./scripts/vm"),
         vm_stage("vm-install", "./scripts/vm install"),
         vm_stage("vm-mesh", "./scripts/vm mesh"),
+        vm_stage("vm-mirror", "./scripts/vm mirror-faults"),
         vm_stage("vm-arm64", "./scripts/vm --arch arm64"),
     ]
 

@@ -3,11 +3,13 @@
 The scenario `install` takes two such machines from a wheel, by `orchestra install`, to `orchestra uninstall`.
 The scenario `mesh` runs a node with the kernel's WireGuard behind NAT, against nodes that use wireguard-go.
 The scenario `mesh-throughput` runs the benchmark `mesh_throughput_ratio` inside such a machine.
+The scenario `mirror-faults` kills machines while PostgreSQL and SQLite commit rows on mirrored volumes.
 With --arch arm64 it runs an agent on Debian's kernel with 16K pages instead, against a master on this machine.
 """
 
 import argparse
 import os
+import random
 import signal
 import subprocess
 import sys
@@ -26,6 +28,7 @@ from scripts.virtual import arm_image, arm_steps, install_steps, mesh_steps, nod
 from scripts.virtual.arm_node import ArmNode
 from scripts.virtual.image import image
 from scripts.virtual.machine import HOST, Machine, has_kvm
+from scripts.virtual.mirror_faults import scenario as mirror_faults
 from scripts.virtual.steps import STEPS
 
 T = TypeVar("T")
@@ -49,38 +52,38 @@ def walk(machine: T, steps: Sequence[Callable[[T], str]], how: str) -> bool:
     return True
 
 
-def _fleet(folder: Path, hold: bool) -> bool:
+def _fleet(folder: Path, options: argparse.Namespace) -> bool:
     with closing(Machine(image(), folder)) as machine:
         is_right = walk(machine, STEPS, "KVM" if has_kvm() else "emulated")
-        if hold and not is_right:
+        if options.hold and not is_right:
             print(f"Look around with: ssh -F {machine.ssh_config} {HOST}", flush=True)
             signal.pause()
     return is_right
 
 
-def _install(folder: Path, hold: bool) -> bool:
+def _install(folder: Path, options: argparse.Namespace) -> bool:
     downloads = image(), supplies.supplies(), supplies.build_wheel(folder)
     with own_network(), closing(install_steps.Site(*downloads, folder)) as site:
         is_right = walk(site, install_steps.STEPS, "KVM" if has_kvm() else "emulated")
-        if hold and not is_right:
+        if options.hold and not is_right:
             command = f"nsenter --net=/proc/{os.getpid()}/ns/net ssh -F {site.first.ssh_config} {HOST}"
             print(f"Look around with: {command}", flush=True)
             signal.pause()
     return is_right
 
 
-def _mesh(folder: Path, hold: bool) -> bool:
+def _mesh(folder: Path, options: argparse.Namespace) -> bool:
     expect(os.geteuid() == 0, "only root can make the network of the sites")
     with mesh_steps.sites(node_image.system_image(), folder) as sites:
         is_right = walk(sites, mesh_steps.STEPS, "KVM" if has_kvm() else "emulated")
-        if hold and not is_right:
+        if options.hold and not is_right:
             command = f"nsenter --net=/proc/{os.getpid()}/ns/net ssh -F {sites.machine.ssh_config} {HOST}"
             print(f"The other nodes' logs are in {folder}. Look around with: {command}", flush=True)
             signal.pause()
     return is_right
 
 
-def _mesh_throughput(folder: Path, _hold: bool) -> bool:
+def _mesh_throughput(folder: Path, _options: argparse.Namespace) -> bool:
     system = node_image.system_image()
     code = node_image.make_code_disk(system, folder, ("scripts", "tests"))
     drive = ["-drive", f"file={code},format=raw,if=virtio,readonly=on"]
@@ -92,14 +95,22 @@ def _mesh_throughput(folder: Path, _hold: bool) -> bool:
     return True
 
 
-def _arm_node(folder: Path, hold: bool) -> bool:
+def _mirror_faults(folder: Path, options: argparse.Namespace) -> bool:
+    seed = random.randrange(1_000_000) if options.seed is None else options.seed
+    chosen = [mirror_faults.FAULTS[name] for name in options.fault]
+    flags = [f"--node-ping-timeout={options.node_ping_timeout}"] if options.node_ping_timeout else []
+    mirror_faults.run(folder, chosen or mirror_faults.plan(options.kills, seed), seed, flags)
+    return True
+
+
+def _arm_node(folder: Path, options: argparse.Namespace) -> bool:
     expect(os.geteuid() == 0, "only root can give the master and qemu a network of their own")
     built = arm_image.image()
     (folder / "software/packages").mkdir(parents=True)
     arm_image.unpack_orchestra(folder / "software/packages")
     with own_network(), closing(ArmNode(built, folder)) as node:
         is_right = walk(node, arm_steps.STEPS, "emulated")
-        if hold and not is_right:
+        if options.hold and not is_right:
             command = f"nsenter --net=/proc/{os.getpid()}/ns/net orchestra get pods"
             print(f"The agent's log is {folder}/console. Look around with: {command}", flush=True)
             signal.pause()
@@ -113,6 +124,7 @@ _SCENARIOS = {
     ("install", "amd64"): (_install, "vm-install"),
     ("mesh", "amd64"): (_mesh, "vm-mesh"),
     ("mesh-throughput", "amd64"): (_mesh_throughput, "vm"),
+    ("mirror-faults", "amd64"): (_mirror_faults, "vm-mirror"),
 }
 
 
@@ -123,17 +135,29 @@ def main() -> int:
     parser.add_argument("scenario", nargs="?", choices=scenarios, default="fleet")
     parser.add_argument("--arch", choices=("amd64", "arm64"), default="amd64", help="the machine's processor")
     parser.add_argument("--hold", action="store_true", help="after a failure, keep the machine until Ctrl-C")
+    group = parser.add_argument_group("options of mirror-faults")
+    group.add_argument("--kills", type=int, default=50, help="kill at least so many machines (default: 50)")
+    group.add_argument("--seed", type=int, help="repeat the faults of an earlier run")
+    group.add_argument(
+        "--fault",
+        action="append",
+        default=[],
+        choices=mirror_faults.FAULTS,
+        metavar="NAME",
+        help="run only this fault; may be repeated (%(choices)s)",
+    )
+    group.add_argument("--node-ping-timeout", metavar="DURATION", help="the masters' flag of this name")
     options = parser.parse_args()
     if (options.scenario, options.arch) not in _SCENARIOS:
         parser.error(f"the scenario {options.scenario} does not run on {options.arch}")
-    if options.hold and options.scenario == "mesh-throughput":
-        parser.error("the scenario mesh-throughput does not support --hold")
+    if options.hold and options.scenario in ("mesh-throughput", "mirror-faults"):
+        parser.error(f"the scenario {options.scenario} does not support --hold")
     scenario, programs = _SCENARIOS[options.scenario, options.arch]
     if code := subprocess.call([ROOT / "scripts/install", programs]):
         return code
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with tempfile.TemporaryDirectory(prefix="orchestra-vm-") as folder:
-        return 0 if scenario(Path(folder), options.hold) else 1
+        return 0 if scenario(Path(folder), options) else 1
 
 
 if __name__ == "__main__":

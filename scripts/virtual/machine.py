@@ -25,10 +25,21 @@ def has_kvm() -> bool:
 class Machine:
     """A copy of the image in a folder. All methods raise Failed or SubprocessError.
 
-    `devices` are further arguments for qemu.
+    `devices` are further arguments for qemu. A power cut always loses the guest's page cache. With
+    `loses_unflushed_writes`, it also loses the writes that the guest has sent to its disk but not flushed.
     """
 
-    def __init__(self, image: Path, folder: Path, devices: Sequence[str] = (), memory: str = "2G") -> None:
+    def __init__(
+        self,
+        image: Path,
+        folder: Path,
+        devices: Sequence[str] = (),
+        memory: str = "2G",
+        *,
+        loses_unflushed_writes: bool = False,
+    ) -> None:
+        self._loses_unflushed_writes = loses_unflushed_writes
+        self._disk_server: subprocess.Popen[bytes] | None = None
         self._memory = memory
         self._devices = devices
         self.folder = folder
@@ -65,13 +76,32 @@ class Machine:
         words = [
             "qemu-system-x86_64", *processor, "-m", self._memory, "-nodefaults", "-display", "none",
             "-kernel", str(self._image / "kernel"), "-initrd", str(self._image / "initrd"), "-append", kernel,
-            "-drive", "file=disk,format=raw,if=virtio,cache=unsafe",
+            "-drive", f"{self._start_disk()},format=raw,if=virtio",
             "-chardev", "file,id=console,path=console,append=on", "-serial", "chardev:console",
             "-netdev", f"user,id=net,restrict=on,{forwards}", "-device", "virtio-net-pci,netdev=net,romfile=",
             *self._devices,
         ]  # fmt: skip
         # In a process group of its own, qemu outlives a Ctrl-C, so that the caller can still fetch logs.
         self._qemu = subprocess.Popen(words, cwd=self.folder, stdin=subprocess.DEVNULL, process_group=0)
+
+    def _start_disk(self) -> str:
+        """Returns qemu's options for the system's disk."""
+        if not self._loses_unflushed_writes:
+            return "file=disk,cache=unsafe"
+        for name in ("disk.socket", "disk.pid"):
+            (self.folder / name).unlink(missing_ok=True)
+        # The filter `cache` is the disk's volatile write cache: it writes to the file only at a flush. The
+        # filter `fua` saves this machine from syncing that file.
+        words = [
+            "nbdkit", "--foreground", "--unix=disk.socket", "--pidfile=disk.pid", "--filter=cache", "--filter=fua",
+            "file", "disk", "cache=writeback", "fuamode=discard",
+        ]  # fmt: skip
+        server = subprocess.Popen(words, cwd=self.folder, stdin=subprocess.DEVNULL, process_group=0)
+        self._disk_server = server
+        while not (self.folder / "disk.pid").exists():
+            expect(server.poll() is None, "nbdkit has ended")
+            time.sleep(0.02)
+        return "file=nbd+unix:///?socket=disk.socket,cache=writeback"
 
     def shut_down(self) -> None:
         """Returns when the guest has switched itself off."""
@@ -82,9 +112,10 @@ class Machine:
 
     def close(self) -> None:
         """Pulls the plug."""
-        if self._qemu is not None:
-            self._qemu.kill()
-            self._qemu.wait()
+        for process in (self._qemu, self._disk_server):
+            if process is not None:
+                process.kill()
+                process.wait()
 
     def run(self, script: str, stdin: str = "", *, check: bool = True) -> str:
         """What a script prints when root runs it."""

@@ -46,7 +46,7 @@ def until(problem: str, probe: Callable[[], T | None], seconds: float = _WAIT_SE
         try:
             if found := probe():
                 return found
-        except (subprocess.CalledProcessError, OrchestraError, LookupError) as error:
+        except (subprocess.CalledProcessError, OrchestraError, LookupError, OSError) as error:
             # A command fails while its object is missing, or while the masters elect a leader.
             last_error = f" ({error!r})"
         expect(time.monotonic() < deadline, f"{problem} after {seconds:.0f} s{last_error}")
@@ -93,6 +93,10 @@ class MirrorCluster:
                 self.machines[name].close()
             else:
                 self.control.cut_power(name)
+                if name == self.control.first_master:
+                    # Commands go to the next master.
+                    following = (self.masters.index(name) + 1) % len(self.masters)
+                    self.control.first_master = self.masters[following]
 
     def power_on(self, *names: str) -> None:
         """Starts virtual machines or masters again. It does not wait until a machine has booted."""
@@ -147,6 +151,7 @@ def mirror_cluster(
     spare_nodes: Sequence[str] = (),
     masters: Sequence[str] = ("m1",),
     master_flags: Sequence[str] = (),
+    loses_unflushed_writes: bool = False,
 ) -> Iterator[MirrorCluster]:
     """Runs a cluster with ready nodes. If the block raises, the logs are saved and their folder is printed.
 
@@ -156,6 +161,7 @@ def mirror_cluster(
         spare_nodes: Further machines, which stay switched off until `MirrorCluster.add_nodes`.
         masters: The names of the masters.
         master_flags: Their flags.
+        loses_unflushed_writes: Whether a power cut also empties the write cache of a machine's disk.
     """
     expect(os.geteuid() == 0, "only root can make the cluster's network")
     system = node_image.system_image()
@@ -165,7 +171,9 @@ def mirror_cluster(
         stack.enter_context(control.network.entered(router_of("home")))
         cluster = MirrorCluster(control, masters, master_flags)
         for number, node in enumerate((*nodes, *spare_nodes), 1):
-            machine = node_machine.new_machine(folder / node, number, system, code)
+            machine = node_machine.new_machine(
+                folder / node, number, system, code, loses_unflushed_writes=loses_unflushed_writes
+            )
             cluster.machines[node] = stack.enter_context(closing(machine))
         try:
             cluster.power_on(*masters)

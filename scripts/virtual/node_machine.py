@@ -28,10 +28,13 @@ WantedBy=multi-user.target
 """
 
 
-def new_machine(folder: Path, number: int, system: Path, code: Path) -> Machine:
+def new_machine(
+    folder: Path, number: int, system: Path, code: Path, *, loses_unflushed_writes: bool = False
+) -> Machine:
     """Returns a machine that is switched off. Its node and its tap device get the name of the new `folder`.
 
     `number` makes its hardware address unique. `system` and `code` are the results of `node_image.py`.
+    `Machine` explains `loses_unflushed_writes`.
     """
     run("ip", "tuntap", "add", "dev", folder.name, "mode", "tap")
     run("ip", "link", "set", "dev", folder.name, "up", "master", "lan")
@@ -41,7 +44,7 @@ def new_machine(folder: Path, number: int, system: Path, code: Path) -> Machine:
         "-device", f"virtio-net-pci,netdev=lan,romfile=,mac=52:54:00:77:00:{number:02x}",
     ]  # fmt: skip
     folder.mkdir()
-    return Machine(system, folder, devices, memory=_MEMORY)
+    return Machine(system, folder, devices, memory=_MEMORY, loses_unflushed_writes=loses_unflushed_writes)
 
 
 def start_agent(

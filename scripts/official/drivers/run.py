@@ -1,6 +1,6 @@
-"""Runs the specs of `./scripts/conformance --csi` or `--dra`, and keeps their results. `__main__.py` calls it.
+"""Runs the specs of `./scripts/conformance --csi`, `--dra` or `--mirrored`, and keeps their results.
 
-The folder of logs gets `results.jsonl` with a line for each spec that has ended, `failed/` with the log of each
+`__main__.py` calls it. The folder of logs gets `results.jsonl` with a line for each spec that has ended, `failed/` with the log of each
 failed spec, and `report.txt`.
 """
 
@@ -21,7 +21,9 @@ from scripts.official.images import SUITE
 from scripts.programs import TOOLS
 
 # For each option: the folder with the build of `e2e.test` that has its specs.
-_SUITES = {"csi": SUITE, "dra": TOOLS / "dra-suite"}
+_SUITES = {"csi": SUITE, "dra": TOOLS / "dra-suite", "mirrored": SUITE}
+# The flags without which the suite does not define an option's specs.
+_SUITE_FLAGS = {"mirrored": [f"--storage.testdriver={Path(__file__).with_name('mirrored.yaml')}"]}
 
 
 @contextmanager
@@ -55,15 +57,16 @@ def _install_snapshot_controller(kubeconfig: Path) -> None:
         raise NotStarted(f"kubectl could not install the snapshot controller: {done.stderr.strip()}")
 
 
-def _listed_specs(folder: Path) -> list[ListedSpec]:
-    """Returns all specs of the suite in a folder. A dry run takes seconds, so its list is kept there."""
+def _listed_specs(option: str) -> list[ListedSpec]:
+    """Returns all specs of an option's suite. A dry run takes seconds, so its list is kept in the suite's folder."""
+    folder = _SUITES[option]
     stamp = folder.with_suffix(".stamp").read_text()
-    cache = folder / f"specs-{stamp[:12]}.json"
+    cache = folder / f"specs-{option}-{stamp[:12]}.json"
     if not cache.exists():
         with tempfile.TemporaryDirectory(dir=folder) as work:
             report = Path(work, "report.json")
             command = [folder / "e2e.test", "--ginkgo.dry-run", f"--ginkgo.json-report={report}"]
-            subprocess.run(command, capture_output=True, check=True)
+            subprocess.run([*command, *_SUITE_FLAGS.get(option, ())], capture_output=True, check=True)
             (suite,) = json.loads(report.read_bytes())
             names = [
                 " ".join([*(spec["ContainerHierarchyTexts"] or ()), spec["LeafNodeText"]])
@@ -117,7 +120,7 @@ def run_specs(options: argparse.Namespace, logs: Path) -> int:
     """Runs the selected specs and prints the report. Returns 0 if each of them has passed or skipped itself."""
     logs.mkdir(exist_ok=True)
     suite = _SUITES[options.drivers]
-    groups = selection.in_groups(_listed_specs(suite), options.drivers)
+    groups = selection.in_groups(_listed_specs(options.drivers), options.drivers)
     specs = [spec for group in groups.values() for spec in group]
     selected = [spec for spec in specs if not selection.why_left_out(spec, options.focus, options.skip)]
     results = _Results(logs, specs, resume=options.resume)
@@ -128,6 +131,7 @@ def run_specs(options: argparse.Namespace, logs: Path) -> int:
         "--ginkgo.silence-skips",
         "--ginkgo.timeout=24h",
         *(f"--ginkgo.focus={re.escape(text)}" for text in texts),
+        *_SUITE_FLAGS.get(options.drivers, ()),
         f"--num-nodes={options.vm or NODES}",
     ]
     queue = SpecQueue(logs / "queue", command, options.spec_minutes * 60, results.record)

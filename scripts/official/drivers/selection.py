@@ -1,4 +1,4 @@
-"""Decides which specs of `--csi` and `--dra` run, and writes the report that accounts for every spec.
+"""Decides which specs of `--csi`, `--dra` and `--mirrored` run, and writes the report that accounts for every spec.
 
 The functions are pure. `run.py` calls them with the suite's list of specs and with the results.
 """
@@ -44,6 +44,7 @@ class Result(NamedTuple):
 GROUPS = {
     "csi": {"CSI Volumes": "[sig-storage] CSI Volumes ", "CSI Mock": "[sig-storage] CSI Mock "},
     "dra": {"DRA": "[DRA]"},
+    "mirrored": {"External Storage": "External Storage [Driver: orchestra.dev/local]"},
 }
 # Why specs cannot run here, by a text in their names. The first match counts.
 _LEFT_OUT = {
@@ -65,7 +66,7 @@ _NOT_IN_FOCUS = "left out by --focus or --skip"
 
 
 def in_groups(specs: Iterable[ListedSpec], option: str) -> dict[str, list[ListedSpec]]:
-    """Returns the specs of each group of the option "csi" or "dra"."""
+    """Returns the specs of each group of the option "csi", "dra" or "mirrored"."""
     ordered = sorted(specs, key=lambda spec: spec.name)
     return {group: [spec for spec in ordered if text in spec.name] for group, text in GROUPS[option].items()}
 
