@@ -81,8 +81,11 @@ class Machine:
             "-netdev", f"user,id=net,restrict=on,{forwards}", "-device", "virtio-net-pci,netdev=net,romfile=",
             *self._devices,
         ]  # fmt: skip
-        # In a process group of its own, qemu outlives a Ctrl-C, so that the caller can still fetch logs.
-        self._qemu = subprocess.Popen(words, cwd=self.folder, stdin=subprocess.DEVNULL, process_group=0)
+        # In a session of its own, qemu outlives a Ctrl-C, so that the caller can still fetch logs. Linux also
+        # shares the processors among sessions, so each machine gets its own share.
+        self._qemu = subprocess.Popen(
+            words, cwd=self.folder, stdin=subprocess.DEVNULL, start_new_session=True
+        )
 
     def _start_disk(self) -> str:
         """Returns qemu's options for the system's disk."""
