@@ -22,6 +22,7 @@ from scripts.virtual import node_image
 from scripts.virtual.machine import has_kvm
 from scripts.virtual.mirror_cluster import MirrorCluster, mirror_cluster, until
 from scripts.virtual.mirror_faults.observations import read_volumes
+from scripts.virtual.node_machine import DATA_DIR
 
 # The node of all pods, and the node with the second copies.
 _PRIMARY = "a"
@@ -66,7 +67,9 @@ def _in_cluster(measure: Callable[[MirrorCluster], list[Figure]]) -> list[Figure
     with (
         tempfile.TemporaryDirectory(prefix="orchestra-vm-") as folder,
         # A busy emulated node answers pings late, and a failover would spoil the measurement.
-        mirror_cluster(Path(folder), (_PRIMARY, _PEER), master_flags=["--node-ping-timeout=2m"]) as cluster,
+        mirror_cluster(
+            Path(folder), (_PRIMARY, _PEER), master_flags=["--node-ping-timeout=2m"], resuming=True
+        ) as cluster,
     ):
         figures = measure(cluster)
     for figure in figures:
@@ -114,8 +117,8 @@ def _configure_by_hand(cluster: MirrorCluster) -> None:
     resource = _RESOURCE_BY_HAND.format(a=cluster.address(_PRIMARY), b=cluster.address(_PEER))
     for machine in cluster.machines.values():
         machine.run(
-            f"cat >/root/hand.conf && fallocate -l {_VOLUME_MIB}M /var/lib/hand && "
-            "losetup --direct-io=on /dev/loop100 /var/lib/hand && "
+            f"cat >/root/hand.conf && fallocate -l {_VOLUME_MIB}M {DATA_DIR}/hand && "
+            f"losetup --direct-io=on /dev/loop100 {DATA_DIR}/hand && "
             f"{_DRBDADM} create-md --force hand && {_DRBDADM} up hand",
             f"global {{ usage-count no; }}\n{resource}",
         )

@@ -25,21 +25,10 @@ def has_kvm() -> bool:
 class Machine:
     """A copy of the image in a folder. All methods raise Failed or SubprocessError.
 
-    `devices` are further arguments for qemu. A power cut always loses the guest's page cache. With
-    `loses_unflushed_writes`, it also loses the writes that the guest has sent to its disk but not flushed.
+    `devices` are further arguments for qemu.
     """
 
-    def __init__(
-        self,
-        image: Path,
-        folder: Path,
-        devices: Sequence[str] = (),
-        memory: str = "2G",
-        *,
-        loses_unflushed_writes: bool = False,
-    ) -> None:
-        self._loses_unflushed_writes = loses_unflushed_writes
-        self._disk_server: subprocess.Popen[bytes] | None = None
+    def __init__(self, image: Path, folder: Path, devices: Sequence[str] = (), memory: str = "2G") -> None:
         self._memory = memory
         self._devices = devices
         self.folder = folder
@@ -49,13 +38,21 @@ class Machine:
         with socket.create_server(("127.0.0.1", 0)) as ssh, socket.create_server(("127.0.0.1", 0)) as web:
             self._ssh_port = ssh.getsockname()[1]
             self.web_port = web.getsockname()[1]
-        subprocess.run(["cp", "--sparse=always", image / "disk", folder], check=True)
-        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", folder / "key"], check=True)
+        self._make_files()
         self.ssh_config.write_text(
             f"Host {HOST}\nHostName 127.0.0.1\nPort {self._ssh_port}\nUser root\nIdentitiesOnly yes\n"
             f'IdentityFile "{folder}/key"\nUserKnownHostsFile "{folder}/known_hosts"\n'
             "StrictHostKeyChecking accept-new\nConnectTimeout 30\nServerAliveInterval 30\nLogLevel ERROR\n"
         )
+
+    def _make_files(self) -> None:
+        """Creates the machine's disk and root's SSH key in its folder."""
+        subprocess.run(["cp", "--sparse=always", self._image / "disk", self.folder], check=True)
+        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.folder / "key"], check=True)
+
+    def _system_disk(self) -> str:
+        """Returns qemu's options for the disk. It keeps each write that the guest has sent, flushed or not."""
+        return "file=disk,cache=unsafe"
 
     def power_on(self) -> None:
         """Returns when root can log in."""
@@ -76,7 +73,7 @@ class Machine:
         words = [
             "qemu-system-x86_64", *processor, "-m", self._memory, "-nodefaults", "-display", "none",
             "-kernel", str(self._image / "kernel"), "-initrd", str(self._image / "initrd"), "-append", kernel,
-            "-drive", f"{self._start_disk()},format=raw,if=virtio",
+            "-drive", f"{self._system_disk()},format=raw,if=virtio",
             "-chardev", "file,id=console,path=console,append=on", "-serial", "chardev:console",
             "-netdev", f"user,id=net,restrict=on,{forwards}", "-device", "virtio-net-pci,netdev=net,romfile=",
             *self._devices,
@@ -87,25 +84,6 @@ class Machine:
             words, cwd=self.folder, stdin=subprocess.DEVNULL, start_new_session=True
         )
 
-    def _start_disk(self) -> str:
-        """Returns qemu's options for the system's disk."""
-        if not self._loses_unflushed_writes:
-            return "file=disk,cache=unsafe"
-        for name in ("disk.socket", "disk.pid"):
-            (self.folder / name).unlink(missing_ok=True)
-        # The filter `cache` is the disk's volatile write cache: it writes to the file only at a flush. The
-        # filter `fua` saves this machine from syncing that file.
-        words = [
-            "nbdkit", "--foreground", "--unix=disk.socket", "--pidfile=disk.pid", "--filter=cache", "--filter=fua",
-            "file", "disk", "cache=writeback", "fuamode=discard",
-        ]  # fmt: skip
-        server = subprocess.Popen(words, cwd=self.folder, stdin=subprocess.DEVNULL, process_group=0)
-        self._disk_server = server
-        while not (self.folder / "disk.pid").exists():
-            expect(server.poll() is None, "nbdkit has ended")
-            time.sleep(0.02)
-        return "file=nbd+unix:///?socket=disk.socket,cache=writeback"
-
     def shut_down(self) -> None:
         """Returns when the guest has switched itself off."""
         assert self._qemu is not None
@@ -115,10 +93,9 @@ class Machine:
 
     def close(self) -> None:
         """Pulls the plug."""
-        for process in (self._qemu, self._disk_server):
-            if process is not None:
-                process.kill()
-                process.wait()
+        if self._qemu is not None:
+            self._qemu.kill()
+            self._qemu.wait()
 
     def run(self, script: str, stdin: str = "", *, check: bool = True) -> str:
         """What a script prints when root runs it."""

@@ -23,6 +23,7 @@ from scripts.site_network.network import router_of
 from scripts.tour import expect
 from scripts.virtual import node_image, node_machine
 from scripts.virtual.machine import Machine
+from scripts.virtual.resuming_node import ResumingNode
 from tests.integration.sites_cluster import SitesCluster, is_ready
 
 T = TypeVar("T")
@@ -31,11 +32,6 @@ _LAN = "192.168.1"
 _FIRST_NODE_HOST = 21
 _WAIT_SECONDS = 600
 _POLL_SECONDS = 0.5
-# qemu writes the console to a file of this machine, so these logs survive a power cut and a full disk.
-_LOG_TO_CONSOLE = {
-    "/etc/sysctl.d/console.conf": "kernel.printk = 7\n",
-    "/etc/systemd/journald.conf": "[Journal]\nStorage=volatile\nForwardToConsole=yes\n",
-}
 
 
 def until(problem: str, probe: Callable[[], T | None], seconds: float = _WAIT_SECONDS) -> T:
@@ -74,8 +70,11 @@ class MirrorCluster:
 
         def add(node: str) -> None:
             machine = self.machines[node]
-            node_machine.start_agent(machine, self.address(node), f"{_LAN}.1", all_settings, _LOG_TO_CONSOLE)
-            machine.run("dmesg -n 7; systemctl restart systemd-journald; sync")
+            if isinstance(machine, ResumingNode):
+                machine.start_agent(self.address(node), f"{_LAN}.1", all_settings)
+            else:
+                node_machine.start_agent(machine, self.address(node), f"{_LAN}.1", all_settings, {})
+                machine.run(f"{node_machine.LOG_TO_CONSOLE}; sync")
 
         with ThreadPoolExecutor(len(nodes)) as threads:
             list(threads.map(add, nodes))
@@ -83,8 +82,13 @@ class MirrorCluster:
 
     def wait_until_ready(self, *nodes: str) -> None:
         """Waits until these nodes are ready."""
-        for node in nodes:
-            until(f"node {node} is not ready", lambda node=node: is_ready(self.control.read("node", node)))
+
+        def ready_nodes() -> set[str]:
+            return {
+                each["metadata"]["name"] for each in self.control.read("nodes")["items"] if is_ready(each)
+            }
+
+        until(f"the nodes {', '.join(nodes)} are not ready", lambda: ready_nodes() >= set(nodes))
 
     def cut_power(self, *names: str) -> None:
         """Kills virtual machines or masters with SIGKILL."""
@@ -151,7 +155,7 @@ def mirror_cluster(
     spare_nodes: Sequence[str] = (),
     masters: Sequence[str] = ("m1",),
     master_flags: Sequence[str] = (),
-    loses_unflushed_writes: bool = False,
+    resuming: bool = False,
 ) -> Iterator[MirrorCluster]:
     """Runs a cluster with ready nodes. If the block raises, the logs are saved and their folder is printed.
 
@@ -161,7 +165,7 @@ def mirror_cluster(
         spare_nodes: Further machines, which stay switched off until `MirrorCluster.add_nodes`.
         masters: The names of the masters.
         master_flags: Their flags.
-        loses_unflushed_writes: Whether a power cut also empties the write cache of a machine's disk.
+        resuming: Whether the machines are those of `resuming_node.py`, which keep only the agent's data.
     """
     expect(os.geteuid() == 0, "only root can make the cluster's network")
     system = node_image.system_image()
@@ -171,9 +175,10 @@ def mirror_cluster(
         stack.enter_context(control.network.entered(router_of("home")))
         cluster = MirrorCluster(control, masters, master_flags)
         for number, node in enumerate((*nodes, *spare_nodes), 1):
-            machine = node_machine.new_machine(
-                folder / node, number, system, code, loses_unflushed_writes=loses_unflushed_writes
-            )
+            if resuming:
+                machine: Machine = ResumingNode(folder / node, number, code)
+            else:
+                machine = node_machine.new_machine(folder / node, number, system, code)
             cluster.machines[node] = stack.enter_context(closing(machine))
         try:
             cluster.power_on(*masters)

@@ -20,6 +20,7 @@ from scripts.virtual.supplies import DEBIAN_13
 
 # Where the guest mounts the disk with the code.
 CODE = "/opt/orchestra/code"
+CODE_DISK_BYTES = 256 << 20
 _LIBRARIES = "/opt/orchestra/libraries"
 _PACKAGES = (
     f"{image.PACKAGES},apparmor,drbd-utils,e2fsprogs,fio,iperf3,kmod,nfs-common,nfs-kernel-server,postgresql,"
@@ -79,5 +80,5 @@ def make_code_disk(system: Path, folder: Path, extra_packages: Sequence[str] = (
     root = str(system / "root")
     script = f'mount --bind "$1" "$2{CODE}" && chroot "$2" python3 -m compileall -q {CODE}'
     image.run("unshare", "--mount", "sh", "-c", script, "sh", str(code), root)
-    image.make_disk(code, folder / "code.disk", "256M")
+    image.make_disk(code, folder / "code.disk", f"{CODE_DISK_BYTES >> 10}k")
     return folder / "code.disk"

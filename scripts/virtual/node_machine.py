@@ -13,6 +13,12 @@ from scripts.virtual import node_image
 from scripts.virtual.image import run
 from scripts.virtual.machine import WAIT_SECONDS, Machine
 
+DATA_DIR = "/var/lib/orchestra-agent"
+# A script that sends the kernel's log and the journal to the console. qemu writes that to a file of this
+# machine, so the logs survive a power cut and a full disk.
+LOG_TO_CONSOLE = """echo 'kernel.printk = 7' >/etc/sysctl.d/console.conf; dmesg -n 7
+printf '[Journal]\\nStorage=volatile\\nForwardToConsole=yes\\n' >/etc/systemd/journald.conf
+systemctl restart systemd-journald"""
 _MEMORY = "4G"
 # This unit connects the second network device to the bridge, and mounts the code, at each boot.
 _NODE_UNIT = f"""[Unit]
@@ -28,23 +34,56 @@ WantedBy=multi-user.target
 """
 
 
-def new_machine(
-    folder: Path, number: int, system: Path, code: Path, *, loses_unflushed_writes: bool = False
-) -> Machine:
+def new_machine(folder: Path, number: int, system: Path, code: Path) -> Machine:
     """Returns a machine that is switched off. Its node and its tap device get the name of the new `folder`.
 
     `number` makes its hardware address unique. `system` and `code` are the results of `node_image.py`.
-    `Machine` explains `loses_unflushed_writes`.
     """
-    run("ip", "tuntap", "add", "dev", folder.name, "mode", "tap")
-    run("ip", "link", "set", "dev", folder.name, "up", "master", "lan")
-    devices = [
-        "-drive", f"file={code},format=raw,if=virtio,readonly=on",
-        "-netdev", f"tap,id=lan,ifname={folder.name},script=no,downscript=no",
-        "-device", f"virtio-net-pci,netdev=lan,romfile=,mac=52:54:00:77:00:{number:02x}",
-    ]  # fmt: skip
+    add_tap(folder.name)
     folder.mkdir()
-    return Machine(system, folder, devices, memory=_MEMORY, loses_unflushed_writes=loses_unflushed_writes)
+    return Machine(system, folder, devices(folder.name, number, code), memory=_MEMORY)
+
+
+def add_tap(name: str) -> None:
+    """Creates a tap device on the bridge."""
+    run("ip", "tuntap", "add", "dev", name, "mode", "tap")
+    run("ip", "link", "set", "dev", name, "up", "master", "lan")
+
+
+def mac_address(number: int) -> str:
+    """Returns the hardware address of the machine with this number."""
+    return f"52:54:00:77:00:{number:02x}"
+
+
+def devices(tap: str, number: int, code: Path) -> list[str]:
+    """Returns qemu's arguments for the disk with the code, and for the network device on the bridge."""
+    return [
+        "-drive", f"file={code},format=raw,if=virtio,readonly=on",
+        "-netdev", f"tap,id=lan,ifname={tap},script=no,downscript=no",
+        "-device", f"virtio-net-pci,netdev=lan,romfile=,mac={mac_address(number)}",
+    ]  # fmt: skip
+
+
+def write_command(path: str, text: str) -> str:
+    """Returns a shell command that writes a file."""
+    return f"printf %s {shlex.quote(text)} >{path}"
+
+
+def configuration_script(name: str, settings: Mapping[str, str], files: Mapping[str, str]) -> list[str]:
+    """Returns the commands that name a machine, and write its agent's settings and further files."""
+    all_files = {
+        "/etc/hostname": name,
+        "/etc/hosts": f"127.0.0.1 localhost\n127.0.1.1 {name}\n",
+        "/etc/resolv.conf": "nameserver 127.0.0.1\n",
+        "/etc/orchestra/agent.yaml": json.dumps({"name": name, "data-dir": DATA_DIR, **settings}),
+        **files,
+    }
+    return [
+        "mkdir -p /etc/orchestra",
+        *(write_command(path, text) for path, text in all_files.items()),
+        "chmod 600 /etc/orchestra/agent.yaml",
+        f"hostname {name}",
+    ]
 
 
 def start_agent(
@@ -59,21 +98,9 @@ def start_agent(
         settings: The agent's settings, apart from its name and its data directory.
         files: The texts of further files, by their paths.
     """
-    name = machine.folder.name
-    all_settings = {"name": name, "data-dir": "/var/lib/orchestra-agent", **settings}
-    all_files = {
-        "/etc/hostname": name,
-        "/etc/hosts": f"127.0.0.1 localhost\n127.0.1.1 {name}\n",
-        "/etc/resolv.conf": "nameserver 127.0.0.1\n",
-        "/etc/systemd/system/node.service": _NODE_UNIT.format(address=address, gateway=gateway),
-        "/etc/orchestra/agent.yaml": json.dumps(all_settings),
-        **files,
-    }
-    script = ["mkdir -p /etc/orchestra"]
-    script += [f"printf %s {shlex.quote(text)} >{path}" for path, text in all_files.items()]
-    script += [
-        "chmod 600 /etc/orchestra/agent.yaml",
-        f"hostname {name}",
+    unit = {"/etc/systemd/system/node.service": _NODE_UNIT.format(address=address, gateway=gateway)}
+    script = [
+        *configuration_script(machine.folder.name, settings, {**unit, **files}),
         "systemctl enable -q --no-reload node",
         "systemctl start node",
         "orchestra service install agent",

@@ -12,6 +12,7 @@ from scripts.virtual.mirror_cluster import until
 from scripts.virtual.mirror_faults.client import PAYLOAD_BYTES
 from scripts.virtual.mirror_faults.observations import Console, read_volumes
 from scripts.virtual.mirror_faults.trial import Trial
+from scripts.virtual.node_machine import DATA_DIR
 
 SPARE_NODE = "c"
 # A partition outlasts all timeouts of a failover, and the lease of a pod.
@@ -206,13 +207,13 @@ def fill_volumes(trial: Trial) -> str:
 def fill_node_disk(trial: Trial) -> str:
     """Full disk on the primary's node"""
     node, _ = trial.roles()
-    free_kib = trial.cluster.machines[node].run(_fill_command("/var"))
+    free_kib = trial.cluster.machines[node].run(_fill_command(DATA_DIR))
     expect(re.fullmatch(r"\d{1,3}", free_kib), f"the disk still has {free_kib} KiB")
     began = time.monotonic()
     time.sleep(_PARTITION_SECONDS)
     trial.wait_for_commits(time.monotonic())
     pause = max(client.longest_pause_since(began) for client in trial.clients)
-    trial.cluster.machines[node].run("rm /var/filler")
+    trial.cluster.machines[node].run(f"rm {DATA_DIR}/filler")
     trial.settle()
     return f"the longest pause between commits was {pause:.0f} s"
 

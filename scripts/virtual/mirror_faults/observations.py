@@ -9,8 +9,8 @@ from orchestra.objects.volumes import mirrors
 from orchestra.pb import storage
 from scripts.virtual.machine import Machine
 from scripts.virtual.mirror_cluster import MirrorCluster
+from scripts.virtual.node_machine import DATA_DIR
 
-_DATA_DIR = "/var/lib/orchestra-agent"
 _IN_SYNC = re.compile(
     r"^ *(\d+): cs:Connected ro:\S+ ds:UpToDate/UpToDate C r.*\n *ns:\d+ nr:(\d+) dw:(\d+) dr:(\d+) .* oos:0$",
     re.MULTILINE,
@@ -62,7 +62,7 @@ def read_volumes(cluster: MirrorCluster) -> dict[str, Volume]:
                 primary=volumes.node_of(volume),
                 mirror=mirrors.read_mirror(volume),
                 problem=mirrors.why_not_redundant(volume),
-                home=f"{_DATA_DIR}/{volumes.home_of(volume)}",
+                home=f"{DATA_DIR}/{volumes.home_of(volume)}",
             )
     return found
 

@@ -74,12 +74,11 @@ def run(folder: Path, planned: Sequence[Fault], seed: int, master_flags: Sequenc
                 spare_nodes=[faults.SPARE_NODE],
                 masters=("m1", "m2", "m3"),
                 master_flags=master_flags,
-                loses_unflushed_writes=True,
+                resuming=True,
             )
         )
         for node in ("a", "b"):
             cluster.machines[node].copy_in(archive, databases.ARCHIVE_FOLDER)
-            cluster.machines[node].run("sync")
         cluster.control.apply(*databases.manifests(system))
         addresses = {node: cluster.address(node) for node in cluster.machines}
         trial = Trial(cluster, [Client(database, addresses) for database in databases.DATABASES], seed)
