@@ -30,8 +30,18 @@ from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.printers.ages import time_since_ns
 from orchestra.objects.printers.storage import storage_size_text
-from orchestra.objects.volumes import snapshots
-from orchestra.objects.volumes.copies import MOVE, REMOVE, RESTORE, SNAPSHOT, Copies, Copy, Task, read_copies
+from orchestra.objects.volumes import mirrors, snapshots
+from orchestra.objects.volumes.copies import (
+    CONVERT,
+    MOVE,
+    REMOVE,
+    RESTORE,
+    SNAPSHOT,
+    Copies,
+    Copy,
+    Task,
+    read_copies,
+)
 from orchestra.objects.volumes.copies import title as describe_task
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER
 from orchestra.pb import storage
@@ -55,9 +65,14 @@ def _parse_arguments(session: Session, *wanted: str) -> list[str]:
     if not required_count <= len(words) <= len(wanted) or "" in words:
         raise UsageError(f"expected {' '.join(wanted)}")
     words += [""] * (len(wanted) - len(words))
-    for prefix in ("pvc/", "persistentvolumeclaim/", "persistentvolumeclaims/"):
-        words[0] = words[0].removeprefix(prefix)
+    words[0] = _without_kind(words[0])
     return words
+
+
+def _without_kind(claim: str) -> str:
+    for prefix in ("pvc/", "persistentvolumeclaim/", "persistentvolumeclaims/"):
+        claim = claim.removeprefix(prefix)
+    return claim
 
 
 async def _run_task(session: Session, name: str, verb: str, node: str = "", snapshot: str = "") -> int:
@@ -79,6 +94,14 @@ async def _move(session: Session) -> int:
     (claim,) = _parse_arguments(session, "CLAIM")
     if not session.options.to:
         raise UsageError("--to NODE is required")
+    volume = await ClaimedVolume(session, session.namespace, claim).fetch()
+    if mirrors.uses_mirror(volume):
+        peer = mirrors.read_mirror(volume).peer
+        if peer and session.options.to not in (volumes.node_of(volume), peer):
+            session.warn(
+                f"Warning: node {session.options.to} replaces node {peer} for the second copy. Until it is "
+                "synchronized, the volume has only one up-to-date copy, and cannot fail over."
+            )
     return await _run_task(session, claim, MOVE, session.options.to)
 
 
@@ -91,6 +114,12 @@ async def _snapshot(session: Session) -> int:
 async def _restore(session: Session) -> int:
     claim, name = _parse_arguments(session, "CLAIM", "SNAPSHOT")
     return await _run_task(session, claim, RESTORE, session.options.to, name)
+
+
+async def _convert(session: Session) -> int:
+    for claim in _parse_arguments(session, *["CLAIM"] * max(len(session.arguments), 1)):
+        await _run_task(session, _without_kind(claim), CONVERT)
+    return 0
 
 
 async def _remove_snapshot(session: Session) -> int:
@@ -199,11 +228,22 @@ COMMANDS = (
         commands=(
             Command(
                 "volume cancel",
-                "Cancel a move, snapshot or restore that is in progress. The data stays as it was.",
+                "Cancel a move, snapshot, restore or conversion. The data stays as it was.",
                 "CLAIM",
                 _WAIT_FLAGS,
                 "orchestra volume cancel data-db-0",
                 _cancel,
+            ),
+            Command(
+                "volume convert",
+                "Make a claim's volume a mirrored one, which loses no write when its node fails. Its pods "
+                "keep running during most of the copy, and are then deleted once. The data must fit into the "
+                "claim's size. The claim keeps its name and its storageClassName, and the former folder "
+                "becomes a snapshot.",
+                "CLAIM...",
+                (_FORCE, *_WAIT_FLAGS),
+                "orchestra volume convert data-db-0",
+                _convert,
             ),
             Command(
                 "volume ls",
@@ -226,13 +266,14 @@ COMMANDS = (
             Command(
                 "volume restore",
                 "Replace a claim's data with a snapshot, and restart its pods. The data that it replaces "
-                "becomes a snapshot.",
+                "becomes a snapshot. With `replica` as the snapshot, the volume continues from its copy on "
+                "another node, and the writes that this copy lacks are lost.",
                 "CLAIM SNAPSHOT [--to=NODE]",
                 (
                     Flag(
                         "force",
                         "Also delete pods without a controller, and accept a snapshot whose checksum no "
-                        "longer matches.",
+                        "longer matches, or a mirrored volume's copy that was being resynchronized.",
                         type="bool",
                     ),
                     Flag(

@@ -37,6 +37,8 @@ REPLICA: Final = "replica"
 # After the cluster is restored from a backup, a node may have data of a volume that the restored objects
 # place on another node. That data is not deleted, but kept as a snapshot whose name has this prefix.
 SET_ASIDE: Final = "set-aside-"
+# The prefix of the snapshot that a conversion makes of the volume's plain folder.
+BEFORE_CONVERSION: Final = "before-conversion-"
 SNAPSHOTS_MAX: Final = 64
 # The controller recognizes by this text in a node agent's error that the node lacks the disk space for a
 # copy.
@@ -48,12 +50,13 @@ COPY_FOLDER: Final = "copy"
 RESTORED_FOLDER: Final = "restored"
 SNAPSHOTS_FOLDER: Final = "snapshots"
 
-# The values of Task.verb. REMOVE deletes a snapshot.
+# The values of Task.verb. REMOVE deletes a snapshot. CONVERT makes the volume a mirrored one.
 MOVE = "move"
 SNAPSHOT = "snapshot"
 RESTORE = "restore"
 REMOVE = "removal"
 FAILOVER = "failover"
+CONVERT = "conversion"
 
 # The values of Task.stage, in order. A task skips the stages that it does not need.
 # The task has been requested, but has not begun.
@@ -84,7 +87,7 @@ class Copy:
 
 @dataclass(slots=True)
 class Task:
-    """The move, snapshot, restore, removal or failover that is under way on a volume."""
+    """The move, snapshot, restore, removal, failover or conversion that is under way on a volume."""
 
     id: str
     verb: str
@@ -106,6 +109,8 @@ class Task:
     # Volumes of the same pod move together, and enter each stage together. This is set to `stage` when this
     # volume's copy for that stage is done, and it waits for the others. Otherwise it is "".
     ready: str = ""
+    # For a mirrored volume, which can fail over during a task: the volume's node when the task began.
+    origin: str = ""
 
 
 @dataclass(slots=True)
@@ -210,9 +215,10 @@ def write_copies(volume: storage.PersistentVolume, copies: Copies) -> None:
     annotations = volume.metadata.annotations
     was_held = _hold_reason(read_copies(volume).task)
     fields = {name: value for name, value in asdict(copies).items() if value}
-    if copies.task and not copies.task.ready:
-        # Version 0.4.0 has no field `ready`, and rejects a record with an unknown field.
-        del fields["task"]["ready"]
+    # Older versions lack these fields, and reject a record with an unknown field.
+    for name in ("ready", "origin"):
+        if copies.task and not fields["task"][name]:
+            del fields["task"][name]
     annotations[COPIES] = json.dumps(fields)
     # `node_of` returns the node with the volume's home folder.
     values = {volumes.COPY_NODES: ",".join(sorted(copies.nodes() - {volumes.node_of(volume)}))}
@@ -230,6 +236,8 @@ def _hold_reason(task: Task | None) -> str:
     """Returns the reason for which the task puts the volume on hold, or "" if it does not."""
     if task is None or task.stage not in (STOPPING, INSTALLING):
         return ""
+    if task.verb == CONVERT:
+        return "it is being converted to a mirrored volume"
     return f"it is being restored from {task.name}" if task.verb == RESTORE else f"it moves to {task.node}"
 
 
@@ -237,6 +245,8 @@ def title(task: Task) -> str:
     """Names a task for messages, as in `move to n2`."""
     if task.verb in (MOVE, FAILOVER):
         return f"{task.verb} to {task.node}"
+    if task.verb == CONVERT:
+        return "conversion to a mirrored volume"
     return f"snapshot {task.name}" if task.verb == SNAPSHOT else f"{task.verb} of {task.name}"
 
 

@@ -210,7 +210,7 @@ class VolumeCopiesReconciler:
             for pod in step.pods:
                 # `unless_gone` returns None if the pod has already been deleted or replaced.
                 if await unless_gone(self._writes.delete(key, pod)):
-                    message = f"Deleted to move or restore volume {key}"
+                    message = f"Deleted to move, restore or convert volume {key}"
                     self._recorder.record(pod, "Normal", "VolumeHeld", message)
         if isinstance(step, Write):
             await self._write(observed, step)
@@ -283,11 +283,13 @@ class VolumeCopiesReconciler:
         name = observed.volume.metadata.name
         # The volume's record before the write. `write.copies` is the new record.
         before = observed.copies()
-        if write.copies == before:
+        if write.copies == before and not write.changes_mirror:
             return
 
         def change(live: storage.PersistentVolume) -> None:
-            if _step_precondition(live) != _step_precondition(observed.volume):
+            mirrors = {each.metadata.annotations.get(volumes.MIRROR) for each in (live, observed.volume)}
+            is_mirror_outdated = write.changes_mirror and len(mirrors) > 1
+            if _step_precondition(live) != _step_precondition(observed.volume) or is_mirror_outdated:
                 raise Conflict(f'the copies of persistentvolume "{name}" have changed since they were read')
             write.apply(live)
 

@@ -14,10 +14,13 @@ example, a pod that mounts two volumes ties both to one node, together with all 
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import field
-from functools import cache, partial
-from typing import Final
+from functools import cache, lru_cache, partial
+from typing import TYPE_CHECKING, Final
+
+from google.protobuf.message import DecodeError
 
 from orchestra.base.errors import BadRequest
+from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import ControllerContext
@@ -34,6 +37,11 @@ from orchestra.objects.volumes.copies import MOVE, read_copies
 from orchestra.pb import core, storage
 from orchestra.store.informer import BY_NODE
 from orchestra.store.volume_caches import VolumeCaches
+
+if TYPE_CHECKING:
+    from orchestra.pb.mirrors_v1_pb2 import MirrorReport, MirrorReports
+
+log = get_logger("controllers.copies")
 
 # The most volumes that are copied to their replicas at the same time.
 CONCURRENT_REPLICATIONS_MAX: Final = 4
@@ -72,6 +80,17 @@ def _task_ids(volume: storage.PersistentVolume) -> list[str]:
     except BadRequest:
         return []
     return sorted({each.id for each in (copies.task, copies.ended) if each})
+
+
+@lru_cache(maxsize=64)
+def _decode_mirror_reports(encoded: bytes) -> "MirrorReports":
+    from orchestra.pb.mirrors_v1_pb2 import MirrorReports
+
+    try:
+        return MirrorReports.FromString(encoded)
+    except DecodeError as error:
+        log.warning("a node's report about its mirrored volumes is damaged", why=error)
+        return MirrorReports()
 
 
 class VolumeObserver:
@@ -124,6 +143,10 @@ class VolumeObserver:
         state = self._context.liveness.state(node)
         return state is not None and state.is_leaving
 
+    def _mirror_report(self, uid: str, node: str) -> "MirrorReport | None":
+        received = self._context.liveness.mirror_reports.get(node)
+        return None if received is None else _decode_mirror_reports(received.encoded).volumes.get(uid)
+
     def observe(self, volume: storage.PersistentVolume | None) -> VolumeObserved | None:
         """Returns the input for a volume, or None if the controller has nothing to do with it.
 
@@ -166,6 +189,7 @@ class VolumeObserver:
             # True if the whole control plane was shut down gracefully, and the volume's node has not
             # connected since the restart. The node was then probably switched off on purpose, too.
             is_absent_after_planned_stop=liveness.after_planned_stop and liveness.state(node) is None,
+            mirror_report=partial(self._mirror_report, volume.metadata.uid),
             find_group=cache(partial(self._group, volume)),
             why_unplaced=lambda pods, node: self._why_unplaced(
                 pods, node, self.caches.pods.by_index(BY_NODE, node.metadata.name)

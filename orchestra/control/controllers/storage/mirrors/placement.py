@@ -46,11 +46,36 @@ def _mirror_of(member: VolumeObserved) -> Mirror | None:
 
 def _leading_volume(observed: VolumeObserved) -> tuple[str, Mirror] | None:
     """Returns the primary and the record of the volume that this one follows, or None if this one leads."""
+    # A volume that is being converted has no copy yet that would be worth following.
+    is_converting = _mirror_of(observed) is None
     for member in observed.group.others:
         mirror = _mirror_of(member)
-        if mirror is not None and member.volume.metadata.name < observed.volume.metadata.name:
+        is_earlier = member.volume.metadata.name < observed.volume.metadata.name
+        if mirror is not None and (is_earlier or is_converting):
             return member.node, mirror
     return None
+
+
+def _is_group_relocating(observed: VolumeObserved) -> bool:
+    """Whether a task may be about to change the node of another volume of the group.
+
+    The volumes of a move arrive one by one, and the first must not follow the others back.
+    """
+    try:
+        tasks = [member.copies().task for member in observed.group.others]
+    except BadRequest:
+        # That volume's own reconciliation reports the damage.
+        return False
+    return any(task is not None and task.verb in (record.MOVE, record.RESTORE) for task in tasks)
+
+
+def _node_of_plain_volumes(observed: VolumeObserved) -> str:
+    """Returns the node of the group's volumes that are not mirrored, or "" if there is no single one.
+
+    Such volumes cannot follow this one. They are elsewhere if only a part of a move has succeeded.
+    """
+    nodes = {member.node for member in observed.group.others if _mirror_of(member) is None}
+    return nodes.pop() if len(nodes) == 1 else ""
 
 
 def _move_target(observed: VolumeObserved) -> str:
@@ -98,6 +123,8 @@ def wanted_peer(observed: VolumeObserved, mirror: Mirror) -> str:
     target = _move_target(observed)
     if target:
         return target if target != observed.node else mirror.peer
+    if _is_group_relocating(observed):
+        return ""
     leading = _leading_volume(observed)
     if leading is not None:
         primary, other = leading
@@ -120,6 +147,10 @@ def wants_handover(observed: VolumeObserved, mirror: Mirror) -> bool:
     is_held = volumes.HOLD in observed.volume.metadata.annotations
     if is_held or mirror.is_converting or not pods or any(pod.spec.nodeName == observed.node for pod in pods):
         return False
+    if _is_group_relocating(observed):
+        return False
+    if node := _node_of_plain_volumes(observed):
+        return node == mirror.peer
     leading = _leading_volume(observed)
     if leading is not None:
         return leading[0] == mirror.peer
@@ -148,7 +179,7 @@ def why_no_failover(observed: VolumeObserved, mirror: Mirror) -> str:
     task = observed.copies().task
     if mirror.is_converting:
         return "it is still being converted"
-    if task is not None and task.stage == record.INSTALLING and task.verb != record.MOVE:
+    if task is not None and task.stage == record.INSTALLING and task.verb == record.RESTORE:
         return f"the {record.title(task)} is replacing its data"
     if why := _why_group_stays(observed, mirror):
         return why

@@ -4,10 +4,7 @@ It is separate from the controller of volume copies, whose workers may all be bu
 primary that has lost its peer blocks its pods' writes until this controller has answered.
 """
 
-from functools import lru_cache
 from typing import Final
-
-from google.protobuf.message import DecodeError
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import Conflict
@@ -25,7 +22,6 @@ from orchestra.objects.volumes.copies import COPIES, seconds_of
 from orchestra.objects.volumes.mirrors import Mirror, read_mirror, write_mirror
 from orchestra.objects.volumes.versions import advance
 from orchestra.pb import core, storage
-from orchestra.pb.mirrors_v1_pb2 import MirrorReport, MirrorReports
 from orchestra.store.informer import latest
 
 log = get_logger("controllers.mirrors")
@@ -37,15 +33,6 @@ _BY_MIRROR_NODE: Final = "mirror-node"
 _BUSY_RECHECK_NS: Final = NS_PER_SECOND
 _IDLE_RECHECK_NS: Final = 30 * NS_PER_SECOND
 _PROBLEM_CHARS_MAX: Final = 1000
-
-
-@lru_cache(maxsize=64)
-def _decode_reports(encoded: bytes) -> MirrorReports:
-    try:
-        return MirrorReports.FromString(encoded)
-    except DecodeError as error:
-        log.warning("a node's report about its mirrored volumes is damaged", why=error)
-        return MirrorReports()
 
 
 def _mirror_nodes(volume: storage.PersistentVolume) -> list[str]:
@@ -117,23 +104,17 @@ class MirrorsReconciler:
             await self._store(observed, change)
             return DONE
         await self._remove_stranded_pods(observed, situation)
-        why = status.why_degraded(situation)
+        why = status.why_degraded(situation, volume.spec.claimRef)
         if why is not None:
             await self._store_status(volume, why[:_PROBLEM_CHARS_MAX])
         is_idle = why == "" and all(pod.spec.nodeName == observed.node for pod in observed.pods)
         return ReconcileResult(_IDLE_RECHECK_NS if is_idle else _BUSY_RECHECK_NS)
 
-    def _report(self, node: str, volume: storage.PersistentVolume) -> MirrorReport | None:
-        received = self._context.liveness.mirror_reports.get(node)
-        return (
-            None if received is None else _decode_reports(received.encoded).volumes.get(volume.metadata.uid)
-        )
-
     def _situation(self, observed: VolumeObserved, mirror: Mirror) -> Situation:
         volume = observed.volume
         names = [observed.node, *mirror.other_nodes()]
         nodes = {name: self._observer.nodes.get("", name) for name in names}
-        reports = {name: self._report(name, volume) for name in names}
+        reports = {name: observed.mirror_report(name) for name in names}
         lost_since_ns = {name: observed.lost_since_ns(name) for name in names}
         serial, seen_ns = self._serials_seen.get(volume.metadata.name, (0, 0))
         if serial != mirror.serial:

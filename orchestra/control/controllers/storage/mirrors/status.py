@@ -6,13 +6,14 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.storage.mirrors import arbiter
 from orchestra.control.controllers.storage.mirrors.arbiter import Situation
 from orchestra.objects.volumes.mirrors import CONNECTING, LINKING
+from orchestra.pb import core
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport
 
 # Two nodes that reach each other have connected by this time.
 _CONNECT_NS: Final = 20 * NS_PER_SECOND
 
 
-def why_degraded(situation: Situation) -> str | None:
+def why_degraded(situation: Situation, claim: core.ObjectReference) -> str | None:
     """Returns the explanation, "" if the volume is redundant, or None if that is unknown for a moment.
 
     It is unknown while a connected node has not reported on the current record yet.
@@ -26,7 +27,7 @@ def why_degraded(situation: Situation) -> str | None:
             "data: start the machine, or delete its Node if it is gone permanently"
         )
     if arbiter.needs_failover(situation):
-        return _why_unavailable(situation)
+        return _why_unavailable(situation, claim)
     if situation.primary in situation.lost_for_ns:
         return f"node {situation.primary} is not connected"
     if mirror.peer in situation.lost_for_ns:
@@ -53,9 +54,20 @@ def why_degraded(situation: Situation) -> str | None:
     return f"{CONNECTING} {mirror.peer}"
 
 
-def _why_unavailable(situation: Situation) -> str:
+def _why_unavailable(situation: Situation, claim: core.ObjectReference) -> str:
     """Returns why a volume whose primary is lost or has failed does not fail over."""
     problem = situation.report(situation.primary).problem
     cause = f"node {situation.primary}: {problem}" if problem else f"node {situation.primary} is lost"
-    why = arbiter.why_peer_cannot_take_over(situation) or situation.why_no_failover
+    why = arbiter.why_peer_cannot_take_over(situation)
+    if why and situation.mirror.is_formatted and not situation.mirror.is_converting:
+        peer = situation.mirror.peer
+        why += f". If node {situation.primary} cannot be repaired, "
+        if situation.report(peer).is_consistent:
+            why += (
+                "give up its last writes: "
+                f"orchestra volume restore -n {claim.namespace} {claim.name} replica --to {peer}"
+            )
+        else:
+            why += "restore a snapshot or a backup"
+    why = why or situation.why_no_failover
     return f"{cause}, and the volume cannot fail over: {why}" if why else cause

@@ -7,8 +7,10 @@ all its owners are gone. `workloads/stateful_set_claims.py` calls these pure fun
 Source: Kubernetes' pkg/controller/statefulset/stateful_set_utils.go.
 """
 
+import contextlib
 from collections.abc import Sequence
 
+from orchestra.base.errors import BadRequest
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.objects import volumes
 from orchestra.objects.volumes.matching import default_class
@@ -109,6 +111,13 @@ def ties_to_node(
     # Orchestra has a built-in provisioner (PROVISIONER). `is_provisioned` is whether it created the volume.
     if volume is not None and not volumes.is_provisioned(volume):
         return volume.spec.persistentVolumeSource.HasField("local")
+    if volume is not None and volumes.is_mirrored(volume):
+        from orchestra.objects.volumes.mirrors import read_mirror
+
+        # A converted volume has kept its class. The mirror's own controller reports a damaged record.
+        with contextlib.suppress(BadRequest):
+            if not read_mirror(volume).is_converting:
+                return True
     # `names_class` is whether the claim specifies a StorageClass at all, even as "".
     name = volumes.storage_class_name_of(claim) if volumes.names_class(claim) else default_class(classes)
     # The built-in provisioner keeps a volume on one node, unless the StorageClass asks for copies on other

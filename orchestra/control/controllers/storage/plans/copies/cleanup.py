@@ -34,7 +34,7 @@ from orchestra.control.controllers.storage.plans.copies.model import (
     Write,
 )
 from orchestra.objects.volumes import DATA_FOLDER
-from orchestra.objects.volumes.copies import COPY_FOLDER, REPLICA, SET_ASIDE, Cleanup
+from orchestra.objects.volumes.copies import BEFORE_CONVERSION, COPY_FOLDER, REPLICA, SET_ASIDE, Cleanup
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
 
@@ -117,4 +117,5 @@ def _finish_chore(observed: VolumeObserved, chore: Cleanup, result: CopyResult) 
         return Write(copies)
     copies.snapshots.append(chore.keep)
     message = f"Node {chore.node} keeps {chore.what} as snapshot {chore.keep.name}"
-    return Write(copies, [VolumeEvent("Warning", "DataKeptAside", message)])
+    is_planned = chore.keep.name.startswith(BEFORE_CONVERSION)
+    return Write(copies, [VolumeEvent("Normal" if is_planned else "Warning", "DataKeptAside", message)])

@@ -20,7 +20,7 @@ Times named *_ns are monotonic.
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import field
-from typing import Final, Literal, NamedTuple
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
@@ -43,6 +43,10 @@ from orchestra.objects.volumes.matching import is_reachable
 from orchestra.objects.volumes.versions import advance
 from orchestra.pb import core, storage
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
+
+if TYPE_CHECKING:
+    from orchestra.objects.volumes.mirrors import Mirror
+    from orchestra.pb.mirrors_v1_pb2 import MirrorReport
 
 _RETRY_SECONDS_MAX: Final = 180
 # How long agents may need to connect to a new leading master.
@@ -97,12 +101,29 @@ class Write:
     node: str = ""
     # Whether the volume's data has been replaced, or moved to another node.
     new_data: bool = False
+    # The new record of the volume's mirror, or whether to remove that record. Either makes the write fail if
+    # that record has changed too.
+    mirror: "Mirror | None" = None
+    drops_mirror: bool = False
+
+    @property
+    def changes_mirror(self) -> bool:
+        """Whether it writes or removes the record of the volume's mirror."""
+        return self.mirror is not None or self.drops_mirror
 
     def apply(self, volume: storage.PersistentVolume) -> None:
         """Writes the record and the new node into the volume, in place."""
         if self.node:
             volumes.set_node(volume, self.node)
         write_copies(volume, self.copies)
+        if self.changes_mirror:
+            from orchestra.objects.volumes import mirrors
+
+            # The controller of mirrored volumes describes the new record in a moment.
+            for name in (volumes.MIRROR, volumes.MIRROR_NODES, mirrors.DEGRADED):
+                volume.metadata.annotations.pop(name, None)
+            if self.mirror is not None:
+                mirrors.write_mirror(volume, self.mirror)
         # Increments the version counter in the volume's annotations. Nodes save a copy of this object. After
         # the cluster is restored from a backup, the counter shows whether a node's copy is newer.
         advance(volume, new_data=self.new_data)
@@ -193,6 +214,8 @@ class VolumeObserved:
     find_group: Callable[[], ColocationGroup] | None = None
     # Returns "" if the scheduler would fit all these pods on the node. Otherwise: 'pod "NAME" (REASON)'.
     why_unplaced: Callable[[Sequence[core.Pod], core.Node], str] = lambda pods, node: ""
+    # Returns a connected node's latest report about its copy of this mirrored volume, or None.
+    mirror_report: "Callable[[str], MirrorReport | None]" = lambda node: None
 
     @property
     def group(self) -> ColocationGroup:

@@ -18,12 +18,28 @@ Three rules keep the data safe:
 
 from orchestra.control.controllers.storage.plans.copies import cleanup, failovers, replicas, tasks
 from orchestra.control.controllers.storage.plans.copies.model import CopyStep, VolumeObserved, Wait
+from orchestra.objects import volumes
+from orchestra.objects.volumes.copies import CONVERT, MOVE, RESTORE
+
+
+def _plan_task(observed: VolumeObserved) -> CopyStep:
+    copies = observed.copies()
+    task = copies.task
+    if task is not None and task.verb == CONVERT:
+        from orchestra.control.controllers.storage.plans.copies import conversion
+
+        return conversion.plan(observed, copies, task)
+    if task is not None and task.verb in (MOVE, RESTORE) and volumes.is_mirrored(observed.volume):
+        from orchestra.control.controllers.storage.plans.copies import mirror_tasks
+
+        return mirror_tasks.plan(observed, copies, task)
+    return tasks.plan(observed, copies)
 
 
 def plan(observed: VolumeObserved) -> CopyStep:
     """Returns the one step to take now. The caller carries it out, and then plans again."""
     wake_times_ns = []
-    for plan_part in (failovers.plan, cleanup.plan, tasks.plan, replicas.plan_copy):
+    for plan_part in (failovers.plan, cleanup.plan, _plan_task, replicas.plan_copy):
         step = plan_part(observed)
         if not isinstance(step, Wait):
             return step

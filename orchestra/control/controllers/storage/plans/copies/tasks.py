@@ -4,7 +4,7 @@ Orchestra's built-in provisioner keeps each volume in a directory on one node, a
 The module `planner` calls these pure functions. The task is part of the volume's *record* (`Copies`), an
 annotation of the PersistentVolume. The module that defines the record is imported as `record`.
 
-A user's request has the stage `ASKED`. Once `_admit` has accepted it, it passes through up to three stages:
+A user's request has the stage `ASKED`. Once `admit` has accepted it, it passes through up to three stages:
 
 - `COPYING`, while the pods run. A move makes a first, inconsistent copy (a *draft*) on the task's node, and
   a restore copies the snapshot there. A snapshot task consists of this stage only.
@@ -13,13 +13,14 @@ A user's request has the stage `ASKED`. Once `_admit` has accepted it, it passes
   snapshot. A failover, which the module `failovers` starts, has only this stage and installs the replica.
 
 During the last two stages the volume is *on hold*, so that no pod starts with it. A *chore* (`Cleanup`) is
-clean-up that a node does later. A task that removes a snapshot has none of these stages: `_admit` drops the
+clean-up that a node does later. A task that removes a snapshot has none of these stages: `admit` drops the
 snapshot from the record, and adds a chore that deletes its files.
 
 The *replica* is a periodic copy of the volume on another node. Volumes that share a pod move together, which
 `move_groups` coordinates. A `Write` step stores the changed record, and a `Wait` step lasts until a given
 time or until something changes. A `RunJob` step sends commands to the nodes' agents (their kubelets); it
 creates no Kubernetes Job. A node is *lost* while its agent is not connected to the control plane.
+`mirror_tasks` and `conversion` plan the tasks that differ for mirrored volumes, with functions from here.
 
 Besides the task, the record has the `snapshots`, the `chores`, the outcome of the last task (`ended`), the
 existing `replica`, and the `replica_node` to which the next replica is copied.
@@ -55,7 +56,7 @@ from orchestra.control.controllers.storage.plans.copies.model import (
     Write,
 )
 from orchestra.objects import names
-from orchestra.objects.volumes import DATA_FOLDER, HOLD, PROVIDED
+from orchestra.objects.volumes import DATA_FOLDER, HOLD, PROVIDED, is_mirrored
 from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes.copies import COPY_FOLDER, REPLICA, Cleanup, Copies, Copy, Task, TaskOutcome
 from orchestra.pb import core
@@ -70,23 +71,37 @@ NODE_TIMEOUT_NS: Final = 600 * NS_PER_SECOND
 NODE_TIMEOUT_ON_HOLD_NS: Final = 60 * NS_PER_SECOND
 
 
-def plan(observed: VolumeObserved) -> CopyStep:
-    """Returns the next step of the volume's task."""
-    copies = observed.copies()
+def plan(observed: VolumeObserved, copies: Copies) -> CopyStep:
+    """Returns the next step of the volume's task. It may change `copies`, which is the volume's record."""
     task = copies.task
     if task is None:
         # If a volume that shares a pod with this one is being moved, this one gets a move too.
         joined = move_groups.task_to_join(observed)
         return Write(replace(copies, task=joined)) if joined else Wait()
     if task.stage == record.ASKED:
-        return _admit(observed, copies, task)
-    problem, give_up_ns = _problem(observed, copies, task)
+        return admit(observed, copies, task)
+    problem, give_up_ns = problem_of(observed, copies, task)
     # In the stage INSTALLING, the data on the task's node may have been replaced already. Giving up is then
     # safe only if the volume's old data is on a different node, and that node is connected.
     is_irreversible = task.stage == record.INSTALLING and (
         task.node == observed.node or not observed.is_connected(observed.node)
     )
-    # A stuck task can be cancelled even then. Otherwise it would block every other task, such as a restore.
+    step = supervise(observed, copies, problem, give_up_ns, is_irreversible=is_irreversible)
+    step = step or _advance(observed, copies, task)
+    may_give_up_later = give_up_ns is not None and give_up_ns > observed.now_ns
+    return Wait(give_up_ns) if step == Wait() and may_give_up_later else step
+
+
+def supervise(
+    observed: VolumeObserved, copies: Copies, problem: str, give_up_ns: int | None, *, is_irreversible: bool
+) -> Write | None:
+    """Gives up a task that is cancelled or stuck, or records a new problem. Returns None if it may go on.
+
+    `problem` and `give_up_ns` are as `problem_of` returns them.
+    """
+    task = copies.task
+    assert task is not None
+    # A stuck task can always be cancelled. Otherwise it would block every other task, such as a restore.
     is_stuck = give_up_ns is not None and give_up_ns <= observed.now_ns
     if task.cancelled and (is_stuck or not is_irreversible):
         return give_up(observed, "it was cancelled")
@@ -99,11 +114,10 @@ def plan(observed: VolumeObserved) -> CopyStep:
     if problem != task.problem:
         task.problem = problem
         return Write(copies)
-    step = _advance(observed, copies, task)
-    return Wait(give_up_ns) if step == Wait() and not is_stuck else step
+    return None
 
 
-def _job(task: Task) -> str:
+def job_of(task: Task) -> str:
     """Returns the name of the task's RunJob steps. `observed.failures` counts their failures under it."""
     return f"task/{task.id}"
 
@@ -127,7 +141,7 @@ def _blocking_chores(copies: Copies, task: Task) -> list[Cleanup]:
     return [chore for chore in copies.chores if chore.node == task.node and task.stage == record.COPYING]
 
 
-def _problem(observed: VolumeObserved, copies: Copies, task: Task) -> tuple[str, int | None]:
+def problem_of(observed: VolumeObserved, copies: Copies, task: Task) -> tuple[str, int | None]:
     """Returns what blocks the task ("" if nothing does), and the time at which to give the task up."""
     # The node that sends data, in each stage that has one.
     senders = {record.COPYING: _source(observed, copies, task).node}
@@ -141,7 +155,7 @@ def _problem(observed: VolumeObserved, copies: Copies, task: Task) -> tuple[str,
             timeout_ns = NODE_TIMEOUT_NS if task.stage == record.COPYING else NODE_TIMEOUT_ON_HOLD_NS
             return f'node "{node}" is not connected', lost_ns + timeout_ns
     # A failure of the chores on the task's node also counts as a problem of the task.
-    failures = observed.failures.get(_job(task)) or observed.failures.get(cleanup.job_of(task.node))
+    failures = observed.failures.get(job_of(task)) or observed.failures.get(cleanup.job_of(task.node))
     if failures is None:
         return "", None
     is_permanent = failures.agent_errors >= AGENT_ERRORS_MAX or failures.tries >= TRIES_MAX
@@ -150,21 +164,18 @@ def _problem(observed: VolumeObserved, copies: Copies, task: Task) -> tuple[str,
 
 def _why_rejected(observed: VolumeObserved, copies: Copies, task: Task) -> str:
     """Returns why a requested task is rejected, or "" if it may begin."""
-    annotations = observed.volume.metadata.annotations
     exists = copies.named(task.name) is not None
     if task.cancelled:
         return "it was cancelled"
-    if task.verb not in (record.MOVE, record.SNAPSHOT, record.RESTORE, record.REMOVE):
+    if task.verb not in (record.MOVE, record.SNAPSHOT, record.RESTORE, record.REMOVE, record.CONVERT):
         return "the masters know no such task"
     if task.verb in (record.RESTORE, record.REMOVE) and not exists:
         known = ", ".join(each.name for each in copies.all()) or "none"
         return f'there is no snapshot "{task.name}" (the volume has {known})'
     if task.verb == record.REMOVE:
         return ""
-    # The annotation HOLD has the reason why the volume is on hold. The annotation PROVIDED is set once the
-    # volume's node has created its directory.
-    if HOLD in annotations or PROVIDED not in annotations:
-        return f"the volume is on hold: {annotations.get(HOLD, 'its node has not made it yet')}"
+    if why := why_held(observed):
+        return why
     if task.verb != record.MOVE and len(copies.snapshots) >= record.SNAPSHOTS_MAX:
         return f"the volume has {len(copies.snapshots)} snapshots: remove some with orchestra volume rm"
     if task.verb == record.SNAPSHOT and (exists or task.name == REPLICA):
@@ -174,9 +185,19 @@ def _why_rejected(observed: VolumeObserved, copies: Copies, task: Task) -> str:
         return "a snapshot's name has at most 63 lower-case letters, digits and inner hyphens"
     return (
         _why_node_unsuitable(observed, task)
-        or _why_pods_block(observed, task)
+        or why_pods_block(observed, task)
         or move_groups.why_others_cannot_join(observed, task)
     )
+
+
+def why_held(observed: VolumeObserved) -> str:
+    """Returns a message if the volume is on hold or does not exist on its node yet, or ""."""
+    annotations = observed.volume.metadata.annotations
+    # The annotation HOLD has the reason why the volume is on hold. The annotation PROVIDED is set once the
+    # volume's node has created its directory.
+    if HOLD in annotations or PROVIDED not in annotations:
+        return f"the volume is on hold: {annotations.get(HOLD, 'its node has not made it yet')}"
+    return ""
 
 
 def _why_node_unsuitable(observed: VolumeObserved, task: Task) -> str:
@@ -189,7 +210,7 @@ def _why_node_unsuitable(observed: VolumeObserved, task: Task) -> str:
     return f'node "{task.node}" {why}' if why else ""
 
 
-def _why_pods_block(observed: VolumeObserved, task: Task) -> str:
+def why_pods_block(observed: VolumeObserved, task: Task) -> str:
     """Returns a message if the task would delete a pod that no controller replaces, or ""."""
     if task.force or task.verb == record.SNAPSHOT:
         return ""
@@ -200,7 +221,8 @@ def _why_pods_block(observed: VolumeObserved, task: Task) -> str:
     return ""
 
 
-def _admit(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
+def admit(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
+    """Accepts or rejects a task in the stage ASKED."""
     task.node = task.node or observed.node
     if task.verb == record.MOVE and task.node == observed.node:
         outcome = TaskOutcome(task.id, failed=False, message=f"is on node {task.node} already")
@@ -223,7 +245,7 @@ def _admit(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
     else:
         copies.snapshots.remove(removed)
     copies.chores.append(Cleanup(removed.node, f"snapshot {removed.name}", [removed.folder]))
-    return _succeed(copies, task, "SnapshotRemoved", f"no longer has snapshot {task.name}")
+    return succeed(copies, task, "SnapshotRemoved", f"no longer has snapshot {task.name}")
 
 
 def _advance(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
@@ -233,31 +255,22 @@ def _advance(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
     if task.stage == record.INSTALLING:
         # INSTALL renames any existing DATA_FOLDER to `target`, and then `source` to DATA_FOLDER.
         folder = _displaced_data_snapshot(observed, task).folder
+        verb = CopyCommand.INSTALL_MIRRORED if is_mirrored(observed.volume) else CopyCommand.INSTALL
         commands = observed.command(
-            task.node, CopyCommand.INSTALL, task=task.id, source=_incoming_folder(task), target=folder
+            task.node, verb, task=task.id, source=_incoming_folder(task), target=folder
         )
         # `run_or_wait` returns a Wait instead if a node is disconnected, or the job's back-off is not over.
         return observed.run_or_wait(
-            RunJob(_job(task), [commands], partial(_record_install, observed, copies, task))
+            RunJob(job_of(task), [commands], partial(_record_install, observed, copies, task))
         )
     if task.ready == task.stage:
         # `ready` names the stage whose copy is done (see `_record_copy`). Volumes that move together enter
         # each stage together, so wait while this one is ahead of the others.
-        return Wait() if move_groups.is_ahead(observed, task) else _next_stage(observed, copies, task)
-    if task.stage == record.STOPPING:
-        # Wait for the pods that used the volume when the hold began. Newer pods cannot start during the hold,
-        # and deleting them would only make their controller create more.
-        pods = [
-            pod
-            for pod in observed.pods
-            if (pod.metadata.uid in task.pods or pod.status.phase == "Running")
-            and not _is_left_behind(observed, task, pod)
-        ]
-        if pods:
-            running = [pod for pod in pods if not is_deleting(pod)]
-            return DeletePods(running) if running else Wait()
-        if task.verb == record.RESTORE:
-            return begin_install(copies, task)
+        return Wait() if move_groups.is_ahead(observed, task) else next_stage(observed, copies, task)
+    if step := stop_pods(observed, task):
+        return step
+    if (task.verb, task.stage) == (record.RESTORE, record.STOPPING):
+        return begin_install(copies, task)
     source = _source(observed, copies, task)
     target = _incoming_folder(task)
     if task.verb == record.SNAPSHOT:
@@ -267,7 +280,27 @@ def _advance(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
         # has to transfer only the changes, which shortens the time without pods.
         target = ""
     commands = observed.copy_commands(source.node, source.folder, task.node, target)
-    return observed.run_or_wait(RunJob(_job(task), [commands], partial(_record_copy, observed, copies, task)))
+    return observed.run_or_wait(
+        RunJob(job_of(task), [commands], partial(_record_copy, observed, copies, task))
+    )
+
+
+def stop_pods(observed: VolumeObserved, task: Task) -> DeletePods | Wait | None:
+    """In the stage STOPPING, returns the step that ends the volume's pods. Returns None if none is left."""
+    if task.stage != record.STOPPING:
+        return None
+    # Wait for the pods that used the volume when the hold began. Newer pods cannot start during the hold, and
+    # deleting them would only make their controller create more.
+    pods = [
+        pod
+        for pod in observed.pods
+        if (pod.metadata.uid in task.pods or pod.status.phase == "Running")
+        and not _is_left_behind(observed, task, pod)
+    ]
+    if not pods:
+        return None
+    running = [pod for pod in pods if not is_deleting(pod)]
+    return DeletePods(running) if running else Wait()
 
 
 def _is_left_behind(observed: VolumeObserved, task: Task, pod: core.Pod) -> bool:
@@ -288,11 +321,8 @@ def _record_copy(observed: VolumeObserved, copies: Copies, task: Task, result: C
     if task.verb == record.SNAPSHOT:
         snapshot = observed.new_snapshot(task.name, task.node, task.id)
         copies.snapshots.append(replace(snapshot, size=result.size, checksum=result.checksum))
-        return _succeed(copies, task, "SnapshotTaken", f"has snapshot {task.name} on node {task.node}")
-    if others := move_groups.others_to_move(observed, task):
-        # `each.claim` is a text that names the volume's PersistentVolumeClaim.
-        task.summary += f"; together with {', '.join(each.claim for each in others)}"
-        task.ready = task.stage
+        return succeed(copies, task, "SnapshotTaken", f"has snapshot {task.name} on node {task.node}")
+    if wait_for_group(observed, task):
         return Write(copies)
     source = _source(observed, copies, task)
     # A restore verifies the snapshot's checksum. The replica is exempt, because a periodic copy may have
@@ -301,10 +331,23 @@ def _record_copy(observed: VolumeObserved, copies: Copies, task: Task, result: C
         return give_up(
             observed, "the snapshot's files have changed since it was taken (use --force to take them)"
         )
-    return _next_stage(observed, copies, task)
+    return next_stage(observed, copies, task)
 
 
-def _next_stage(observed: VolumeObserved, copies: Copies, task: Task) -> Write:
+def wait_for_group(observed: VolumeObserved, task: Task) -> bool:
+    """If other volumes move together with this one, marks the task's stage as done and returns True."""
+    others = move_groups.others_to_move(observed, task)
+    if others:
+        # `each.claim` is a text that names the volume's PersistentVolumeClaim.
+        together = f"together with {', '.join(each.claim for each in others)}"
+        # Only the move of a mirrored volume has no checksum.
+        task.summary = f"{task.summary}; {together}" if task.summary.startswith("checksum") else together
+        task.ready = task.stage
+    return bool(others)
+
+
+def next_stage(observed: VolumeObserved, copies: Copies, task: Task) -> Write:
+    """Enters the stage STOPPING, or from there the stage INSTALLING."""
     task.ready = ""
     if task.stage == record.STOPPING:
         return begin_install(copies, task)
@@ -345,7 +388,7 @@ def _record_install(observed: VolumeObserved, copies: Copies, task: Task, result
     if task.verb == record.RESTORE and task.node == observed.node:
         # `new_data` makes the Write note in the PersistentVolume that its data has been replaced.
         return replace(
-            _succeed(copies, task, "VolumeRestored", f"is restored from {task.name}"), new_data=True
+            succeed(copies, task, "VolumeRestored", f"is restored from {task.name}"), new_data=True
         )
     chore = Cleanup(observed.node, f"the data from before the {record.title(task)}")
     if task.verb != record.MOVE:
@@ -359,12 +402,13 @@ def _record_install(observed: VolumeObserved, copies: Copies, task: Task, result
         chore.remove = [DATA_FOLDER]
     copies.chores.append(chore)
     copies.chores.append(Cleanup(task.node, "what was left of earlier copies", [COPY_FOLDER]))
-    done = _succeed(copies, task, "VolumeMoved", f"has moved from node {observed.node} to {task.node}")
+    done = succeed(copies, task, "VolumeMoved", f"has moved from node {observed.node} to {task.node}")
     # With `node`, the Write also assigns the PersistentVolume to the task's node.
     return replace(done, node=task.node, new_data=True)
 
 
-def _succeed(copies: Copies, task: Task, reason: str, message: str) -> Write:
+def succeed(copies: Copies, task: Task, reason: str, message: str) -> Write:
+    """Ends the task, and with it the hold. `message` continues the words "The volume"."""
     if task.summary:
         message += f" ({task.summary})"
     copies.task = None
@@ -379,7 +423,11 @@ def give_up(observed: VolumeObserved, why: str) -> Write:
     task = copies.task
     assert task is not None
     message = f"{record.title(task)} has failed: {why}"
-    if task.stage != record.ASKED:
+    # These tasks work on a mirrored volume's image, and leave no folders behind.
+    is_on_image = task.verb == record.CONVERT or (
+        is_mirrored(observed.volume) and (task.verb == record.MOVE or task.name == REPLICA)
+    )
+    if task.stage != record.ASKED and not is_on_image:
         chore = Cleanup(task.node, f"the unfinished copy of the {record.title(task)}")
         if task.verb == record.SNAPSHOT:
             chore.remove = [observed.new_snapshot(task.name, task.node, task.id).folder]
@@ -392,7 +440,7 @@ def give_up(observed: VolumeObserved, why: str) -> Write:
             chore.keep = _displaced_data_snapshot(observed, task)
         if chore not in copies.chores:
             copies.chores.append(chore)
-    if task.stage == record.INSTALLING and task.node != observed.node:
+    if task.stage == record.INSTALLING and task.node != observed.node and not is_on_image:
         # The data on the task's node may be the task's copy or older data, so it is kept as a snapshot.
         kept = observed.new_snapshot(f"unused-{task.id}", task.node, task.id)
         copies.chores.append(Cleanup(task.node, f"the data of the failed {record.title(task)}", keep=kept))
