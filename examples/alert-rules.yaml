@@ -146,6 +146,16 @@ groups:
         The earlier backups stay. `orchestra get events --field-selector involvedObject.name=backups` shows the
         reason.
 
+  - alert: OrchestraBackupIncomplete
+    expr: max(orchestra_backup_missing_items{job="masters"}) > 0
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: The last backup lacks a volume, an image or the cluster's keys.
+      description: >-
+        No old backup is deleted meanwhile. `orchestra snapshot status` with the backups' folder shows what is
+        missing, and why.
+
 - name: orchestra-nodes
   rules:
   - alert: OrchestraNodeNotReady

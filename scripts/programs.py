@@ -25,6 +25,8 @@ DEBIAN = {
     "dns": {"dig": "bind9-dnsutils", "dnsperf": "dnsperf", "unbound": "unbound", "musl-gcc": "musl-tools"},
     "edge": {"haproxy": "haproxy", "knotd": "knot"},
     "browser": {"chromium-headless-shell": "chromium-headless-shell"},
+    # By its path, because the newer restic of PINNED comes first on PATH. Backups are tested with both.
+    "backups": {"/usr/bin/restic": "restic"},
     "terminal": {"tmux": "tmux"},
     "systemd": {"systemd-analyze": "systemd"},
     "http": {"nginx": "nginx-light", "wrk": "wrk", "curl": "curl"},
@@ -140,6 +142,7 @@ PINNED = {
     "prometheus": "prometheus ==2.34.0",
     "oauth2-proxy": "oauth2-proxy ==7.15.1",
     "traefik": "traefik ==3.7.1",
+    "restic": "restic ==0.18.1",
 }
 NAMES = [
     *DEBIAN,

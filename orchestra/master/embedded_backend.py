@@ -28,7 +28,7 @@ from orchestra.master.membership.health import MemberHealth
 from orchestra.master.membership.hello import HelloResponder
 from orchestra.master.membership.own_member import OwnMember
 from orchestra.master.security import open_gate
-from orchestra.master.settings import MasterSettings
+from orchestra.master.settings import MasterSettings, host_of, is_wildcard
 from orchestra.pb import raft_v1_pb2, trust_v1_pb2
 from orchestra.security.access.calls import requires_right
 from orchestra.security.access.filters.gate import Gate
@@ -104,8 +104,21 @@ class EmbeddedBackend:
         from orchestra.master.backups.scheduled import ScheduledBackups
 
         return ScheduledBackups(
-            settings.backups, self._member, self.gate.keys, settings.data_dir, SystemClock()
+            settings.backups,
+            self._member,
+            self.gate.keys,
+            settings.data_dir,
+            SystemClock(),
+            self._local_api_address,
         )
+
+    def _local_api_address(self) -> str:
+        """Returns the address at which a process on this machine reaches this master's API."""
+        listen = self._settings.listen
+        host = "127.0.0.1" if is_wildcard(listen) else host_of(listen)
+        # With the port 0 the system has chosen a port, which the published address has.
+        address = self._member.api_address if listen.endswith(":0") else listen
+        return f"{host}:{address.rpartition(':')[2]}"
 
     @property
     def store(self) -> Store:

@@ -618,6 +618,13 @@ sections:
       by: the leader
       means: Present once the node has created the volume's folder. The value is the volume's size, such as `1Gi`.
       see: how-to/volumes.md
+    orchestra.dev/restoring:
+      where: any object in a namespace
+      by: "`snapshot restore-namespace`"
+      means: >-
+        The restore of the object is unfinished: a claim still awaits its `data`, or an object its `owners`. Run
+        the command again.
+      see: how-to/restoring.md#one-namespace
     orchestra.dev/quota:
       where: PersistentVolume
       by: the leader

@@ -42,7 +42,8 @@ _MASTER_TERMS: Final = """\
   work. The `orchestra_loop_turn_*` metrics measure how long iterations take. Their *processor time* is
   that of the loop's thread, unless they say "all threads", and "so far" means since the process started.
 - *Backups* are the scheduled backups of the cluster, which the flag `--backup-to` turns on. Their
-  `result` is `success` or `failure`.
+  `result` is `success` or `failure`. A `direction` is `from_nodes`, `to_nodes`, `to_destination` or
+  `from_destination`.
 - A *webhook* is an admission webhook. `configuration` names its webhook configuration, and `type` is
   `admit` (mutating) or `validating`. `outcome` is `allowed`, `denied`, `failed`, or `ignored` if the call
   failed but the request was let through. `rejected` is `true` for `denied` and `failed`, and otherwise

@@ -30,7 +30,7 @@ from orchestra.images.registry.service import RegistryService
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME
 from orchestra.objects.volumes.backups import backup_entry_for
-from orchestra.objects.volumes.copies import COPY_FOLDER, read_copies
+from orchestra.objects.volumes.copies import COPY_FOLDER, Copy, read_copies
 from orchestra.pb import backups_v1_pb2 as pb
 from orchestra.pb import storage
 from orchestra.pb.copies_v1_pb2 import CopyCommand
@@ -187,25 +187,65 @@ class BackupsService:
             return
         first = _decode_input(await anext(requests, b""))
         volume = await self._objects.get(PERSISTENT_VOLUME, "", first.volume)
-        # `read_copies` parses the annotation in which a volume lists its snapshots and their nodes.
-        snapshot = next((each for each in read_copies(volume).snapshots if each.name == first.snapshot), None)
-        # A snapshot gets its checksum when it has been filled.
-        if snapshot is None or snapshot.checksum:
-            raise BadRequest(f'persistentvolume "{first.volume}" has no empty snapshot "{first.snapshot}"')
-
-        async def inputs() -> AsyncIterator[bytes]:
-            async for message in requests:
-                yield _decode_input(message).data
-
+        snapshot = _empty_snapshot(volume, first.snapshot)
         command = _copy_command(volume, CopyCommand.IMPORT, target=snapshot.folder)
-        async with aclosing(stream_command(self._require_hub(), snapshot.node, command, inputs())) as outputs:
+        outputs = stream_command(self._require_hub(), snapshot.node, command, _data_of(requests))
+        async with aclosing(outputs):
             async for _ in outputs:
                 yield pb.PutVolumeResponse()
+
+    @with_encoded_requests
+    async def RunRestic(
+        self, requests: AsyncIterator[bytes], context: Context
+    ) -> AsyncGenerator[pb.ResticOutput | bytes, None]:
+        """Has a node run restic, to back up a volume or to fill one of its snapshots, and relays the data."""
+        if (hub := self._agents.hub) is None:
+            answers = self._forwarding.bidirectional(f"/{BACKUPS.full_name}/RunRestic", requests, context)
+            async with aclosing(answers):
+                async for answer in answers:
+                    yield answer
+            return
+        first = _decode_input(await anext(requests, b""))
+        volume = await self._objects.get(PERSISTENT_VOLUME, "", first.volume)
+        if first.snapshot:
+            snapshot = _empty_snapshot(volume, first.snapshot)
+            node = snapshot.node
+            command = _copy_command(volume, CopyCommand.RECOVER, target=snapshot.folder)
+        else:
+            node = volumes.node_of(volume)
+            # As with EXPORT, `target` only makes the agent pause the volume's pods for the copy.
+            command = _copy_command(
+                volume, CopyCommand.BACK_UP, source=volumes.DATA_FOLDER, target=COPY_FOLDER
+            )
+        if hub.session(node) is None:
+            why = f'the agent of node "{node}" is not connected'
+            raise Unavailable(why, not_done=hub.is_awaiting_new_leader(node))
+        async with aclosing(stream_command(hub, node, command, _data_of(requests))) as outputs:
+            async for output in outputs:
+                if isinstance(output, bytes):
+                    yield pb.ResticOutput(data=output)
+                else:
+                    yield pb.ResticOutput(size=output.size)
 
     def _require_hub(self) -> "AgentHub":
         if (hub := self._agents.hub) is None:
             raise Unavailable("this master does not lead")
         return hub
+
+
+def _empty_snapshot(volume: storage.PersistentVolume, name: str) -> Copy:
+    """Returns a snapshot that the volume lists, and that has no data yet. Raises: BadRequest."""
+    # `read_copies` parses the annotation in which a volume lists its snapshots and their nodes.
+    snapshot = next((each for each in read_copies(volume).snapshots if each.name == name), None)
+    # A snapshot gets its checksum when it has been filled.
+    if snapshot is None or snapshot.checksum:
+        raise BadRequest(f'persistentvolume "{volume.metadata.name}" has no empty snapshot "{name}"')
+    return snapshot
+
+
+async def _data_of(requests: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    async for message in requests:
+        yield _decode_input(message).data
 
 
 def _decode_input(message: bytes) -> pb.VolumeInput:

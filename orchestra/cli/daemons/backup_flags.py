@@ -29,6 +29,22 @@ S3_FLAGS = (
     ),
     Flag("s3-ca-file", "The certificate authorities of --s3-endpoint (PEM; default: the machine's)."),
 )
+# The flags with which the commands that restore choose a scheduled backup, and open its restic repositories.
+SERIES_FLAG = Flag(
+    "series", "If the folder has backups of several clusters: the ID in the names of one's files."
+)
+CHOICE_FLAGS = (
+    Flag(
+        "at",
+        "Use the folder's last backup before this time: 2026-03-01T02:30:00Z, a local time or date, or an "
+        "age such as 36h (default: the newest backup).",
+    ),
+    SERIES_FLAG,
+)
+PASSWORD_FLAG = Flag(
+    "password-file",
+    "A file with the password of the masters' --backup-password-file. It opens keys and volumes.",
+)
 FLAGS = (
     Flag("backup-to", "Where scheduled backups go: a folder, or s3://BUCKET/FOLDER (default: no backups)."),
     Flag("backup-schedule", 'When to back up: "30 2 * * *", @hourly or "@every 6h".', default="@daily"),
@@ -36,6 +52,11 @@ FLAGS = (
     Flag("backup-keep", "How many scheduled backups to keep; 0 keeps all.", type="int", default=7),
     Flag("backup-images", "Scheduled backups also hold the images in the masters' registry.", type="bool"),
     Flag("backup-volumes", "Scheduled backups also hold the data of all volumes.", type="bool"),
+    Flag(
+        "backup-password-file",
+        "A file with a password. With it, restic saves the cluster's keys and the volumes: encrypted, and "
+        "only what has changed.",
+    ),
     *S3_FLAGS,
 )
 
@@ -48,6 +69,9 @@ def backup_settings(options: Any) -> BackupSettings | None:
     if options.backup_keep < 0:
         raise UsageError("--backup-keep must not be negative; 0 keeps all")
     location = location_of(options.backup_to, options)
+    # The file is read for each backup. A missing file must not keep the master from starting, or from backing
+    # up its store.
+    password_file = str(Path(options.backup_password_file).absolute()) if options.backup_password_file else ""
     if isinstance(location, Path):
         _reject_flags(options, S3_FLAGS, "--backup-to s3://BUCKET/FOLDER")
         location = location.absolute()
@@ -55,12 +79,19 @@ def backup_settings(options: Any) -> BackupSettings | None:
         # encryption keys. The keys are in --key-file, which by default is in the data directory.
         if Path(options.key_file or options.data_dir).absolute().is_relative_to(location):
             raise UsageError(f"--backup-to: {location} holds the master's keys: name a folder without them")
+        if password_file and Path(password_file).resolve().is_relative_to(location.resolve()):
+            raise UsageError(f"--backup-password-file is in {location}, among the backups: keep it elsewhere")
     elif not location.credentials_file:
         # The credentials must then come from the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Fail
         # now if they are missing, because they cannot be added while the master runs.
         load_credentials(file="")
     return BackupSettings(
-        _schedule(options), location, options.backup_keep, options.backup_images, options.backup_volumes
+        _schedule(options),
+        location,
+        options.backup_keep,
+        options.backup_images,
+        options.backup_volumes,
+        password_file,
     )
 
 

@@ -13,6 +13,7 @@ from dataclasses import field, replace
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.records import dataclass
+from orchestra.base.restic.locating import find_restic
 from orchestra.base.system.portability import IS_LINUX, SYSTEM_NAME, linux_only_error
 from orchestra.base.system.wireguard import find_wireguard_go
 from orchestra.cli.command import Command
@@ -21,6 +22,7 @@ from orchestra.cli.printing.mesh import one_per_pair, paths_table
 from orchestra.cli.printing.structured import FORMATTERS
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.doctor_cluster import ClusterChecks
+from orchestra.hosts.doctor.backups import restic_findings
 from orchestra.hosts.doctor.clocks import clock_skew_findings
 from orchestra.hosts.doctor.firewalls import kubelet_port_findings
 from orchestra.hosts.doctor.host import host_findings
@@ -73,6 +75,9 @@ def _machine_findings(purpose: MachinePurpose, cluster: ClusterChecks) -> list[F
     if facts.is_in_mesh and purpose.has_pod_network:
         found += implementation_findings(facts, has_wireguard_go=bool(find_wireguard_go()))
         found += mesh_firewall_findings(facts)
+    found += restic_findings(
+        facts, purpose, has_restic=bool(find_restic()), is_used_on_nodes=cluster.lacks_restic
+    )
     # `cluster.clock` is the offset of a master's clock from this machine's, or None if that is unknown.
     if cluster.clock is not None:
         found += clock_skew_findings(

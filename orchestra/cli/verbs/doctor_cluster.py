@@ -15,6 +15,7 @@ from typing import Final, TypeVar
 
 from orchestra import __version__
 from orchestra.base.errors import ApiError, Forbidden, NotFound, NotSupported, OrchestraError, Unauthorized
+from orchestra.base.restic.locating import NO_RESTIC
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.errors import is_connection_failure
 from orchestra.cli.session import Session
@@ -23,6 +24,7 @@ from orchestra.cli.why.problems import problem_findings
 from orchestra.client import Client
 from orchestra.client.waiting.routes import why_unreached
 from orchestra.hosts.doctor import edge
+from orchestra.hosts.doctor.backups import backup_findings
 from orchestra.hosts.doctor.facts import ClockOffset
 from orchestra.hosts.doctor.versions import version_findings
 from orchestra.objects.findings import cluster, masters
@@ -73,6 +75,8 @@ class ClusterChecks:
         self.has_routes = False
         # Whether a program that scrapes the kubelet's port is installed, which the firewall must let in.
         self.has_scrapers = False
+        # Whether an Event says that a recent backup lacks something, because some machine has no restic.
+        self.lacks_restic = False
         self.findings: list[Finding] = []
         # The members of the WireGuard mesh between sites, with their paths.
         self.mesh_members: list[MemberData] = []
@@ -175,6 +179,7 @@ class ClusterChecks:
             await self._fetch_or_skip(
                 "routes and network policies", self._check_routes_and_policies(nodes.items if nodes else ())
             )
+        await self._fetch_or_skip("the backups", self._check_backups())
         for selector in _SCRAPER_SELECTORS:
             # A user who may not list Services only loses a check of the firewall.
             with contextlib.suppress(Forbidden):
@@ -190,6 +195,13 @@ class ClusterChecks:
             statuses, silent_masters = await fetch_statuses(self._session)
             self.findings += sign_in_findings(statuses)
             self.skipped += (f"the sign-in provider from {each}" for each in silent_masters)
+
+    async def _check_backups(self) -> None:
+        # Masters record the Events of scheduled backups for this placeholder object.
+        events = await self._session.client.list(EVENT, "default", fields="involvedObject.name=backups")
+        found = list(backup_findings(events.items))
+        self.findings += found
+        self.lacks_restic = any(NO_RESTIC in each.problem for each in found)
 
     async def _check_mesh(self) -> None:
         try:

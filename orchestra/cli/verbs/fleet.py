@@ -8,7 +8,7 @@ subcommands use the hosts of the current context, or of the one that `--context`
 """
 
 from orchestra.cli.command import Command
-from orchestra.cli.daemons.backup_flags import S3_FLAGS
+from orchestra.cli.daemons.backup_flags import CHOICE_FLAGS, PASSWORD_FLAG, S3_FLAGS
 from orchestra.cli.flags import Flag
 from orchestra.cli.verbs import fleet_commands
 
@@ -73,6 +73,8 @@ COMMANDS = (
                         "key-file",
                         "The keys that decrypt the backup's Secrets (default: the backup's path + .keys).",
                     ),
+                    PASSWORD_FLAG,
+                    *CHOICE_FLAGS,
                     # These say how to reach the S3 storage of an s3:// backup.
                     *S3_FLAGS,
                 ),

@@ -39,6 +39,7 @@ from orchestra.hosts.fleet.launch import Launch
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import ListedMaster, is_older, target_and_port
 from orchestra.hosts.fleet.remote import RemoteHost
+from orchestra.hosts.fleet.restic import ensure_restic
 from orchestra.hosts.fleet.rolling_changes import RollingChanges, copy_release
 from orchestra.hosts.fleet.saved import SavedFleet
 from orchestra.hosts.fleet.sites.status import path_problems, read_status
@@ -96,7 +97,7 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
     saved.check_context_is_free()
     async with (
         # This fetches and verifies the backup of --restore. It yields None without that flag.
-        backup_to_restore(session) as restore,
+        backup_to_restore(session, saved) as restore,
         connect_to_fleet(session, saved, changes=not options.dry_run) as fleet,
     ):
         # A saved host may now have another address. This recognizes it by the node name in its installation,
@@ -251,6 +252,7 @@ async def upgrade(session: Session) -> int:
             )
         # A node needs HAProxy to serve Ingresses and Gateways.
         await ensure_haproxy(bundles, remote, dry_run=options.dry_run)
+        await ensure_restic(bundles, remote, fleet.remotes, dry_run=options.dry_run)
         if remote.facts.is_in_mesh:
             await ensure_wireguard(bundles, remote, dry_run=options.dry_run)
         if remote.installed.release == release and not remote.installed.fallback:

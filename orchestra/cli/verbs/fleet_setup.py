@@ -6,6 +6,7 @@ computer stores each fleet's inventory. `fleet_commands.py` calls this module.
 """
 
 import getpass
+import io
 import sys
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, nullcontext
@@ -107,11 +108,11 @@ async def connect_to_fleet(
 
 
 @asynccontextmanager
-async def backup_to_restore(session: Session) -> AsyncIterator[FleetRestore | None]:
+async def backup_to_restore(session: Session, saved: SavedFleet) -> AsyncIterator[FleetRestore | None]:
     """Fetches and verifies the backup of --restore and its key file, before any host is changed.
 
     It yields the object that restores the backup onto the hosts, or None without --restore. The key file has
-    the cluster's secret keys, and is kept apart from the backup.
+    the cluster's secret keys, and is either kept apart from the backup, or opened by --password-file.
     """
     options = session.options
     # `fleet add` also calls this function, but has no flag --restore.
@@ -119,30 +120,45 @@ async def backup_to_restore(session: Session) -> AsyncIterator[FleetRestore | No
         yield None
         return
     from orchestra.cli.verbs.backup_contents import print_contents, warn_about_sites
+    from orchestra.cli.verbs.restic_backups import check_restic, key_file_of
     from orchestra.cli.verbs.stored_backups import local_backup
     from orchestra.security.access.backup_keys import restored_keys
     from orchestra.store.replication.backups.backup import check_backup, store_in_backup
 
     # `location` is a file, a folder of backups (the newest is used), or an S3 URL (which is downloaded).
-    # `file` is the path of the backup on this computer.
-    async with local_backup(session, text=location) as file:
+    async with local_backup(session, text=location) as backup:
+        file = backup.file
         await in_daemon_thread(partial(check_backup, file))
-        # If the location names the backup file itself, --key-file defaults to that path plus ".keys".
-        key_file = (
-            Path(options.key_file or f"{file}.keys") if options.key_file or file == Path(location) else None
-        )
-        # `store_in_backup` gives access to the backup's key-value data, and `restored_keys` checks the key
-        # file against it. None means an "open" cluster: one without TLS and authentication, and so no keys.
-        if restored_keys(store_in_backup(file), key_file) is None:
-            raise OrchestraError(
-                f"{location}: is of an open cluster, and a fleet is secure: restore it by hand"
-            )
-        assert key_file is not None
-        # This prints a summary of the backup. `held` counts the PersistentVolumes whose data it includes.
-        contents = print_contents(session, file)
-        warn_about_sites(session, contents)
-        has_volumes = contents.volumes.held > 0
-        yield FleetRestore(file, key_file, has_volumes)
+        async with key_file_of(session, backup) as key_file:
+            # `store_in_backup` gives access to the backup's key-value data, and `restored_keys` checks the
+            # key file against it. None means an "open" cluster: one without TLS, authentication and keys.
+            if restored_keys(store_in_backup(file), key_file) is None:
+                raise OrchestraError(
+                    f"{location}: is of an open cluster, and a fleet is secure: restore it by hand"
+                )
+            assert key_file is not None
+            # This prints a summary of the backup. `held` counts the PersistentVolumes whose data it includes.
+            contents = print_contents(session, file)
+            warn_about_sites(session, contents)
+            restore_from_here = None
+            if contents.has_restic_volumes:
+                check_restic(session)
+                restore_from_here = partial(_restore_volumes_from_here, session, saved, backup.address)
+            yield FleetRestore(file, key_file, contents.volumes.held > 0, restore_from_here)
+
+
+async def _restore_volumes_from_here(
+    session: Session, saved: SavedFleet, backup_address: str, fleet: FleetOperation
+) -> tuple[int, str]:
+    """Runs `snapshot restore-volumes` on this computer, and returns its exit code and its output."""
+    from orchestra.cli.main import run
+    from orchestra.cli.verbs.stored_backups import access_flags
+
+    await saved.write_context(fleet, use=True)
+    words = ["snapshot", "restore-volumes", f"--context={saved.name}", "--force", *access_flags(session)]
+    output = io.StringIO()
+    code = await run([*words, "--", backup_address], out=output, err=output)
+    return code, output.getvalue()
 
 
 def _check_settings(host: InventoryHost) -> None:

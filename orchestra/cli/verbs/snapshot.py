@@ -12,12 +12,33 @@ for access to a bucket, and NO_HEADERS is the flag --no-headers.
 """
 
 from orchestra.cli.command import Command
-from orchestra.cli.daemons.backup_flags import S3_FLAGS
+from orchestra.cli.daemons.backup_flags import CHOICE_FLAGS, PASSWORD_FLAG, S3_FLAGS, SERIES_FLAG
 from orchestra.cli.flags import NO_HEADERS, Flag
 from orchestra.cli.verbs import snapshot_commands
 
 _OUTPUT = Flag("output", "The output format: json or yaml.", "o")
 _KEY_FILE = Flag("key-file", "The file with the keys that decrypt the backup's Secrets (default: FILE.keys).")
+# The flags of the commands that restore into a running cluster.
+_RESTORE_DATA_FLAGS = (
+    *CHOICE_FLAGS,
+    PASSWORD_FLAG,
+    _KEY_FILE,
+    Flag("to-namespace", "Restore into this namespace instead of the original one."),
+    Flag("storage-class", "The StorageClass of the claims that are created (default: that in the backup)."),
+    Flag(
+        "force",
+        "A restore deletes the pods that use the volume. Allow that even for pods that no "
+        "controller would recreate.",
+        type="bool",
+    ),
+    Flag(
+        "to",
+        "The node that gets the data (default: the volume's own node, or if that no longer "
+        "exists, another that can run its pods).",
+    ),
+    Flag("timeout", "How long to wait for each volume. 0 means no limit.", type="duration"),
+    *S3_FLAGS,
+)
 
 COMMANDS = (
     Command(
@@ -34,7 +55,7 @@ COMMANDS = (
         commands=(
             Command(
                 "snapshot keys",
-                "Save the encryption keys that a restore needs. Scheduled backups never include them.",
+                "Save the encryption keys that a restore needs, unless scheduled backups have a password.",
                 "FILE",
                 (),
                 "orchestra snapshot keys cluster.keys",
@@ -44,7 +65,17 @@ COMMANDS = (
                 "snapshot list",
                 "List the scheduled backups in a folder or a bucket. It needs no cluster.",
                 "FOLDER|s3://BUCKET/FOLDER",
-                (*S3_FLAGS, NO_HEADERS, _OUTPUT),
+                (
+                    Flag(
+                        "volumes",
+                        "List the claims whose data each backup has. This downloads each backup's file.",
+                        type="bool",
+                    ),
+                    SERIES_FLAG,
+                    *S3_FLAGS,
+                    NO_HEADERS,
+                    _OUTPUT,
+                ),
                 "orchestra snapshot list /mnt/backups",
                 snapshot_commands.list_scheduled,
             ),
@@ -66,6 +97,8 @@ COMMANDS = (
                         "(default: the backup's hash). Give all its masters the same text.",
                     ),
                     Flag("name", "The master's name.", default="m1"),
+                    *CHOICE_FLAGS,
+                    PASSWORD_FLAG,
                     _KEY_FILE,
                     Flag(
                         "no-keys",
@@ -80,25 +113,28 @@ COMMANDS = (
                 snapshot_commands.restore,
             ),
             Command(
-                "snapshot restore-volumes",
-                "Replace the data of the named claims with that in a backup. Without CLAIM, restore every "
-                "claim of the backup whose data is missing on its node.",
-                "FILE|FOLDER|s3://... [CLAIM...] [--to=NODE]",
+                "snapshot restore-namespace",
+                "Restore one namespace with its objects and the data of its claims, into a running cluster.",
+                "FILE|FOLDER|s3://... NAMESPACE [--at=TIME] [--to-namespace=NAME]",
                 (
                     Flag(
-                        "force",
-                        "A restore deletes the pods that use the volume. Allow that even for pods that no "
-                        "controller would recreate.",
+                        "overwrite",
+                        "Also replace the objects that exist, and the data of their claims. That data is "
+                        "kept as a snapshot.",
                         type="bool",
                     ),
-                    Flag(
-                        "to",
-                        "The node that gets the data (default: the volume's own node, or if that no longer "
-                        "exists, another that can run its pods).",
-                    ),
-                    Flag("timeout", "How long to wait for each volume. 0 means no limit.", type="duration"),
-                    *S3_FLAGS,
+                    Flag("allow-empty", "Create a claim even if the backup lacks its data.", type="bool"),
+                    *_RESTORE_DATA_FLAGS,
                 ),
+                "orchestra snapshot restore-namespace /mnt/backups shop --at 24h --password-file password",
+                snapshot_commands.restore_one_namespace,
+            ),
+            Command(
+                "snapshot restore-volumes",
+                "Replace the data of the named claims with that in a backup, and create those that are "
+                "missing. Without CLAIM, restore every claim whose data is missing on its node.",
+                "FILE|FOLDER|s3://... [CLAIM...] [--at=TIME] [--to=NODE]",
+                _RESTORE_DATA_FLAGS,
                 "orchestra snapshot restore-volumes backup.snapshot",
                 snapshot_commands.restore_volume_data,
             ),
@@ -140,7 +176,7 @@ COMMANDS = (
                 "snapshot status",
                 "Verify a backup, and print its size and the store's revision at the time of the backup.",
                 "FILE|FOLDER|s3://...",
-                (*S3_FLAGS, NO_HEADERS, _OUTPUT),
+                (*CHOICE_FLAGS, *S3_FLAGS, NO_HEADERS, _OUTPUT),
                 "orchestra snapshot status backup.snapshot -o json",
                 snapshot_commands.status,
             ),

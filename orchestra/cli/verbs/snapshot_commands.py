@@ -13,6 +13,8 @@ data directory is initialized.
 """
 
 import asyncio
+import shlex
+from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -23,7 +25,12 @@ from orchestra.base.system.files import file_to_replace
 from orchestra.base.system.portability import IS_WINDOWS, linux_only_error
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.stored_backups import local_backup, print_backups, refuse_keys_among_backups
+from orchestra.cli.verbs.stored_backups import (
+    access_flags,
+    local_backup,
+    print_backups,
+    refuse_keys_among_backups,
+)
 from orchestra.pb.trust_v1_pb2 import Keyring
 
 if TYPE_CHECKING:
@@ -237,8 +244,8 @@ async def status(session: Session) -> int:
     _output_format(session)
     from orchestra.store.replication.backups.backup import check_backup
 
-    async with local_backup(session) as path:
-        _print_summary(session, path, check_backup(path))
+    async with local_backup(session) as backup:
+        _print_summary(session, backup.file, check_backup(backup.file))
     return 0
 
 
@@ -253,13 +260,16 @@ async def restore(session: Session) -> int:
     if not options.data_dir:
         raise UsageError("--data-dir is required: a new directory for the restored master")
     from orchestra.cli.verbs.backup_contents import restore_images, warn_about_sites
+    from orchestra.cli.verbs.restic_backups import key_file_of
     from orchestra.store.replication.backups.backup import check_backup
 
     # If several masters are restored, a folder is refused: each might find a different newest backup in it.
     has_several_masters = len(_initial_master_names(session)) > 1
-    async with local_backup(session, must_be_named=has_several_masters) as path:
+    async with local_backup(session, must_be_named=has_several_masters) as backup:
+        path = backup.file
         bootstrap = _new_cluster_identity(session, check_backup(path).hash)
-        info = _make_data_dir(session, path, bootstrap)
+        async with nullcontext() if options.no_keys else key_file_of(session, backup) as key_path:
+            info = _make_data_dir(session, path, key_path, bootstrap)
         restore_images(path, Path(options.data_dir))
         if not options.output:
             session.print_line(
@@ -279,7 +289,8 @@ async def restore(session: Session) -> int:
         # `held` is the number of volumes whose data the backup contains.
         if contents.volumes.held:
             session.print_line("Once the nodes have joined, bring back the volumes that they have lost with:")
-            session.print_line(f"  orchestra snapshot restore-volumes {session.arguments[0]}")
+            words = ["orchestra", "snapshot", "restore-volumes", backup.address, *access_flags(session)]
+            session.print_line(f"  {shlex.join(words)}")
     return 0
 
 
@@ -288,11 +299,23 @@ async def restore_volume_data(session: Session) -> int:
     from orchestra.cli.verbs.volume_backups import restore_volumes
 
     backup_location = session.arguments[0] if session.arguments else ""
-    async with local_backup(session, text=backup_location) as path:
-        return await restore_volumes(session, path, session.arguments[1:])
+    async with local_backup(session, text=backup_location) as backup:
+        return await restore_volumes(session, backup, session.arguments[1:])
 
 
-def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "BackupInfo":
+async def restore_one_namespace(session: Session) -> int:
+    """Restores a namespace with its data. The arguments are the backup and the namespace."""
+    from orchestra.cli.verbs.namespace_backups import restore_namespace
+
+    if len(session.arguments) != 2:
+        raise UsageError("exactly two arguments are required: the backup or its folder, and a NAMESPACE")
+    async with local_backup(session, text=session.arguments[0]) as backup:
+        return await restore_namespace(session, backup, session.arguments[1])
+
+
+def _make_data_dir(
+    session: Session, path: Path, key_path: Path | None, bootstrap: "Bootstrap"
+) -> "BackupInfo":
     """Creates a master's data directory with the backup's store and its keys.
 
     --no-keys is for a user who has lost the key file. Everything that cannot be used without the keyring is
@@ -311,10 +334,8 @@ def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "Bac
     # unless --no-keys is given for a cluster that has keys.
     trust = backup_keys.read_trust(saved_store) if session.options.no_keys else None
     if not trust:
-        # The default key file, FILE.keys, applies only if the argument is the backup file itself, and not a
-        # folder or an S3 URL. `restored_keys` returns None for an open cluster.
-        has_key_file = session.options.key_file or path == _file_argument(session)
-        keys = backup_keys.restored_keys(saved_store, _key_file_path(session, path) if has_key_file else None)
+        # `restored_keys` returns None for an open cluster.
+        keys = backup_keys.restored_keys(saved_store, key_path)
         info = restore_backup(SystemDisk(), path, data_dir, bootstrap)
     elif len(_initial_master_names(session)) > 1:
         raise UsageError("--no-keys restores one master: let the others join it")

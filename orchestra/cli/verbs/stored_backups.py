@@ -1,7 +1,7 @@
 """Lists and downloads scheduled backups, for the commands that inspect them or restore a cluster from them.
 
 With --backup-to, the masters (control plane servers) regularly write backups to a "location": a folder, or a
-folder in an S3-compatible bucket. A `BackupDestination` is an opened location. A backup's file is named
+folder in an S3-compatible bucket. A backup's file is named
 orchestra-SERIES-TIME.snapshot, where SERIES identifies the cluster and ".snapshot" is the constant SUFFIX.
 `backups_among` takes a map from file names to sizes, and returns the backups among those files, oldest first.
 A backup's `taken` is its TIME, in Unix seconds.
@@ -12,18 +12,64 @@ text of a location, and takes the settings for S3 from those flags.
 
 import contextlib
 import os
+import re
 import tempfile
+import time
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.cli.daemons.backup_flags import location_of
+from orchestra.cli.daemons.backup_flags import PASSWORD_FLAG, S3_FLAGS, location_of
+from orchestra.cli.flags import parse_duration
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
-from orchestra.master.backups.destinations import BackupDestination, open_destination
-from orchestra.master.backups.plan import SUFFIX, backups_among
+from orchestra.master.backups.destinations import open_destination
+from orchestra.master.backups.plan import SUFFIX, Backup, backups_among, newest_until
+from orchestra.master.backups.settings import Location
 from orchestra.store.persistence.errors import StorageError
+
+if TYPE_CHECKING:
+    from orchestra.master.backups.restic.layout import VolumeInBackup
+    from orchestra.objects.volumes.backups import SavedVolume
+
+_VOLUME_COLUMNS = ("SERIES", "TAKEN", "NAMESPACE", "CLAIM", "SIZE")
+
+
+class LocalBackup(NamedTuple):
+    """A backup whose file is on this computer, perhaps only temporarily."""
+
+    file: Path
+    # The folder or bucket with the original file. Its restic repositories are there too, if it has any.
+    location: Location
+    # Whether the user has given the path of the file, as opposed to a folder or an S3 URL.
+    is_named_file: bool
+
+    @property
+    def address(self) -> str:
+        """The path or URL that names exactly this backup."""
+        return str(self.file) if self.is_named_file else f"{self.location}/{self.file.name}"
+
+
+def access_flags(session: Session) -> list[str]:
+    """Returns the command's flags for the bucket and the password, to repeat in another command."""
+    given = (flag for flag in (*S3_FLAGS, PASSWORD_FLAG) if flag.name in session.given_flags)
+    return [f"--{flag.name}={getattr(session.options, flag.attribute)}" for flag in given]
+
+
+def _time_text(backup: Backup) -> str:
+    return f"{datetime.fromtimestamp(backup.taken, UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
+def volumes_of(file: Path) -> dict["SavedVolume", "VolumeInBackup"]:
+    """Returns the volumes that a backup's file lists. Raises: OrchestraError."""
+    from orchestra.master.backups.restic.layout import volumes_in
+    from orchestra.store.persistence.backup_archive import Annex
+    from orchestra.store.persistence.disk import SystemDisk
+
+    with contextlib.closing(Annex(SystemDisk(), file)) as annex:
+        return volumes_in(annex)
 
 
 async def print_backups(session: Session, output_format: str) -> None:
@@ -31,58 +77,78 @@ async def print_backups(session: Session, output_format: str) -> None:
     if len(session.arguments) != 1:
         raise UsageError("exactly one FOLDER or s3://BUCKET/FOLDER is required: the masters' --backup-to")
     location = location_of(session.arguments[0], session.options)
+    items: list[dict[str, object]] = []
+    rows = []
     async with open_destination(location) as storage:
-        found = backups_among(await storage.sizes())
-    rows = [
-        (each.name, each.series, f"{datetime.fromtimestamp(each.taken, UTC):%Y-%m-%dT%H:%M:%SZ}", each.size)
-        for each in found
-    ]
+        found = _of_series(session, backups_among(await storage.sizes()))
+    for backup in found:
+        taken = _time_text(backup)
+        items.append({"name": backup.name, "series": backup.series, "taken": taken, "totalSize": backup.size})
+        if not session.options.volumes:
+            rows.append([backup.name, taken, size_text(backup.size)])
+            continue
+        async with _fetched(location, backup.name) as file:
+            saved_volumes = sorted(volumes_of(file).items())
+        items[-1]["volumes"] = [
+            {**saved._asdict(), "size": data.size, "problem": data.problem} for saved, data in saved_volumes
+        ]
+        for saved, data in saved_volumes:
+            state = f"missing: {data.problem}" if data.problem else size_text(data.size)
+            rows.append([backup.series, taken, saved.namespace, saved.claim, state])
     if output_format:
         from orchestra.cli.printing.structured import FORMATTERS
 
-        items = [dict(zip(("name", "series", "taken", "totalSize"), row, strict=True)) for row in rows]
         session.write(FORMATTERS[output_format]({"items": items}))
     elif rows:
         from orchestra.cli.printing.tables import plain_table
 
-        cells = [[name, taken, size_text(size)] for name, _, taken, size in rows]
-        session.write(plain_table(("NAME", "TAKEN", "SIZE"), cells, headers=not session.options.no_headers))
+        columns = _VOLUME_COLUMNS if session.options.volumes else ("NAME", "TAKEN", "SIZE")
+        session.write(plain_table(columns, rows, headers=not session.options.no_headers))
     else:
-        session.warn(f"No scheduled backups found in {location}.")
+        session.warn(f"No scheduled backups {'with volumes ' if found else ''}found in {location}.")
 
 
 @contextlib.asynccontextmanager
 async def local_backup(
     session: Session, *, must_be_named: bool = False, text: str = ""
-) -> AsyncIterator[Path]:
-    """Yields the path of a local file with the backup that the user has specified.
+) -> AsyncIterator[LocalBackup]:
+    """Yields the backup that the user has specified.
 
     `text` is a path or an s3:// URL, by default the command's argument. A backup in S3 is downloaded, and
-    deleted again after the block. A folder stands for its newest backup, or with `must_be_named` is an error.
-    That option is for restoring several masters, each of which might otherwise pick a different backup.
+    deleted again after the block. A folder stands for its newest backup, or for the one that --at and
+    --series choose. With `must_be_named`, the newest is an error. That option is for restoring several
+    masters, each of which might otherwise pick a different backup.
     """
     if not text and len(session.arguments) != 1:
         raise UsageError("exactly one FILE is required, or a folder of scheduled backups")
     text = text or session.arguments[0]
-    name = ""
-    if "://" not in text and not os.path.isdir(text):
-        yield Path(text)
+    is_file = text.endswith(SUFFIX) if "://" in text else not os.path.isdir(text)
+    if is_file and (session.options.at or session.options.series):
+        raise UsageError(f"--at and --series choose among the backups in a folder, and {text} is no folder")
+    if is_file and "://" not in text:
+        yield LocalBackup(Path(text), Path(text).parent, is_named_file=True)
         return
-    if "://" in text and text.endswith(SUFFIX):
+    name = ""
+    if is_file:
         text, _, name = text.rpartition("/")
     location = location_of(text, session.options)
     if must_be_named and not name:
         raise UsageError(f"all masters need the same backup: name one of `orchestra snapshot list {text}`")
+    name = name or await _choose_backup(session, location, text)
+    async with _fetched(location, name) as file:
+        yield LocalBackup(file, location, is_named_file=False)
+
+
+@contextlib.asynccontextmanager
+async def _fetched(location: Location, name: str) -> AsyncIterator[Path]:
+    """Yields a backup's file, which for a bucket is a temporary copy."""
+    if isinstance(location, Path):
+        yield location / name
+        return
     with tempfile.TemporaryDirectory() as download_dir:
+        file = Path(download_dir, name)
         async with open_destination(location) as storage:
-            if not name:
-                name = await _newest_backup_name(storage, text)
-                session.warn(f"The newest backup is {name}")
-            if isinstance(location, Path):
-                file = location / name
-            else:
-                file = Path(download_dir, name)
-                await storage.get(name, file)
+            await storage.get(name, file)
         try:
             yield file
         except StorageError as error:
@@ -90,18 +156,46 @@ async def local_backup(
             raise OrchestraError(str(error).replace(download_dir, str(location))) from error
 
 
-async def _newest_backup_name(storage: BackupDestination, location_text: str) -> str:
-    found = backups_among(await storage.sizes())
-    if not found:
+def _of_series(session: Session, backups: list[Backup]) -> list[Backup]:
+    return [each for each in backups if session.options.series in ("", each.series)]
+
+
+async def _choose_backup(session: Session, location: Location, location_text: str) -> str:
+    """Returns the name of the newest backup that --series and --at allow."""
+    moment = parse_moment(session.options.at, time.time()) if session.options.at else None
+    async with open_destination(location) as storage:
+        stored = backups_among(await storage.sizes())
+    if not stored:
         raise OrchestraError(
             f"{location_text}: is a directory without scheduled backups: name a backup's file"
         )
-    if len({each.series for each in found}) > 1:
-        raise OrchestraError(
-            f"{location_text}: has backups of several clusters: name one of "
-            f"`orchestra snapshot list {location_text}`"
-        )
-    return found[-1].name
+    found = _of_series(session, stored)
+    if len({each.series for each in found}) != 1:
+        newest = {each.series: each for each in stored}.values()
+        choices = " or ".join(f"{each.series} (last backup {_time_text(each)})" for each in newest)
+        problem = "has backups of several clusters" if found else "has no backups of this series"
+        raise OrchestraError(f"{location_text}: {problem}: set --series to {choices}")
+    if moment is None:
+        session.warn(f"The newest backup is {found[-1].name}")
+        return found[-1].name
+    chosen = newest_until(found, moment)
+    if chosen is None:
+        raise OrchestraError(f"{location_text}: its oldest backup is of {_time_text(found[0])}, after --at")
+    session.warn(f"The last backup before that time is {chosen.name}")
+    return chosen.name
+
+
+def parse_moment(text: str, now: float) -> int:
+    """Parses the value of --at into a Unix time. A time without a zone is local. Raises: UsageError."""
+    try:
+        if text.endswith(("s", "m", "h")):
+            return int(now - abs(parse_duration(text)))
+        # A date stands for the end of that day.
+        is_date = re.fullmatch(r"\d{4}-\d\d-\d\d", text)
+        return int(datetime.fromisoformat(f"{text}T23:59:59" if is_date else text).timestamp())
+    except (ValueError, OverflowError, OSError):
+        examples = '2026-03-01T02:30:00Z, "2026-03-01 14:00", 2026-03-01, or an age such as 36h'
+        raise UsageError(f"--at takes a time: {examples}") from None
 
 
 def refuse_keys_among_backups(key_file: Path) -> None:

@@ -1,160 +1,167 @@
 """Implements `orchestra snapshot restore-volumes`, which restores persistent volumes from a backup.
 
-Orchestra's built-in provisioner stores each volume in a folder on one node. `orchestra snapshot save
---volumes` writes a backup file of the cluster, whose "annex" is the part with the volumes' data. This command
-uploads a volume's data to a node as a temporary snapshot of that volume, and then restores that snapshot.
-
-A "claim" is a PersistentVolumeClaim. A `ClaimedVolume` reads and changes the PersistentVolume that is bound
-to a claim. That volume has a JSON annotation, called its "record" and parsed as `Copies`, which lists its
-snapshots (each a `Copy`). The command writes a "task", the request for a restore, into the record, and a
-controller carries it out. A `Session` is one run of the command, with its flags (`options`), its output
-streams and its API client.
+Orchestra's built-in provisioner stores each volume in a folder on one node. This module decides which volumes
+are restored and where, and `restored_claims.py` restores each one. A "claim" is a PersistentVolumeClaim, and
+a `ClaimedVolume` reads and changes the PersistentVolume that is bound to one. A `Session` is one run of the
+command, with its flags (`options`), its output streams and its API client.
 """
 
 import asyncio
-import secrets
-import time
-from collections.abc import AsyncIterator, Sequence
-from contextlib import closing
-from pathlib import Path
+from collections.abc import Mapping, Sequence
 
-from orchestra.base.errors import NotFound, OrchestraError
+from orchestra.base.errors import NotFound, OrchestraError, UsageError
 from orchestra.cli.session import Session
+from orchestra.cli.verbs import restored_claims
+from orchestra.cli.verbs.restic_backups import check_restic, key_file_of
+from orchestra.cli.verbs.stored_backups import LocalBackup, volumes_of
 from orchestra.cli.verbs.volume_tasks import ClaimedVolume
 from orchestra.control.controllers.storage.plans.copies.restore_placement import new_nodes
+from orchestra.master.backups.namespace_plan import without_assigned_fields
+from orchestra.master.backups.restic.layout import VolumeInBackup
+from orchestra.master.backups.stored_objects import StoredObjects
 from orchestra.objects import volumes
-from orchestra.objects.kinds import NODE, POD
-from orchestra.objects.volumes import copies as record
+from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME_CLAIM, POD
 from orchestra.objects.volumes import snapshots
-from orchestra.objects.volumes.backups import VOLUMES_PREFIX, SavedVolume, parse_volume_item
-from orchestra.objects.volumes.copies import Copies, Copy
+from orchestra.objects.volumes.backups import SavedVolume
 from orchestra.pb import storage
-from orchestra.store.persistence.backup_archive import Annex
-from orchestra.store.persistence.disk import SystemDisk
-from orchestra.store.replication.backups.backup import check_backup
+from orchestra.pb.trust_v1_pb2 import Keyring
+from orchestra.security.access.backup_keys import read_trust, restored_keys
+from orchestra.store.replication.backups.backup import check_backup, store_in_backup
 
 
-async def restore_volumes(session: Session, file: Path, claims: Sequence[str]) -> int:
+async def restore_volumes(session: Session, backup: LocalBackup, names: Sequence[str]) -> int:
     """Restores the volumes of these claims. If no claim is named, restores all volumes whose data is lost.
 
     One failure does not stop the others. Returns the exit code.
     """
+    if session.options.to_namespace and not names:
+        raise UsageError("--to-namespace needs the names of the claims")
     # Reads the whole file, and raises if it is damaged.
-    await asyncio.to_thread(check_backup, file)
+    await asyncio.to_thread(check_backup, backup.file)
+    in_backup = volumes_of(backup.file)
+    if not in_backup:
+        raise OrchestraError("this backup holds no volumes: `orchestra snapshot save --volumes` saves them")
+    chosen = await _named_volumes(session, backup, in_backup, names) if names else list(in_backup)
+    if any(in_backup[each].reference for each in chosen):
+        check_restic(session)
     failures = 0
+
+    def claim_of(saved: SavedVolume) -> ClaimedVolume:
+        return ClaimedVolume(session, session.options.to_namespace or saved.namespace, saved.claim)
 
     def report_failure(saved: SavedVolume, reason: object) -> None:
         nonlocal failures
         failures += 1
-        session.warn(f"error: claim {saved.namespace}/{saved.claim}: {reason}")
+        session.warn(f"error: claim {claim_of(saved).namespace}/{saved.claim}: {reason}")
 
-    with closing(Annex(SystemDisk(), file)) as annex:
-        wanted: dict[SavedVolume, storage.PersistentVolume] = {}
-        for saved, problem in _volumes_in_backup(session, annex, claims).items():
-            try:
-                volume = await _volume_to_restore(session, saved, is_named=bool(claims))
-                if volume is not None and problem:
-                    report_failure(saved, f"the backup lacks its volume: {problem}")
-                elif volume is not None:
-                    wanted[saved] = volume
-            except OrchestraError as error:
-                report_failure(saved, error)
-        nodes = (await session.client.list(NODE)).items
-        all_pods = (await session.client.list(POD, namespace="")).items
-        # A volume is restored on its old node (`volumes.node_of`) if that still exists. For a deleted node,
-        # `new_nodes` picks another one that can run the volumes' pods, or "" if there is none.
-        new_node_by_old = new_nodes(list(wanted.values()), nodes, all_pods)
-        for saved, volume in wanted.items():
-            try:
-                # `options.to` is the node that the user has named with --to, if any.
-                await _restore_volume(
-                    session, annex, saved, session.options.to or new_node_by_old[volumes.node_of(volume)]
-                )
-            except OrchestraError as error:
-                report_failure(saved, error)
+    wanted: dict[SavedVolume, storage.PersistentVolume] = {}
+    created = set()
+    for saved in chosen:
+        try:
+            volume = None if names else await _lost_volume(session, saved)
+            if (names or volume is not None) and in_backup[saved].problem:
+                advice = "--at chooses an earlier backup"
+                raise OrchestraError(f"the backup lacks its volume: {in_backup[saved].problem} ({advice})")
+            if names:
+                volume, is_new = await _volume_for(claim_of(saved), backup, saved)
+                if is_new:
+                    created.add(saved)
+            if volume is not None:
+                wanted[saved] = volume
+        except OrchestraError as error:
+            report_failure(saved, error)
+    nodes = (await session.client.list(NODE)).items
+    all_pods = (await session.client.list(POD, namespace="")).items
+    # A volume is restored on its old node (`volumes.node_of`) if that still exists. For a deleted node,
+    # `new_nodes` picks another one that can run the volumes' pods, or "" if there is none.
+    new_node_by_old = new_nodes(list(wanted.values()), nodes, all_pods)
+    for saved, volume in wanted.items():
+        # `options.to` is the node that the user has named with --to, if any.
+        node = session.options.to or new_node_by_old[volumes.node_of(volume)]
+        try:
+            await restored_claims.restore_data(
+                claim_of(saved), backup, saved, in_backup[saved], node, is_new=saved in created
+            )
+        except OrchestraError as error:
+            report_failure(saved, error)
     return 1 if failures else 0
 
 
-def _volumes_in_backup(session: Session, annex: Annex, claims: Sequence[str]) -> dict[SavedVolume, str]:
-    """Returns the backup's volumes of these claims, or all of its volumes if no claim is named.
-
-    The names in `claims` refer to the command's namespace. Each volume maps to the reason why its data could
-    not be saved, or to "" if the backup has the data.
-    """
-    found = {}
-    for item in annex.items(VOLUMES_PREFIX):
-        if saved := parse_volume_item(item.name):
-            found[saved] = item.problem
-    if not found:
-        raise OrchestraError("this backup holds no volumes: `orchestra snapshot save --volumes` saves them")
-    in_namespace = {saved.claim: saved for saved in found if saved.namespace == session.namespace}
-    if unknown := [claim for claim in claims if claim not in in_namespace]:
-        contents = ", ".join(f"{saved.namespace}/{saved.claim}" for saved in found)
-        raise OrchestraError(f'this backup holds no claim "{session.namespace}/{unknown[0]}", but {contents}')
-    if not claims:
-        return found
-    return {in_namespace[claim]: found[in_namespace[claim]] for claim in claims}
+async def stored_objects(session: Session, backup: LocalBackup, *, with_secrets: bool) -> StoredObjects:
+    """Loads a backup's objects, and the keys for those that are encrypted and needed."""
+    store = await asyncio.to_thread(store_in_backup, backup.file)
+    # `trust.encrypted` names the resources that are encrypted in addition to Secrets.
+    trust = read_trust(store)
+    has_flag = session.options.key_file or session.options.password_file
+    if trust is None or not (with_secrets or (trust.encrypted and has_flag)):
+        return StoredObjects(store, Keyring())
+    async with key_file_of(session, backup) as key_file:
+        keys = restored_keys(store, key_file)
+    return StoredObjects(store, keys.keyring if keys else Keyring())
 
 
-async def _volume_to_restore(
-    session: Session, saved: SavedVolume, *, is_named: bool
-) -> storage.PersistentVolume | None:
-    """Returns the claim's current PersistentVolume if it should be restored. Otherwise it prints why not.
+async def _named_volumes(
+    session: Session,
+    backup: LocalBackup,
+    in_backup: Mapping[SavedVolume, VolumeInBackup],
+    names: Sequence[str],
+) -> list[SavedVolume]:
+    """Returns the backup's volumes of these claims, which are in the command's namespace."""
+    chosen = []
+    for name in dict.fromkeys(names):
+        found = [each for each in in_backup if (each.namespace, each.claim) == (session.namespace, name)]
+        if not found:
+            contents = ", ".join(f"{saved.namespace}/{saved.claim}" for saved in in_backup)
+            raise OrchestraError(f'this backup holds no claim "{session.namespace}/{name}", but {contents}')
+        if len(found) > 1:
+            # The retained volume of a deleted claim still has that claim's name. Prefer the bound volume.
+            stored = await stored_objects(session, backup, with_secrets=False)
+            claim = stored.get(PERSISTENT_VOLUME_CLAIM, session.namespace, name)
+            found = [each for each in found if claim and each.volume == claim.spec.volumeName] or found
+        chosen.append(found[-1])
+    return chosen
 
-    A volume that still has its data is replaced only if the user has named its claim (`is_named`).
-    """
+
+async def _volume_for(
+    claim: ClaimedVolume, backup: LocalBackup, saved: SavedVolume
+) -> tuple[storage.PersistentVolume, bool]:
+    """Returns the volume of a claim that the user has named, and whether the claim had to be created."""
+    session = claim.session
+    try:
+        existing = await session.client.get(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name)
+    except NotFound:
+        existing = None
+    if existing is not None and existing.spec.volumeName:
+        return await claim.fetch(), False
+    stored = await stored_objects(session, backup, with_secrets=False)
+    if existing is None:
+        old = stored.get(PERSISTENT_VOLUME_CLAIM, saved.namespace, saved.claim)
+        if old is None:
+            raise OrchestraError("the backup has its data, but not the claim: create it, and run this again")
+        await restored_claims.create_namespace(session, stored, saved.namespace, claim.namespace)
+        new = without_assigned_fields(old, claim.namespace)
+        assert isinstance(new, storage.PersistentVolumeClaim)
+        await restored_claims.create_claim(session, new)
+    nodes = await restored_claims.nodes_for(session, stored, [saved])
+    return await restored_claims.provision(claim, nodes[saved]), existing is None
+
+
+async def _lost_volume(session: Session, saved: SavedVolume) -> storage.PersistentVolume | None:
+    """Returns the claim's PersistentVolume if its data is lost. Otherwise it prints why it is skipped."""
     title = f"claim {saved.namespace}/{saved.claim}"
     try:
         volume = await ClaimedVolume(session, saved.namespace, saved.claim).fetch()
     except NotFound:
-        if is_named:
-            raise
         if saved.volume.startswith(snapshots.VOLUME_PREFIX):
             session.print_line(
                 f"persistentvolume {saved.volume} is a VolumeSnapshot, and is left as it is: to get its "
-                f"saved data, create the {title} with a pod, and name it here"
+                f"saved data, create the {title}, and name it here"
             )
         else:
-            session.print_line(
-                f"{title} no longer exists: to get its data, create it with its pod, and name it here"
-            )
+            session.print_line(f"{title} no longer exists: to get it back with its data, name it here")
         return None
     # `has_volume` returns whether the volume's data still exists on its node.
-    if is_named or not await session.client.has_volume(volume.metadata.name):
+    if not await session.client.has_volume(volume.metadata.name):
         return volume
     session.print_line(f"{title} keeps the data that it has on node {volumes.node_of(volume)}")
     return None
-
-
-async def _restore_volume(session: Session, annex: Annex, saved: SavedVolume, node: str) -> None:
-    """Uploads a volume's data to `node` as a snapshot, restores that snapshot, and deletes it again."""
-    if not node:
-        raise OrchestraError("no ready node can run its pods: name one with --to")
-    # Fails if there is no such node.
-    await session.client.get(NODE, "", node)
-    claim = ClaimedVolume(session, saved.namespace, saved.claim)
-    name = f"from-backup-{secrets.token_hex(4)}"
-
-    def add_snapshot(copies: Copies) -> None:
-        # This path is relative to the volume's own folder on the node.
-        folder = f"{record.SNAPSHOTS_FOLDER}/{name}"
-        copies.snapshots.append(Copy(name=name, node=node, folder=folder, time=int(time.time())))
-
-    async def chunks() -> AsyncIterator[bytes]:
-        # `saved.item` is the name under which the annex has the volume's data.
-        reader = annex.chunks(saved.item)
-        while chunk := await asyncio.to_thread(next, reader, b""):
-            yield chunk
-
-    volume_name, _ = await claim.update_record(add_snapshot)
-    try:
-        # The server looks up the snapshot's node and folder in the record.
-        await session.client.put_volume(volume_name, name, chunks())
-        volume_name, task = await claim.request_task(record.RESTORE, node, name)
-        # `follow` waits until the task has ended. With `quietly`, it prints only problems, and no progress.
-        ended = await claim.follow(volume_name, task, quietly=True)
-        if ended.failed:
-            raise OrchestraError(ended.message)
-    finally:
-        await claim.update_record(lambda copies: copies.drop_snapshot(name))
-    session.print_line(f"claim {saved.namespace}/{saved.claim} is restored on node {node}")

@@ -9,7 +9,7 @@ use, or else connects. Its argument, from `Connection.attempts`, limits how long
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from typing import Any
 
 from orchestra.aio.rpc.contract import CallError
@@ -69,31 +69,51 @@ class BackupCalls:
         snapshot: the name of the new snapshot.
         chunks: the volume's contents, as `backup_items` has yielded them.
         """
+        async with aclosing(self._volume_call("PutVolume", volume, snapshot, chunks)) as answers:
+            async for _ in answers:
+                pass
+
+    def run_restic(
+        self, volume: str, snapshot: str, chunks: AsyncIterator[bytes]
+    ) -> AsyncGenerator[pb.ResticOutput, None]:
+        """Runs restic on a volume's node, sends it `chunks`, and yields its output. See backups_v1.proto.
+
+        With `snapshot`, which is as for `put_volume`, restic restores. With "" it backs the volume up.
+        """
+        return self._volume_call("RunRestic", volume, snapshot, chunks)
+
+    async def _volume_call(
+        self, method: str, volume: str, snapshot: str, chunks: AsyncIterator[bytes]
+    ) -> AsyncGenerator[Any, None]:
+        """Makes a call whose requests are VolumeInputs, and yields its responses."""
         endpoint = await self._connection.endpoint(self._connection.attempts())
-        call = _backups(endpoint).PutVolume()
+        call = getattr(_backups(endpoint), method)()
 
         async def send() -> None:
-            # If the call has failed, `receive` raises its error.
+            # If the call has failed, reading its responses raises the error.
             with suppress(CallError):
                 await call.write(pb.VolumeInput(volume=volume, snapshot=snapshot))
                 async for data in chunks:
                     await call.write(pb.VolumeInput(data=data))
                 await call.done_writing()
 
-        async def receive() -> None:
-            try:
-                async for _ in call:
-                    pass
-            except CallError as error:
-                raise self._connection.api_error(error) from None
+        def cancel_call_if_failed(task: "asyncio.Task[None]") -> None:
+            if not task.cancelled() and task.exception():
+                call.cancel()
 
-        tasks = [asyncio.create_task(send()), asyncio.create_task(receive())]
+        sending = asyncio.create_task(send())
+        sending.add_done_callback(cancel_call_if_failed)
         endpoint.call_began()
         try:
-            await asyncio.gather(*tasks)
+            async for response in call:
+                yield response
+        except CallError as error:
+            raise self._connection.api_error(error) from None
         finally:
             call.cancel()
             endpoint.call_ended()
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            sending.cancel()
+            await asyncio.wait([sending])
+            if not sending.cancelled():
+                # An error of `chunks`, such as a damaged backup, is why the call has ended.
+                sending.result()

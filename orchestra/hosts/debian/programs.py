@@ -1,6 +1,6 @@
 """Packs a program of Debian with its libraries and its dynamic loader, so that it runs on any distribution.
 
-The programs are HAProxy (`haproxy.py`) and wireguard-go (`wireguard.py`). `orchestra fleet`, which installs a
+The programs are HAProxy, wireguard-go and restic, each with its module. `orchestra fleet`, which installs a
 cluster over SSH, sends the resulting .tar.gz file to nodes that lack the program. `orchestra up`, which runs
 a cluster on the local machine, unpacks HAProxy into the user's cache.
 

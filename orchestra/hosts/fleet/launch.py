@@ -37,6 +37,7 @@ from orchestra.hosts.fleet.labels import label_patch, restricted_labels
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import PUBLIC_ADDRESS, Settings
 from orchestra.hosts.fleet.remote import RemoteHost
+from orchestra.hosts.fleet.restic import ensure_restic
 from orchestra.hosts.fleet.restoring import FleetRestore
 from orchestra.hosts.fleet.rolling_changes import RollingChanges, copy_release
 from orchestra.hosts.fleet.sites.joining import MeshJoin
@@ -193,6 +194,7 @@ class Launch:
             if self._label_patch(remote, nodes.get(remote.name, core.Node())):
                 steps.append("label its node")
             await ensure_haproxy(self.bundles, remote, dry_run=True)
+            await self._ensure_restic(remote, dry_run=True)
             if self._survey.needs_mesh:
                 await ensure_wireguard(self.bundles, remote, dry_run=True)
             remote.show_step(f"would {', '.join(steps)}" if steps else "unchanged")
@@ -295,11 +297,17 @@ class Launch:
             patch = json.dumps({"metadata": metadata})
             await self.fleet.cluster.run("patch", "node", remote.name, "--type=merge", f"--patch={patch}")
 
+    async def _ensure_restic(self, remote: RemoteHost, *, dry_run: bool = False) -> None:
+        restores = self.restore is not None and self.restore.needs_restic
+        await ensure_restic(
+            self.bundles, remote, self.fleet.remotes, restores_volumes=restores, dry_run=dry_run
+        )
+
     async def prepare(self, remote: RemoteHost) -> None:
         """Installs a release on a new host, and starts a stopped master.
 
-        It also installs HAProxy if needed, with which a node serves Ingresses and Gateways, and
-        wireguard-go.
+        It also installs HAProxy if needed, with which a node serves Ingresses and Gateways, wireguard-go,
+        and restic.
         """
         if not remote.installed.release or not any(map(remote.installed.has_joined, ROLES)):
             release = await copy_release(self.bundles, remote)
@@ -310,6 +318,7 @@ class Launch:
             if len(self.fleet.remotes) > 1:
                 remote.show_step("waits for its turn")
         await ensure_haproxy(self.bundles, remote)
+        await self._ensure_restic(remote)
         if self._survey.needs_mesh or remote.facts.is_in_mesh:
             await ensure_wireguard(self.bundles, remote)
         await remote.record_addresses()

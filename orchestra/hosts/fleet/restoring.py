@@ -12,6 +12,7 @@ list of the hosts and their settings.
 """
 
 import math
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Final
 
@@ -50,6 +51,14 @@ class FleetRestore:
     keys: Path
     # Whether the backup includes the data of persistent volumes.
     has_volumes: bool
+    # Restores the volumes from this computer, and returns the exit code and the output. It is set if their
+    # data is not in `file` but in restic repositories, which only this computer can reach and open.
+    restore_from_here: Callable[[FleetOperation], Awaitable[tuple[int, str]]] | None = None
+
+    @property
+    def needs_restic(self) -> bool:
+        """Whether the nodes need restic to get their volumes back."""
+        return self.restore_from_here is not None
 
     async def check(self, fleet: FleetOperation) -> None:
         """Refuses hosts that already have a cluster, unless it comes from an interrupted restore."""
@@ -96,10 +105,15 @@ class FleetRestore:
                 await cluster.run("delete", *pods, "--force", "--grace-period=0")
         if self.has_volumes:
             backup_host.show_step("restoring the volumes")
-            arguments = "snapshot", "restore-volumes", _BACKUP_FILE, "--force"
-            result = await backup_host.run_orchestra(*arguments, seconds=math.inf, check=False)
-            fleet.print_line((result.out + result.err).strip())
-            if result.code:
+            if self.restore_from_here is not None:
+                code, output = await self.restore_from_here(fleet)
+            else:
+                arguments = "snapshot", "restore-volumes", _BACKUP_FILE, "--force"
+                result = await backup_host.run_orchestra(*arguments, seconds=math.inf, check=False)
+                code = result.code
+                output = result.out + result.err
+            fleet.print_line(output.strip())
+            if code:
                 raise OrchestraError("not all volumes are back: fix the errors above, and run this again")
         await backup_host.shell.run('rm -r "$1"', RESTORE_FOLDER)
 

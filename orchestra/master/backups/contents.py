@@ -3,7 +3,8 @@
 Unlike Kubernetes, Orchestra has a built-in image registry, and a built-in provisioner that keeps the data of
 volumes on the nodes. A backup is a snapshot of the cluster's key-value store, followed by an optional archive
 (the annex) with those images and that data. The name of an item in the annex begins with BACKUP_ITEM_PREFIX
-for an image's blob or manifest, and with VOLUMES_PREFIX for a volume.
+for an image's blob or manifest. A volume's item has either its data, or a reference to a restic snapshot (see
+`restic/layout.py`).
 
 This module compares the annex with the images and volumes that the snapshot lists. It is called after a
 scheduled backup, and by the `orchestra snapshot` commands. It does blocking I/O.
@@ -16,9 +17,10 @@ from typing import NamedTuple
 from google.protobuf.message import DecodeError
 
 from orchestra.images.registry.backups import image_records_in
+from orchestra.master.backups.restic.layout import KEYS_ITEM, volumes_in
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, NODE, PERSISTENT_VOLUME, REGISTRY
 from orchestra.objects.network.sites import SITE_LABEL
-from orchestra.objects.volumes.backups import VOLUMES_PREFIX, backup_entry_for, parse_volume_item
+from orchestra.objects.volumes.backups import backup_entry_for
 from orchestra.pb import core, storage
 from orchestra.store.image_records import BACKUP_ITEM_PREFIX, TAGS
 from orchestra.store.mvcc.keyindex import prefix_end
@@ -38,7 +40,7 @@ class Count(NamedTuple):
     held: int
     # How many of them the snapshot of the store lists, and the annex should therefore have.
     known: int
-    # The size of their data in the annex.
+    # The size of their data, before restic's deduplication and compression.
     bytes: int
 
 
@@ -53,6 +55,9 @@ class Contents(NamedTuple):
     custom: dict[str, int]
     # Whether the Nodes have more than one value of the label orchestra.dev/site.
     has_several_sites: bool = False
+    # Whether the cluster's keys were saved in a restic repository, and whether any volume was.
+    has_keys: bool = False
+    has_restic_volumes: bool = False
 
 
 def contents_of(file: Path) -> Contents:
@@ -62,7 +67,8 @@ def contents_of(file: Path) -> Contents:
     with closing(Annex(SystemDisk(), file)) as annex:
         # An item's `problem` is why its data could not be saved, and is empty if it was saved.
         image_items = annex.items(BACKUP_ITEM_PREFIX)
-        volume_items = annex.items(VOLUMES_PREFIX)
+        saved_volumes = volumes_in(annex)
+        key_items = annex.items(KEYS_ITEM)
     # The store has one record for each blob, manifest and tag in the image registry. The record of a tag has
     # the `kind` TAGS, and the `digest` of the tag's manifest.
     records = image_records_in(store)
@@ -77,19 +83,22 @@ def contents_of(file: Path) -> Contents:
         if problem := problem_by_item.get(BACKUP_ITEM_PREFIX + record.digest):
             problem_by_repository[record.repository] = problem
     problems = [f"a part of the image {name}: {why}" for name, why in problem_by_repository.items()]
-    for item in volume_items:
-        saved = parse_volume_item(item.name) if item.problem else None
-        if saved:
-            problems.append(f"the volume of claim {saved.namespace}/{saved.claim}: {item.problem}")
-    volume_names = _volume_item_names(store) | {each.name for each in volume_items}
+    problems += [f"the cluster's keys: {each.problem}" for each in key_items if each.problem]
+    for saved, data in saved_volumes.items():
+        if data.problem:
+            problems.append(f"the volume of claim {saved.namespace}/{saved.claim}: {data.problem}")
+    volume_names = _volume_item_names(store) | {saved.item for saved in saved_volumes}
+    volume_bytes = sum(each.size for each in saved_volumes.values())
     held_tags = sum(each.repository not in incomplete for each in tags)
-    held_volumes = sum(not each.problem for each in volume_items)
+    held_volumes = sum(not each.problem for each in saved_volumes.values())
     return Contents(
         images=Count(held=held_tags, known=len(tags), bytes=_bytes(image_items)),
-        volumes=Count(held=held_volumes, known=len(volume_names), bytes=_bytes(volume_items)),
+        volumes=Count(held=held_volumes, known=len(volume_names), bytes=volume_bytes),
         problems=problems,
         custom=_custom_objects(store),
         has_several_sites=len(_site_names(store)) > 1,
+        has_keys=any(not each.problem for each in key_items),
+        has_restic_volumes=any(each.reference for each in saved_volumes.values()),
     )
 
 

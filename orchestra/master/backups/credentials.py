@@ -1,7 +1,7 @@
-"""Loads the credentials with which backups of the cluster's state are uploaded to an S3-compatible store.
+"""Loads the S3 credentials of the backups' destination, and the password of the backups' restic repositories.
 
-They come from a file or from the environment. Unlike AWS' own libraries, this module never queries an
-instance metadata service.
+The credentials come from a file or from the environment. Unlike AWS' own libraries, this module never queries
+an instance metadata service.
 """
 
 import os
@@ -41,6 +41,20 @@ def load_credentials(file: str) -> S3Credentials:
             else f"s3:// needs credentials: set --s3-credentials-file, or ${_NAMES[0]} and ${_NAMES[1]}"
         )
     return S3Credentials(access_key, secret_key, token)
+
+
+def load_password(file: str) -> str:
+    """Reads a password as `restic --password-file` does. Raises: OrchestraError."""
+    try:
+        with Path(file).open(encoding="utf-8-sig", newline="") as reader:
+            password = reader.read(_FILE_CHARS_MAX).strip()
+    except OSError as error:
+        raise OrchestraError(f"{file}: cannot read the backups' password ({error.strerror})") from error
+    except UnicodeDecodeError:
+        password = ""
+    if not password or not password.isprintable():
+        raise OrchestraError(f"{file}: needs the backups' password, as one line of text")
+    return password
 
 
 def _read_variables(path: Path) -> dict[str, str]:

@@ -8,19 +8,28 @@ process, `worker.py`.
 import contextlib
 import os
 import shutil
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from pathlib import Path
 from typing import Protocol
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.restic import FILE_BYTES_MAX
 from orchestra.master.backups.settings import Location
 from orchestra.store.persistence.disk import SystemDisk
 
 _CHUNK_BYTES = 1 << 20
 
 
+class DestinationUnavailable(OrchestraError):
+    """The S3 service has not answered, or has reported a failure of its own. Another attempt may work."""
+
+
 class BackupDestination(Protocol):
-    """A flat collection of named files that holds backups."""
+    """A collection of named files that holds backups.
+
+    The backups' files are at its top. The methods from `folders` on are for the many small files of restic
+    repositories, whose names are paths with slashes.
+    """
 
     async def sizes(self) -> dict[str, int]:
         """Returns the size of each file by name, without the files in subfolders."""
@@ -33,6 +42,26 @@ class BackupDestination(Protocol):
     async def get(self, name: str, target: Path) -> None: ...
 
     async def delete(self, name: str) -> None: ...
+
+    async def folders(self, folder: str) -> list[str]:
+        """Returns the names of a folder's subfolders. A missing folder has none."""
+        ...
+
+    async def sizes_below(self, folder: str) -> dict[str, int]:
+        """Returns the size of each file at any depth in a folder, by its path relative to that folder."""
+        ...
+
+    async def size(self, name: str) -> int | None:
+        """Returns the size of a file, or None if it does not exist."""
+        ...
+
+    async def read(self, name: str, offset: int = 0, length: int = 0) -> bytes | None:
+        """Returns a part of a file, or None if it does not exist. A length of 0 means all up to the end."""
+        ...
+
+    async def write(self, name: str, content: bytes) -> None:
+        """Stores a file durably and atomically."""
+        ...
 
 
 class LocalFolder:
@@ -57,30 +86,93 @@ class LocalFolder:
         # remove only this cluster's. `name` is orchestra-ID-TIMESTAMP, and each cluster has its own ID.
         for leftover in self._path.glob(f".{name.rpartition('-')[0]}-*.part"):
             leftover.unlink(missing_ok=True)
+        with source.open("rb") as reader:
+            self._store(name, iter(lambda: reader.read(_CHUNK_BYTES), b""))
+
+    async def write(self, name: str, content: bytes) -> None:
+        """Stores a file, and creates its folders."""
+        self._store(name, [content])
+
+    def _store(self, name: str, chunks: Iterable[bytes]) -> None:
         # `SystemDisk` wraps the operating system's file calls. Its `sync` methods flush to the disk.
         disk = SystemDisk()
-        partial = self._path / f".{name}.{os.getpid()}.part"
+        target = self._path / name
+        # The name of a cluster's folder of restic repositories also begins with orchestra-ID-, so `put`
+        # removes the leftovers of both.
+        partial = self._path / f".{name.partition('/')[0]}.{os.getpid()}.part"
         try:
-            with source.open("rb") as reader, contextlib.closing(disk.create(partial)) as writer:
-                while chunk := reader.read(_CHUNK_BYTES):
+            with contextlib.closing(disk.create(partial)) as writer:
+                for chunk in chunks:
                     writer.write(chunk)
                 writer.sync()
-            disk.rename(partial, self._path / name)
-            disk.sync_directory(self._path)
+            disk.make_directory(target.parent)
+            disk.rename(partial, target)
+            disk.sync_directory(target.parent)
         finally:
             partial.unlink(missing_ok=True)
 
     async def get(self, name: str, target: Path) -> None:
         """Copies a file from the folder to `target`."""
         with (self._path / name).open("rb") as reader, target.open("wb") as writer:
-            # Verifying a backup has to read what is on the disk, not what is in the page cache.
-            if hasattr(os, "posix_fadvise"):
-                os.posix_fadvise(reader.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+            _drop_from_page_cache(reader.fileno())
             shutil.copyfileobj(reader, writer)
 
     async def delete(self, name: str) -> None:
-        """Deletes a file, if it exists."""
-        (self._path / name).unlink(missing_ok=True)
+        """Deletes a file, if it exists. A repository's last file takes the empty folders with it."""
+        path = self._path / name
+        path.unlink(missing_ok=True)
+        if path.name == "config":
+            for folder, _, _ in os.walk(path.parent, topdown=False):
+                with contextlib.suppress(OSError):
+                    os.rmdir(folder)
+
+    async def folders(self, folder: str) -> list[str]:
+        """Returns the names of a folder's subfolders."""
+        try:
+            return sorted(path.name for path in (self._path / folder).iterdir() if path.is_dir())
+        except FileNotFoundError:
+            return []
+
+    async def sizes_below(self, folder: str) -> dict[str, int]:
+        """Returns the size of each file at any depth in a folder."""
+
+        def fail_unless_missing(error: OSError) -> None:
+            # An incomplete list would look like lost files to restic.
+            if not isinstance(error, FileNotFoundError):
+                raise error
+
+        top = self._path / folder
+        found = {}
+        for parent, _, names in os.walk(top, onerror=fail_unless_missing):
+            for path in (Path(parent, name) for name in names):
+                with contextlib.suppress(FileNotFoundError):
+                    found[path.relative_to(top).as_posix()] = path.stat().st_size
+        return found
+
+    async def size(self, name: str) -> int | None:
+        """Returns the size of a file, or None."""
+        try:
+            return (self._path / name).stat().st_size
+        except FileNotFoundError:
+            return None
+
+    async def read(self, name: str, offset: int = 0, length: int = 0) -> bytes | None:
+        """Returns a part of a file, or None."""
+        try:
+            with (self._path / name).open("rb") as reader:
+                size = os.fstat(reader.fileno()).st_size
+                if not length:
+                    _drop_from_page_cache(reader.fileno())
+                reader.seek(min(offset, size))
+                return reader.read(min(length or size, size, FILE_BYTES_MAX))
+        except FileNotFoundError:
+            return None
+
+
+def _drop_from_page_cache(descriptor: int) -> None:
+    """Makes the next read come from the disk, as verifying a backup requires."""
+    if hasattr(os, "posix_fadvise"):
+        os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 @contextlib.asynccontextmanager

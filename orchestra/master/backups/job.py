@@ -10,15 +10,40 @@ import asyncio
 import contextlib
 import pickle
 import sys
+from dataclasses import field
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
+from orchestra.client.credentials import Credentials
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.settings import Location
 
 # How long to wait for a killed child to exit.
 _EXIT_SECONDS = 5.0
+
+
+@dataclass(slots=True)
+class Traffic:
+    """The bytes that were transferred for restic, without the headers of the protocols."""
+
+    to_destination: int = 0
+    from_destination: int = 0
+    from_nodes: int = 0
+    to_nodes: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class ResticJob:
+    """The part of a job that saves the cluster's keys, and optionally the volumes, in restic repositories."""
+
+    password_file: str
+    # The folder for restic's cache, which outlasts the job.
+    cache: Path
+    volumes: bool
+    # The address of this master's API, through which the child reaches the nodes, and the master's identity.
+    server: str
+    credentials: Credentials
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +63,8 @@ class BackupJob:
     keep: int
     # The file with the master's keys for encryption at rest. The trial restore decrypts Secrets with them.
     key_file: Path
+    # None if the master has no --backup-password-file.
+    restic: ResticJob | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +78,13 @@ class BackupOutcome:
     # The data that the backup omits, with the master's flag that would include it, as in
     # "2 volumes (--backup-volumes)". It is "" if nothing is omitted.
     left_out: str = ""
+    # How many volumes the backup has, and how many volumes, images and key files it should have but lacks.
+    volumes: int = 0
+    missing: int = 0
+    # Whether the cluster's keys are in their restic repository.
+    has_keys: bool = False
+    # The bytes that were transferred for the restic repositories.
+    traffic: Traffic = field(default_factory=Traffic)
 
 
 async def run_in_child(job: BackupJob) -> BackupOutcome:

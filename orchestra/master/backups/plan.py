@@ -6,7 +6,7 @@ since the epoch.
 """
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import field
 from datetime import UTC, datetime
 
@@ -82,3 +82,24 @@ def expired(good: Backup, stored: Iterable[Backup], keep: int) -> list[Backup]:
     """
     older = [each for each in stored if each.series == good.series and each.taken < good.taken]
     return sorted(older, reverse=True)[keep - 1 :] if keep else []
+
+
+def newest_until(stored: Iterable[Backup], moment: int) -> Backup | None:
+    """Returns the last backup that was taken no later than `moment`, or None."""
+    return max((each for each in stored if each.taken <= moment), default=None)
+
+
+def unneeded_snapshots(
+    good: Backup, kept: Collection[Backup], tags_by_snapshot: Mapping[str, Sequence[str]]
+) -> list[str]:
+    """Returns the IDs of the restic snapshots to forget, once only the backups in `kept` remain.
+
+    A snapshot's only tag is the name of its backup. A snapshot with any other tags stays, because a user has
+    made or marked it. So does one that is not older than `good`, as a new leader may be taking that backup.
+    """
+    unneeded = []
+    for snapshot, tags in tags_by_snapshot.items():
+        named = backups_among(dict.fromkeys(tags, 0)) if len(tags) == 1 else []
+        if any(each.series == good.series and each.taken < good.taken and each not in kept for each in named):
+            unneeded.append(snapshot)
+    return unneeded

@@ -8,8 +8,9 @@ import re
 import ssl
 from collections.abc import AsyncIterator, Iterable
 from functools import partial
+from http import HTTPStatus
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 from xml.etree.ElementTree import Element, ParseError, SubElement, fromstring, tostring
 
 import aiohttp
@@ -17,15 +18,17 @@ from aiohttp_s3_client import S3Client
 from aiohttp_s3_client.credentials import StaticCredentials
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.restic import FILE_BYTES_MAX
 from orchestra.master.backups.credentials import load_credentials
+from orchestra.master.backups.destinations import DestinationUnavailable
 from orchestra.master.backups.settings import BucketAddress
 
 _TIMEOUT = aiohttp.ClientTimeout(connect=30, sock_read=120)
 # The size of one part of a multipart upload, which is read into memory. S3 allows at most 10,000 parts.
 PART_BYTES = 16 << 20
 _PARTS_MAX = 10_000
-# The listing of a folder may have at most this many pages.
-_PAGES_MAX = 200
+# The listing of a folder may have at most this many pages. With 1,000 files of restic on each, that is 16 TB.
+_PAGES_MAX = 1000
 # The size limit of an XML response, such as one page of a listing.
 _XML_BYTES_MAX = 8 << 20
 # The advice that is added to the message for each of S3's error codes.
@@ -40,6 +43,13 @@ _REMEDIES = {
 }
 
 
+class _Listing(NamedTuple):
+    """The objects in a folder with their sizes, and its subfolders."""
+
+    sizes: dict[str, int]
+    folders: list[str]
+
+
 class Bucket:
     """A folder in an S3 bucket. It implements the protocol BackupDestination of `destinations.py`."""
 
@@ -48,19 +58,51 @@ class Bucket:
         self._address = address
 
     async def sizes(self) -> dict[str, int]:
-        """Lists the folder page by page, and returns the size of each object by name."""
-        # The folder within the bucket. It is empty or ends in a slash.
-        prefix = self._address.prefix
-        query = {"list-type": "2", "prefix": prefix, "delimiter": "/"}
-        found: dict[str, int] = {}
+        """Returns the size of each object in the folder, by name."""
+        return (await self._list("", delimiter="/")).sizes
+
+    async def folders(self, folder: str) -> list[str]:
+        """Returns the names of a folder's subfolders."""
+        return (await self._list(f"{folder}/", delimiter="/")).folders
+
+    async def sizes_below(self, folder: str) -> dict[str, int]:
+        """Returns the size of each object at any depth in a folder."""
+        return (await self._list(f"{folder}/")).sizes
+
+    async def _list(self, folder: str, **query: str) -> _Listing:
+        """Lists a folder page by page, with names relative to it. `folder` is empty or ends in a slash."""
+        prefix = self._address.prefix + folder
+        query.update({"list-type": "2", "prefix": prefix})
+        found = _Listing({}, [])
         for _ in range(_PAGES_MAX):
             async with self._request("list", "GET", name="", params=query) as response:
-                sizes, token = _parse_listing(await _read_body(response))
-            found.update((key.removeprefix(prefix), size) for key, size in sizes.items())
+                page, token = _parse_listing(await _read_body(response))
+            found.sizes.update((key.removeprefix(prefix), size) for key, size in page.sizes.items())
+            found.folders.extend(key.removeprefix(prefix).removesuffix("/") for key in page.folders)
             if not token:
                 return found
             query["continuation-token"] = token
         raise OrchestraError(f"{self._address}: has too many objects: give backups a folder of their own")
+
+    async def size(self, name: str) -> int | None:
+        """Returns the size of an object, or None."""
+        async with self._request("read", "HEAD", name, may_be_missing=True) as response:
+            return None if response.status == HTTPStatus.NOT_FOUND else response.content_length
+
+    async def read(self, name: str, offset: int = 0, length: int = 0) -> bytes | None:
+        """Returns a part of an object, or None."""
+        last = offset + length - 1 if length else ""
+        headers = {"Range": f"bytes={offset}-{last}"} if offset or length else {}
+        async with self._request("read", "GET", name, may_be_missing=True, headers=headers) as response:
+            return (
+                None
+                if response.status == HTTPStatus.NOT_FOUND
+                else await _read_body(response, FILE_BYTES_MAX)
+            )
+
+    async def write(self, name: str, content: bytes) -> None:
+        """Uploads an object in one request."""
+        await self._send(name, content)
 
     async def put(self, name: str, source: Path) -> None:
         """Uploads a file, in parts if it is large. The object appears only when it is whole."""
@@ -115,11 +157,19 @@ class Bucket:
 
     @contextlib.asynccontextmanager
     async def _request(
-        self, action: str, method: str, name: str, body: bytes | None = None, **options: Any
+        self,
+        action: str,
+        method: str,
+        name: str,
+        body: bytes | None = None,
+        *,
+        may_be_missing: bool = False,
+        **options: Any,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Sends a request for the object `name`, or for the bucket itself if that is "".
 
-        `action`, such as "read", is only for error messages. Raises: OrchestraError.
+        `action`, such as "read", is only for error messages. With `may_be_missing`, the status 404 is no
+        error. Raises: OrchestraError.
         """
         address = self._address
         path = f"{address.bucket}/{address.prefix}{name}" if name else address.bucket
@@ -134,22 +184,25 @@ class Bucket:
         try:
             # Redirects are not followed: a backup must go only to the configured endpoint.
             async with self._client.request(method, path, allow_redirects=False, **options) as response:
-                if response.status >= 300:
+                if response.status >= 500 or response.status == HTTPStatus.TOO_MANY_REQUESTS:
+                    raise DestinationUnavailable(f"{failed}: {await _error_text(response)}")
+                is_missing = may_be_missing and response.status == HTTPStatus.NOT_FOUND
+                if response.status >= 300 and not is_missing:
                     raise OrchestraError(f"{failed}: {await _error_text(response)}")
                 yield response
         except aiohttp.ClientConnectorCertificateError as error:
             why = getattr(error.certificate_error, "verify_message", error)
             raise OrchestraError(f"{failed}: {why}: check the address and --s3-ca-file") from error
         except aiohttp.ClientConnectorError as error:
-            raise OrchestraError(f"{failed}: {error.strerror or 'no connection'}") from error
+            raise DestinationUnavailable(f"{failed}: {error.strerror or 'no connection'}") from error
         except (aiohttp.ClientError, TimeoutError) as error:
-            raise OrchestraError(f"{failed}: {str(error) or 'no answer in time'}") from error
+            raise DestinationUnavailable(f"{failed}: {str(error) or 'no answer in time'}") from error
         except ParseError as error:
             raise OrchestraError(f"{failed}: the answer is not S3's: check --s3-endpoint") from error
 
 
-def _parse_listing(body: bytes) -> tuple[dict[str, int], str]:
-    """Parses one page of a listing into sizes by key and the next page's token. Raises: ParseError.
+def _parse_listing(body: bytes) -> tuple[_Listing, str]:
+    """Parses one page of a listing, and returns it with the next page's token. Raises: ParseError.
 
     The parser of aiohttp_s3_client drops objects without a storage class, which some S3 servers leave out.
     """
@@ -159,13 +212,15 @@ def _parse_listing(body: bytes) -> tuple[dict[str, int], str]:
     }
     if not root.tag.endswith("ListBucketResult") or not all(map(str.isdecimal, sizes.values())):
         raise ParseError("no list of objects")
-    return {key: int(size) for key, size in sizes.items()}, root.findtext("{*}NextContinuationToken", "")
+    folders = [each.findtext("{*}Prefix", "") for each in root.findall("{*}CommonPrefixes")]
+    page = _Listing({key: int(size) for key, size in sizes.items()}, folders)
+    return page, root.findtext("{*}NextContinuationToken", "")
 
 
-async def _read_body(response: aiohttp.ClientResponse) -> bytes:
-    """Reads the body of a response, and stops once it has _XML_BYTES_MAX bytes."""
+async def _read_body(response: aiohttp.ClientResponse, bytes_max: int = _XML_BYTES_MAX) -> bytes:
+    """Reads the body of a response, and stops once it has `bytes_max` bytes."""
     body = bytearray()
-    while len(body) < _XML_BYTES_MAX:
+    while len(body) < bytes_max:
         chunk = await response.content.readany()
         if not chunk:
             break

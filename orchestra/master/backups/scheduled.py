@@ -3,8 +3,8 @@
 `embedded_backend.py` starts it for each term, which is one period of leadership. An attempt writes a snapshot
 of the store to a scratch file. If the settings ask for them, it appends the "items": the images in the
 cluster's built-in registry, and the data of volumes. A child process (`job.py`) then stores the file,
-restores it as a test (the trial restore), and deletes old backups. Results are reported as Events and
-metrics.
+restores it as a test (the trial restore), and deletes old backups. With a password, that process saves the
+volumes, in restic repositories. Results are reported as Events and metrics.
 
 A "series" is the set of backups of one cluster. It has a random name, which is part of each backup's file
 name. `BackupProgress` is the stored record of the series and of its last good backup, whose time is `taken`.
@@ -12,9 +12,10 @@ name. `BackupProgress` is the stored record of the series and of its last good b
 
 import asyncio
 import shutil
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Callable, Sequence
 from contextlib import aclosing
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
 
 from orchestra.aio.backoff import Backoff
@@ -24,10 +25,11 @@ from orchestra.api.grpc.backups import BackupItems
 from orchestra.base.clock import Clock
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
-from orchestra.base.system.disk_space import DiskBudget
+from orchestra.base.system.disk_space import DiskBudget, format_mebibytes
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.client.credentials import Credentials
 from orchestra.master.backups import plan
-from orchestra.master.backups.job import BackupJob, BackupOutcome, run_in_child
+from orchestra.master.backups.job import BackupJob, BackupOutcome, ResticJob, Traffic, run_in_child
 from orchestra.master.backups.progress import BackupProgress, load_progress, save_progress
 from orchestra.master.backups.settings import BackupSettings
 from orchestra.pb import coordination
@@ -56,12 +58,21 @@ class ScheduledBackups:
     """Takes the scheduled backups of one master. One instance serves all its terms of leadership.
 
     `member` is the master's member of the Raft group. `keys.keyring` holds the cluster's private and secret
-    keys, which a restore needs in addition to the backup.
+    keys, which a restore needs in addition to the backup. `own_address` returns the address at which this
+    machine reaches the master's API.
     """
 
     def __init__(
-        self, settings: BackupSettings, member: Member, keys: MasterKeys, data_dir: Path, clock: Clock
+        self,
+        settings: BackupSettings,
+        member: Member,
+        keys: MasterKeys,
+        data_dir: Path,
+        clock: Clock,
+        own_address: Callable[[], str],
     ) -> None:
+        self._own_address = own_address
+        self._restic_cache = data_dir.absolute() / "backup-cache"
         self._settings = settings
         self._member = member
         self._keys = keys
@@ -72,6 +83,10 @@ class ScheduledBackups:
         self._items: BackupItems | None = None
         self._timeout_hours = _LARGE_ATTEMPT_HOURS if settings.images or settings.volumes else _ATTEMPT_HOURS
         self._attempts = {"success": 0, "failure": 0}
+        # The bytes that this master's successful backups have transferred for restic, by direction.
+        self._traffic = Counter(asdict(Traffic()))
+        # How many parts the last backup of this term lacks, or None before the first.
+        self._missing: int | None = None
         # None while another master leads.
         self._progress: BackupProgress | None = None
 
@@ -104,6 +119,7 @@ class ScheduledBackups:
                     await asyncio.sleep(backoff.next_ms() / 1000)
         finally:
             self._progress = None
+            self._missing = None
 
     async def _take_next(self, recorder: Recorder, guards: Sequence[Compare]) -> None:
         """Waits until a backup is due, takes it, and records it."""
@@ -119,17 +135,39 @@ class ScheduledBackups:
         await save_progress(store, after, guards)
         self._progress = after
         self._attempts["success"] += 1
+        self._traffic.update(asdict(outcome.traffic))
+        self._missing = outcome.missing
         where = f"{self._settings.location}/{backup.name}"
         # `left_out` names the data that the settings exclude, such as "2 volumes (--backup-volumes)".
         without = f"; it is without {outcome.left_out}" if outcome.left_out else ""
-        _report(recorder, "Normal", "BackupSaved", f"saved {where}, and restored it on trial{without}")
+        message = f"saved {where}, and restored it on trial{self._volumes_text(outcome)}{without}"
+        _report(recorder, "Normal", "BackupSaved", message)
         # `warning` is why old backups were not deleted, or "".
         if outcome.warning:
             _report(recorder, "Warning", "BackupsNotPruned", f"older backups stay: {outcome.warning}")
-        if version != before.keyring_version:
+        if version != before.keyring_version and not outcome.has_keys:
             which = "new keys" if before.keyring_version else "keys"
             advice = f"a restore needs the cluster's {which}: save them with `orchestra snapshot keys FILE`"
             _report(recorder, "Warning" if before.keyring_version else "Normal", "BackupNeedsKeys", advice)
+
+    def _volumes_text(self, outcome: BackupOutcome) -> str:
+        """Returns the part of the Event's message about the volumes."""
+        if not outcome.volumes:
+            return ""
+        volumes = "1 volume" if outcome.volumes == 1 else f"{outcome.volumes} volumes"
+        if self._settings.password_file:
+            return f"; it has {volumes}, and uploaded {format_mebibytes(outcome.traffic.to_destination)}"
+        return f"; it has a full, unencrypted copy of {volumes}: --backup-password-file saves only changes"
+
+    def _restic_job(self) -> ResticJob | None:
+        settings = self._settings
+        if not settings.password_file:
+            return None
+        server = self._own_address()
+        # This has the master's own certificate. It is None in a cluster without authentication.
+        tls = self._keys.dial_tls(server)
+        credentials = Credentials(tls.authorities, tls.certificate, tls.key) if tls else Credentials()
+        return ResticJob(settings.password_file, self._restic_cache, settings.volumes, server, credentials)
 
     def _now(self) -> int:
         return self._clock.wall_ns() // NS_PER_SECOND
@@ -165,7 +203,9 @@ class ScheduledBackups:
             # process then tests that backup, and does not store this file.
             # `location` is a local folder or an S3 bucket, and `keep` is the number of backups to keep there.
             return await run_in_child(
-                BackupJob(file, backup, due, settings.location, settings.keep, self._key_file)
+                BackupJob(
+                    file, backup, due, settings.location, settings.keep, self._key_file, self._restic_job()
+                )
             )
         finally:
             # If something cannot be removed, the next attempt fails in `_make_empty` and reports the error.
@@ -187,8 +227,10 @@ class ScheduledBackups:
             # `item` identifies the data's image or volume. `problem` is why it could not be read, or "".
             archive.write(part.item, part.data, part.problem)
 
+        # With a password, the child process saves the volumes with restic instead.
+        volumes = settings.volumes and not settings.password_file
         try:
-            async with aclosing(self._items.parts(images=settings.images, volumes=settings.volumes)) as parts:
+            async with aclosing(self._items.parts(images=settings.images, volumes=volumes)) as parts:
                 async for part in parts:
                     await in_thread(write, part)
         finally:
@@ -198,6 +240,12 @@ class ScheduledBackups:
         """Reports this master's attempts and, while it leads, the cluster's last good backup."""
         for result, count in self._attempts.items():
             metrics.counter("orchestra_backups_total", "Attempted backups.", count, result=result)
+        for direction, count in self._traffic.items():
+            text = "Bytes that restic has transferred for successful backups."
+            metrics.counter("orchestra_backup_transferred_bytes_total", text, count, direction=direction)
+        if self._missing is not None:
+            text = "The volumes, images and keys that the last backup should have, but lacks."
+            metrics.gauge("orchestra_backup_missing_items", text, self._missing)
         if (last := self._progress) is not None:
             name = "orchestra_backup_last_success_timestamp_seconds"
             metrics.gauge(name, "Unix time of the last successful backup, or 0.", last.taken)

@@ -46,3 +46,6 @@ class BackupSettings:
     # Whether a backup also holds the images in Orchestra's own registry, and the data of persistent volumes.
     images: bool = False
     volumes: bool = False
+    # The file with the password of the restic repositories. With one, the cluster's keys are saved in such a
+    # repository, and so are the volumes. With "", each backup's file has a full copy of the volumes.
+    password_file: str = ""

@@ -1,7 +1,8 @@
 """The child process that finishes a scheduled backup of the cluster.
 
 A master (a control plane server) writes the backup to a local file, and starts this process from `job.py`.
-The process stores the file at its destination, reads it back, restores it as a test, and deletes old backups.
+With a password, the process first saves the keys and the volumes with restic (`restic/saving.py`). It then
+stores the file at its destination, reads it back, restores it as a test, and deletes old backups.
 """
 
 import asyncio
@@ -10,17 +11,22 @@ import os
 import pickle
 import sys
 import threading
+from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.master.backups import plan
-from orchestra.master.backups.contents import contents_of
+from orchestra.master.backups.contents import Contents, contents_of
 from orchestra.master.backups.destinations import BackupDestination, open_destination
-from orchestra.master.backups.job import BackupJob, BackupOutcome
+from orchestra.master.backups.job import BackupJob, BackupOutcome, Traffic
 from orchestra.master.backups.trial_restore import restore_on_trial
 from orchestra.store.persistence.errors import AnnexDamaged, Damaged, WrongIdentity
 from orchestra.store.replication.backups.backup import check_backup
+
+if TYPE_CHECKING:
+    from orchestra.master.backups.restic.saving import ResticBackup
 
 
 async def run_job(job: BackupJob) -> BackupOutcome:
@@ -33,42 +39,70 @@ async def run_job(job: BackupJob) -> BackupOutcome:
     Raises: OrchestraError, in which case no earlier backup has been deleted.
     """
     async with open_destination(job.location, create=True) as destination:
-        sizes_by_file_name = await destination.sizes()
-        stored = plan.backups_among(sizes_by_file_name)
+        restic = None
+        if job.restic is not None:
+            from orchestra.master.backups.restic.saving import ResticBackup
+
+            restic = ResticBackup(job, job.restic, destination)
+        stored = plan.backups_among(await destination.sizes())
         # `job.file` is the new backup, and `job.backup` is its metadata. `job.due` is the Unix time for which
         # it was scheduled. If an interrupted attempt has already stored a backup for that time, upload
         # nothing: `_read_back` then overwrites `job.file` with the stored backup, which is tested instead.
         backup = plan.stored_for(due=job.due, new=job.backup, stored=stored)
         if backup is None:
-            backup = job.backup
+            # The file is stored last, so that a backup is listed only once all its data is in place.
+            if restic is not None:
+                await restic.save()
+            backup = replace(job.backup, size=job.file.stat().st_size)
             await destination.put(backup.name, job.file)
         await _read_back(destination, backup.name, job.file)
-    # The test restore returns the objects, such as Secrets, that the master's key file does not decrypt.
-    if undecryptable := await restore_on_trial(job.file, job.key_file, job.file.with_name("restored")):
-        return BackupOutcome(
-            backup, warning=f"objects do not decrypt ({len(undecryptable)}): {', '.join(undecryptable[:5])}"
-        )
-    contents = contents_of(job.file)
-    # `problems` has a message for each image or volume that belongs in the backup, but could not be read.
-    if problems := contents.problems:
-        # Delete nothing: an older backup may be the last that has the missing image or volume.
-        return BackupOutcome(backup, warning=f"this one lacks {'; '.join(problems[:5])}")
-    try:
-        async with open_destination(job.location) as destination:
+        # The test restore returns the objects, such as Secrets, that the master's key file does not decrypt.
+        undecryptable = await restore_on_trial(job.file, job.key_file, job.file.with_name("restored"))
+        contents = contents_of(job.file)
+        if undecryptable:
+            warning = f"objects do not decrypt ({len(undecryptable)}): {', '.join(undecryptable[:5])}"
+        elif contents.problems:
+            # `problems` has a message for each part that belongs in the backup, but could not be saved.
+            # Delete nothing: an older backup may be the last that has the missing image or volume.
+            warning = f"this one lacks {'; '.join(contents.problems[:5])}"
+        else:
             # `job.keep` is the number of backups to keep.
-            for old in plan.expired(backup, stored, job.keep):
-                await destination.delete(old.name)
-    except OrchestraError as error:
-        return BackupOutcome(backup, warning=str(error))
+            warning = await _delete(destination, plan.expired(backup, stored, job.keep), restic)
+    return BackupOutcome(
+        backup,
+        warning,
+        left_out="" if contents.problems else _left_out(contents),
+        volumes=contents.volumes.held,
+        missing=len(contents.problems),
+        has_keys=contents.has_keys,
+        traffic=restic.traffic if restic else Traffic(),
+    )
+
+
+async def _delete(
+    destination: BackupDestination, expired: list[plan.Backup], restic: "ResticBackup | None"
+) -> str:
+    """Deletes backups, and then the volumes' data that only they needed. Returns why that failed, or ""."""
+    try:
+        for old in expired:
+            await destination.delete(old.name)
+        if expired and restic is not None:
+            await restic.prune(kept=plan.backups_among(await destination.sizes()))
+    except (OrchestraError, OSError) as error:
+        return str(error)
+    return ""
+
+
+def _left_out(contents: Contents) -> str:
+    """Names the data that a backup without problems omits, with the flag that would include it."""
     # "Pushed images" are the container images that users have uploaded to the masters' built-in registry.
     counts = {
         "pushed images (--backup-images)": contents.images,
         "volumes (--backup-volumes)": contents.volumes,
     }
     # `known` counts the images or volumes that the cluster has, and `held` those whose data is in the backup.
-    # Read errors were handled above, so a `held` of 0 is taken to mean that the flag is off.
     left_out = (f"{count.known} {what}" for what, count in counts.items() if count.known and not count.held)
-    return BackupOutcome(backup, left_out=" and ".join(left_out))
+    return " and ".join(left_out)
 
 
 async def _read_back(destination: BackupDestination, name: str, file: Path) -> None:

@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import IO, Final, NamedTuple
 
-from orchestra.store.persistence.disk import Disk
+from orchestra.store.persistence.disk import Disk, SystemDisk
 from orchestra.store.persistence.errors import AnnexDamaged, StorageError
 from orchestra.store.persistence.snapshots import disk_failure
 
@@ -58,11 +58,13 @@ def _comment(archive: zipfile.ZipFile) -> bytes:
 class AnnexWriter:
     """Appends an annex to a backup file. If no item is written, the file is not changed.
 
-    The annex is durable only after `close`. The methods raise DiskFull and DiskFailed.
+    The annex is durable only after `close`. The methods raise DiskFull and DiskFailed. With `keeps_items`,
+    the file may have an annex already, to which the new items are added.
     """
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, *, keeps_items: bool = False) -> None:
         self._path = path
+        self._keeps_items = keeps_items
         self._stack = contextlib.ExitStack()
         self._archive: zipfile.ZipFile | None = None
         # The item that is being written, and its open stream.
@@ -85,13 +87,16 @@ class AnnexWriter:
 
     def _open_archive(self) -> zipfile.ZipFile:
         if self._archive is None:
-            # Do not use ZipFile's mode "a". The snapshot may contain a ZIP file, for example in a ConfigMap,
-            # and that mode could mistake it for an existing archive to extend.
+            # ZipFile's mode "a" is only for a file with an annex. The snapshot may contain a ZIP file, for
+            # example in a ConfigMap, and that mode could mistake it for an existing archive to extend.
+            has_annex = self._keeps_items and snapshot_length(SystemDisk(), self._path) is not None
             # `close` runs the callbacks in reverse: end the item, set the comment, close the archive, sync.
             file = self._stack.enter_context(self._path.open("r+b"))
             self._stack.callback(os.fsync, file.fileno())
             file.seek(0, os.SEEK_END)
-            archive = self._archive = self._stack.enter_context(zipfile.ZipFile(file, "w"))
+            archive = self._archive = self._stack.enter_context(
+                zipfile.ZipFile(file, "a" if has_annex else "w")
+            )
             self._stack.callback(lambda: setattr(archive, "comment", _comment(archive)))
             self._stack.callback(self._end_item)
         return self._archive

@@ -52,6 +52,7 @@ HEALTHY = {
     f"orchestra_webhook_failing{{{HOOK}}}": "0x30 1 1 0",
     f"orchestra_webhook_seconds_total{{{HOOK}}}": "0+1x120",
     f"{LAST_BACKUP}{{{M1}}}": "-82800x60 3600",
+    f"orchestra_backup_missing_items{{{M1}}}": "0",
     f'orchestra_backups_total{{{M1},result="failure"}}': "0x58 1",
     f'orchestra_backups_total{{{M1},result="success"}}': "3x60 4",
     NODE % (M1, "Ready", "true"): "1x30 0 0 1",

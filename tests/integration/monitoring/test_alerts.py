@@ -77,6 +77,7 @@ FAULTS = {
         "BackupFailing",
         {f'orchestra_backups_total{{{M1},result="failure"}}': "0x70 1x14 2x14 3x14 4"},
     ),
+    "an incomplete backup": ("BackupIncomplete", {f"orchestra_backup_missing_items{{{M1}}}": "0x90 1"}),
     "a lost node": ("NodeNotReady", {NODE % (M1, "Ready", "true"): "1x100 0"}),
     "a lost node under two leaders": (
         "NodeNotReady",

@@ -14,8 +14,8 @@ hold* while an annotation keeps new pods from using it, as during a move.
 A command's `source`, `target` and `folders` name folders in the home. copies_v1.proto defines all commands.
 Those that matter here are:
 
-- SEND and EXPORT send `source` to another node or to a backup.
-- RECEIVE and IMPORT write a copy from another node or from a backup into `target`.
+- SEND, EXPORT and BACK_UP send `source` to another node or to a backup.
+- RECEIVE, IMPORT and RECOVER write a copy from another node or from a backup into `target`.
 - INSTALL makes `source` the new `data`.
 - RETIRE renames `data` to `target`.
 - REMOVE deletes `folders`.
@@ -203,7 +203,7 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
         await (await context.mirrors.manager()).take_down(catalog.volumes[command.volume])
     home = settings.data_dir / volumes.home_of(catalog.volumes[command.volume])
     try:
-        if command.verb in (CopyCommand.RECEIVE, CopyCommand.IMPORT):
+        if command.verb in (CopyCommand.RECEIVE, CopyCommand.IMPORT, CopyCommand.RECOVER):
             await asyncio.to_thread(_make_home, home, settings.data_dir)
         # The kubelet-style eviction thresholds: the bytes and inodes that the copier must leave free.
         thresholds = disk_thresholds(home, settings.eviction) if home.is_dir() else ()

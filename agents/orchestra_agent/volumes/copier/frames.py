@@ -40,13 +40,23 @@ class FrameStream:
         if "end" in fields:
             self._writer.flush()
 
-    def receive(self) -> Frame:
-        """Reads the next frame. Raises: OrchestraError if it is damaged or too long, or the stream ends."""
+    def send_bytes(self, message: bytes) -> None:
+        """Sends and flushes an encoded message of another type, for `restic.py`."""
+        self._writer.write(len(message).to_bytes(4))
+        self._writer.write(message)
+        self._writer.flush()
+
+    def receive_bytes(self) -> bytes:
+        """Reads the next encoded message. Raises: OrchestraError if it is too long, or the stream ends."""
         length = int.from_bytes(self._read(4))
         if length > FRAME_BYTES_MAX:
             raise OrchestraError(f"the other node has sent a message of {length} bytes, which is too long")
+        return self._read(length)
+
+    def receive(self) -> Frame:
+        """Reads the next frame. Raises: OrchestraError if it is damaged or too long, or the stream ends."""
         try:
-            return Frame.FromString(self._read(length))
+            return Frame.FromString(self.receive_bytes())
         except DecodeError:
             raise OrchestraError("the other node has sent a damaged message") from None
 

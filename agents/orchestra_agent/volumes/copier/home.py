@@ -17,6 +17,7 @@ folder's files are cached, and let a transfer skip the blocks that the receiver 
     next-copy       a complete draft that is about to become `copy`
     trash           a folder that is being deleted
     hashes/INODE    a folder's cached block hashes, named by its inode so that they survive renames
+    backup          the staging copy of backups with restic (see `restic.py`); it is removed with `data`
     installed       a file with the id of the last task that has replaced `data`
 """
 
@@ -41,6 +42,7 @@ from orchestra_agent.volumes.copier.tree import opened, sync_directory
 _VALID_FOLDER_NAME: Final = re.compile(
     rf"{DATA_FOLDER}|{COPY_FOLDER}|{RESTORED_FOLDER}|{SNAPSHOTS_FOLDER}/\w[\w.-]*"
 )
+STAGING_FOLDER: Final = "backup"
 _LOCK_TIMEOUT_S: Final = 10.0
 
 
@@ -176,6 +178,7 @@ class VolumeHome:
         found = any(path.exists() for path in paths)
         for path in paths:
             self._remove(path)
+        self.drop_unused_staging()
         with contextlib.suppress(OSError):
             (self._path / SNAPSHOTS_FOLDER).rmdir()
         if not {DATA_FOLDER, COPY_FOLDER, SNAPSHOTS_FOLDER, MIRROR_FOLDER} & set(os.listdir(self._path)):
@@ -184,6 +187,11 @@ class VolumeHome:
             with contextlib.suppress(OSError):
                 self._path.rmdir()
         return found
+
+    def drop_unused_staging(self) -> None:
+        """Removes the staging copy of backups if the volume's data is not on this node."""
+        if not self.folder(DATA_FOLDER).exists():
+            self._remove(self._path / STAGING_FOLDER)
 
     def _remove(self, path: Path) -> None:
         trash = self._path / "trash"

@@ -8,6 +8,8 @@ pods mount, and the others have copies and snapshots. The verbs are:
     SEND, RECEIVE   send the folder `source` to another node, and receive a folder from one
     COPY            run a SEND and its RECEIVE on this node
     EXPORT, IMPORT  send a folder to a backup, and receive it from one
+    BACK_UP         add the data folder to a restic repository (see `restic.py`)
+    RECOVER         restore the folder `target` from such a repository
     INSTALL         rename the data folder, if any, to `target`, and make `source` the data folder. The field
                     `task` is an idempotency key: repeating a finished INSTALL changes nothing.
     RETIRE          rename the data folder to `target`
@@ -60,6 +62,14 @@ def run_command(
             return CopyResult()
         raise OrchestraError(f"{path} is missing")
     home = VolumeHome(path, thresholds)
+    if command.verb in (CopyCommand.BACK_UP, CopyCommand.RECOVER):
+        from orchestra_agent.volumes.copier import restic
+
+        if command.verb == CopyCommand.BACK_UP:
+            send = partial(_send, command, home, pause=pause)
+            return restic.back_up(home, path, frames, partial(transfer_locally, send))
+        restic.recover(home, path, frames, command.target)
+        return CopyResult()
     with home.locked():
         match command.verb:
             case CopyCommand.SEND:
@@ -82,7 +92,9 @@ def run_command(
             case CopyCommand.MEASURE:
                 return CopyResult(size=mirrored.needed_bytes(home.existing(DATA_FOLDER)))
             case CopyCommand.RETIRE:
-                return CopyResult(kept=home.retire(command.target))
+                kept = home.retire(command.target)
+                home.drop_unused_staging()
+                return CopyResult(kept=kept)
             case CopyCommand.RECEIVE:
                 _receive(command, home, frames)
             case CopyCommand.REMOVE:

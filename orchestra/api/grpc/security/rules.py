@@ -182,6 +182,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         # HasVolume asks whether a volume's data is still on its node. PutVolume uploads it from a backup.
         "HasVolume": requires_orchestra_right("get", "snapshots"),
         "PutVolume": _admin_rule("update", "snapshots"),
+        "RunRestic": _admin_rule("update", "snapshots"),
     },
     "agent.v1.Agents": {
         # Session is an agent's long-lived stream, and its handler checks the name of the node that registers.

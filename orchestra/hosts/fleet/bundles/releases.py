@@ -9,6 +9,7 @@ OrchestraError. HAProxy is the proxy with which a node serves Ingresses. A host 
     current, previous   links to the release in use, and to the one before it
     haproxy             a link to the newest HAProxy part; absent if the host's own HAProxy is suitable
     wireguard           a link to the newest wireguard-go part; absent unless the host needs one
+    restic              a link to the newest restic part, likewise
 
 A `BundlePart` has the .tar.gz `archive` of one release or part, and its `name`, which is NAME above.
 
@@ -23,6 +24,7 @@ from typing import Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
+from orchestra.base.restic.locating import BUNDLE_LINK as RESTIC_LINK
 from orchestra.base.system.haproxy import BUNDLE_EXECUTABLE_PATH as HAPROXY
 from orchestra.base.system.haproxy import BUNDLE_LINK, SYSTEM_FOLDERS
 from orchestra.base.system.wireguard import BUNDLE_LINK as WIREGUARD_LINK
@@ -45,7 +47,7 @@ _SCRIPT_SECONDS: Final = 1200.0
 _PRELUDE: Final = (
     f"""set -eu
 root={ROOT} program={PROGRAM} command=/usr/local/bin/orchestra haproxy={BUNDLE_LINK} haproxy_program={HAPROXY}
-wireguard={WIREGUARD_LINK}
+wireguard={WIREGUARD_LINK} restic={RESTIC_LINK}
 """
     + r"""
 umask 022
@@ -71,7 +73,8 @@ link() { ln -s "$1" .new; mv -fT .new "$2"; }
 running() { printf '%s\n' /proc/[0-9]*/cmdline | xargs cat 2>/dev/null | tr '\0' '\n'; }
 # Removes the parts whose names begin with $1, unless a release, a program's link or a process needs them.
 prune_parts() {
-    needed="$(running) /$(readlink "$haproxy" || :)/ /$(readlink "$wireguard" || :)/"
+    needed=$(running)
+    for each in "$haproxy" "$wireguard" "$restic"; do needed="$needed /$(readlink "$each" || :)/"; done
     for part in "parts/$1"*; do
         case $needed in *"/$part/"*) continue ;; esac
         [ ! -d "$part" ] || grep -qsxF "${part#parts/}" releases/*/parts || discard "$part"
@@ -204,7 +207,7 @@ fi
 [ -d "$root" ] || exit 0
 enter
 rm -f current previous
-for each in "$haproxy" "$wireguard"; do [ ! -L "$each" ] || rm "$each"; done
+for each in "$haproxy" "$wireguard" "$restic"; do [ ! -L "$each" ] || rm "$each"; done
 for folder in releases parts; do [ ! -d "$folder" ] || discard "$folder"; done
 cd /
 [ -n "$(ls -A "$root")" ] || [ -L "$root" ] || grep -qF " $root " /proc/mounts || rmdir "$root"
@@ -283,7 +286,7 @@ async def prune(shell: RemoteShell) -> None:
     """Removes the releases and parts that a host does not need.
 
     It keeps `current`, `previous`, every release that a process runs from, and the parts of all these.
-    It also keeps the newest HAProxy and wireguard-go, and any that still runs.
+    It also keeps the newest HAProxy, wireguard-go and restic, and any that still runs.
     """
     await _run(shell, "remove old releases", _PRUNE)
 

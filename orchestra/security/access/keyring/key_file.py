@@ -38,13 +38,18 @@ def load_keys(path: Path, remedy: str = _JOIN_AGAIN) -> pb.MasterKeys | None:
     return pb.MasterKeys.FromString(body)
 
 
+def encode_keys(keys: pb.MasterKeys) -> bytes:
+    """Returns the content of a key file. Equal keys give equal bytes."""
+    body = keys.SerializeToString(deterministic=True)
+    return hashlib.sha256(body).digest() + body
+
+
 def save_keys(path: Path, keys: pb.MasterKeys) -> None:
     """Writes the file atomically, readable only by its owner. Raises: OrchestraError."""
-    body = keys.SerializeToString()
     # `replace_file` works through a disk interface, of which `SystemDisk` is the real file system.
     disk = SystemDisk()
     try:
         disk.make_directory(path.parent)
-        replace_file(disk, path, hashlib.sha256(body).digest() + body)
+        replace_file(disk, path, encode_keys(keys))
     except OSError as error:
         raise OrchestraError(f"{path}: cannot write the master's keys ({error.strerror})") from error

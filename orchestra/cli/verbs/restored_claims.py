@@ -1,0 +1,192 @@
+"""Puts a volume's data from a backup into a PersistentVolumeClaim ("claim"), which it creates if necessary.
+
+`orchestra snapshot restore-volumes` and `restore-namespace` call this module. The data is sent to a node as a
+temporary snapshot of the claim's volume, and that snapshot is then restored like any other. So the volume
+changes atomically, and its previous data is kept as another snapshot.
+
+A `ClaimedVolume` reads and changes the PersistentVolume that is bound to a claim. That volume has a JSON
+annotation, called its "record" and parsed as `Copies`, which lists its snapshots (each a `Copy`). A "task",
+the request for a restore, is written into the record, and a controller carries it out. A `Session` is one run
+of the command, with its flags (`options`), its output streams and its API client.
+"""
+
+import asyncio
+import contextlib
+import secrets
+import time
+from collections.abc import AsyncIterator, Sequence
+from typing import Final
+
+from orchestra.base.errors import AlreadyExists, NotFound, OrchestraError
+from orchestra.cli.session import Session
+from orchestra.cli.verbs.restic_backups import open_repository
+from orchestra.cli.verbs.stored_backups import LocalBackup
+from orchestra.cli.verbs.volume_tasks import ClaimedVolume
+from orchestra.client.waiting.watches import watch_object_until
+from orchestra.control.controllers.storage.plans.copies.restore_placement import new_nodes
+from orchestra.master.backups import namespace_plan
+from orchestra.master.backups.restic.layout import VolumeInBackup
+from orchestra.master.backups.stored_objects import StoredObjects
+from orchestra.objects import volumes
+from orchestra.objects.kinds import (
+    NAMESPACE,
+    NODE,
+    PERSISTENT_VOLUME,
+    PERSISTENT_VOLUME_CLAIM,
+    POD,
+    STORAGE_CLASS,
+)
+from orchestra.objects.volumes import copies as record
+from orchestra.objects.volumes.backups import SavedVolume
+from orchestra.objects.volumes.copies import Copies, Copy
+from orchestra.pb import core, storage
+from orchestra.store.persistence.backup_archive import Annex
+from orchestra.store.persistence.disk import SystemDisk
+
+# How long a claim may take to get its volume, unless --timeout is set.
+_PROVISIONING_SECONDS: Final = 300
+
+
+async def create_namespace(session: Session, stored: StoredObjects, old_name: str, name: str) -> bool:
+    """Creates the namespace `name` like the backup's `old_name`, unless it exists. Returns whether it did."""
+    try:
+        existing = await session.client.get(NAMESPACE, "", name)
+    except NotFound:
+        saved = stored.get(NAMESPACE, "", old_name) or core.Namespace()
+        namespace = namespace_plan.without_assigned_fields(saved, "")
+        namespace.metadata.name = name
+        await session.client.create(namespace)
+        session.print_line(f"namespace/{name} created")
+        return True
+    if existing.metadata.HasField("deletionTimestamp"):
+        raise OrchestraError(f'namespace "{name}" is being deleted: wait until it is gone')
+    return False
+
+
+async def nodes_for(
+    session: Session, stored: StoredObjects, saved: Sequence[SavedVolume]
+) -> dict[SavedVolume, str]:
+    """Chooses the node for each volume, in case its claim needs a new one. It is "" if no node fits.
+
+    A volume returns to the node of the same name. The volumes of a missing node stay together.
+    """
+    old = {
+        each: stored.get(PERSISTENT_VOLUME, "", each.volume) or storage.PersistentVolume() for each in saved
+    }
+    nodes = (await session.client.list(NODE)).items
+    new_by_old = new_nodes(list(old.values()), nodes, stored.of_kind(POD))
+    return {each: session.options.to or new_by_old[volumes.node_of(volume)] for each, volume in old.items()}
+
+
+async def create_claim(session: Session, claim: storage.PersistentVolumeClaim) -> None:
+    """Creates a claim that is to receive data. `claim` is the result of `without_assigned_fields`."""
+    namespace_plan.unbind(claim, session.options.storage_class)
+    name = volumes.storage_class_name_of(claim)
+    try:
+        provisioner = (await session.client.get(STORAGE_CLASS, "", name)).provisioner if name else ""
+    except NotFound:
+        raise OrchestraError(f'this cluster has no storageclass "{name}": set --storage-class') from None
+    if provisioner != volumes.PROVISIONER:
+        raise OrchestraError(f"set --storage-class to a class with the provisioner {volumes.PROVISIONER}")
+    # A StatefulSet may have just created the claim again.
+    with contextlib.suppress(AlreadyExists):
+        await session.client.create(claim)
+
+
+async def provision(claim: ClaimedVolume, node: str) -> storage.PersistentVolume:
+    """Returns a claim's volume. If the claim waits for its first pod, it gets a volume on `node` instead."""
+    client = claim.session.client
+    found = await client.get(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name)
+    if found.spec.volumeName:
+        return await claim.fetch()
+    if volumes.SELECTED_NODE not in found.metadata.annotations:
+        await _check_node(claim.session, node)
+        # The scheduler sets this annotation when it has chosen the node of the claim's first pod.
+        patch = {"metadata": {"annotations": {volumes.SELECTED_NODE: node}}}
+        await client.patch(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name, patch, "merge")
+    try:
+        async with asyncio.timeout(claim.session.options.timeout or _PROVISIONING_SECONDS):
+            await watch_object_until(
+                client,
+                PERSISTENT_VOLUME_CLAIM,
+                claim.namespace,
+                claim.name,
+                lambda each: each is None or bool(each.spec.volumeName),
+            )
+            await watch_object_until(
+                client,
+                PERSISTENT_VOLUME,
+                "",
+                (await claim.fetch()).metadata.name,
+                lambda each: each is None or volumes.PROVIDED in each.metadata.annotations,
+            )
+    except TimeoutError:
+        advice = f"orchestra describe pvc {claim.name} -n {claim.namespace}"
+        raise OrchestraError(f"it has got no volume: `{advice}` says why") from None
+    return await claim.fetch()
+
+
+async def _check_node(session: Session, node: str) -> None:
+    if not node:
+        raise OrchestraError("no ready node can run its pods: name one with --to")
+    # Fails if there is no such node.
+    await session.client.get(NODE, "", node)
+
+
+async def restore_data(
+    claim: ClaimedVolume,
+    backup: LocalBackup,
+    saved: SavedVolume,
+    data: VolumeInBackup,
+    node: str,
+    *,
+    is_new: bool,
+) -> None:
+    """Replaces the data of a claim's volume, on `node`. `is_new`: this command has created the claim."""
+    session = claim.session
+    await _check_node(session, node)
+    name = f"from-backup-{secrets.token_hex(4)}"
+    # The pods of a new claim may have started on its empty volume already.
+    was_unused = is_new and not await _has_pods(claim)
+
+    def add_snapshot(copies: Copies) -> None:
+        # This path is relative to the volume's own folder on the node.
+        folder = f"{record.SNAPSHOTS_FOLDER}/{name}"
+        copies.snapshots.append(Copy(name=name, node=node, folder=folder, time=int(time.time())))
+
+    # The server looks up the snapshot's node and folder in the record.
+    volume_name, _ = await claim.update_record(add_snapshot)
+    try:
+        if data.reference is None:
+            await session.client.put_volume(volume_name, name, _chunks(backup, saved))
+        else:
+            async with open_repository(session, backup, data.reference.repository) as repository:
+                await repository.restore_on_node(session.client, volume_name, name, data.reference.snapshot)
+        was_unused = was_unused and not await _has_pods(claim)
+        volume_name, task = await claim.request_task(record.RESTORE, node, name)
+        # `follow` waits until the task has ended. With `quietly`, it prints only problems, and no progress.
+        ended = await claim.follow(volume_name, task, quietly=True)
+        if ended.failed:
+            raise OrchestraError(ended.message)
+    finally:
+        await claim.update_record(lambda copies: copies.drop_snapshot(name))
+    # The controller gives this name to the snapshot with the data that it has replaced.
+    previous = f"before-restore-{task.id}"
+    if was_unused:
+        await claim.update_record(lambda copies: copies.drop_snapshot(previous))
+    is_kept = record.read_copies(await claim.fetch()).named(previous) is not None
+    kept = f"; its previous data is the snapshot {previous}" if is_kept else ""
+    session.print_line(f"claim {claim.namespace}/{claim.name} is restored on node {node}{kept}")
+
+
+async def _has_pods(claim: ClaimedVolume) -> bool:
+    pods = (await claim.session.client.list(POD, claim.namespace)).items
+    return any(claim.name in volumes.claim_names(pod) for pod in pods)
+
+
+async def _chunks(backup: LocalBackup, saved: SavedVolume) -> AsyncIterator[bytes]:
+    """Yields the data of a volume that is in the backup's file itself, in the archive called the annex."""
+    with contextlib.closing(Annex(SystemDisk(), backup.file)) as annex:
+        reader = annex.chunks(saved.item)
+        while chunk := await asyncio.to_thread(next, reader, b""):
+            yield chunk

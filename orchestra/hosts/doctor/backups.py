@@ -1,0 +1,53 @@
+"""The checks of scheduled backups, and of a machine that needs restic for them, for `orchestra doctor`.
+
+Each check is a pure function, and yields findings: a problem with its remedy.
+"""
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from orchestra.hosts.doctor.facts import MachineFacts
+from orchestra.hosts.doctor.purpose import MachinePurpose
+from orchestra.hosts.services.layout import AGENT, MASTER
+from orchestra.objects.findings.finding import Finding
+from orchestra.pb import core
+
+# The command that installs restic, by package manager.
+_INSTALL_COMMANDS: Final = {
+    "apt-get": "apt-get update && apt-get install -y restic",
+    "apk": "apk add restic",
+}
+
+
+def backup_findings(events: Iterable[core.Event]) -> Iterator[Finding]:
+    """Yields a finding if the backups' Events say that the last one has failed or is incomplete."""
+    results = [each for each in events if each.reason in ("BackupSaved", "BackupFailed", "BackupsNotPruned")]
+    # The warning about a backup may be recorded a second after its BackupSaved, but never before it.
+    last = max(results, key=lambda each: (each.lastTimestamp.seconds, each.type == "Warning"), default=None)
+    if last is not None and last.type == "Warning":
+        remedy = "see `orchestra get events --field-selector involvedObject.name=backups`"
+        yield Finding(f"scheduled backups: {last.message}", remedy, is_fatal=False)
+
+
+def restic_findings(
+    facts: MachineFacts, purpose: MachinePurpose, *, has_restic: bool, is_used_on_nodes: bool
+) -> Iterator[Finding]:
+    """Yields a finding if backups need restic on this machine, and it has none.
+
+    `is_used_on_nodes` means that the cluster's backups run restic on the nodes.
+    """
+    if has_restic:
+        return
+    if purpose.flag(MASTER, "backup-password-file"):
+        consequence = "backups lack the keys and the volumes while this master leads"
+    elif is_used_on_nodes and AGENT in purpose.roles:
+        consequence = "backups lack the volumes of this node"
+    else:
+        return
+    command = next((line for name, line in _INSTALL_COMMANDS.items() if name in facts.programs), "")
+    yield Finding(
+        f"restic is not installed, so {consequence}",
+        f"run `{command}`" if command else "install restic 0.14 or newer",
+        is_fatal=False,
+        fix=f"export DEBIAN_FRONTEND=noninteractive; {command}" if command else "",
+    )

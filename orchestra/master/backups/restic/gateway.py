@@ -1,0 +1,188 @@
+"""Serves the files of one restic repository, and enforces what the restic that asks for them may do.
+
+`repository.py` passes each request of restic's REST protocol to a `Gateway`, which reads and writes the
+backups' destination. A node is not trusted: it can add to its own volume's repository, but can neither delete
+nor change a file there, and cannot name any other repository. In restic's format, the name of each file but
+`config` is the SHA-256 of its content, so the gateway can verify an upload without the password.
+"""
+
+import asyncio
+import hashlib
+import json
+import re
+from enum import Enum, auto
+from http import HTTPStatus
+from typing import Final
+
+from orchestra.base.errors import OrchestraError
+from orchestra.master.backups.destinations import BackupDestination, DestinationUnavailable
+from orchestra.master.backups.job import Traffic
+from orchestra.pb.restic_v1_pb2 import RestRequest, RestResponse
+
+_PATH: Final = re.compile(r"/(?:config|(?P<type>data|index|keys|locks|snapshots)/(?P<name>[0-9a-f]{64})?)")
+# The pauses before the second and the later attempts of a request that the S3 service has not answered.
+_RETRY_SECONDS: Final = (1, 4, 15)
+# restic holds one lock, and a second while it renews that.
+_LOCKS_MAX: Final = 16
+
+
+class Access(Enum):
+    """The rights of one restic command."""
+
+    # Everything. This is for restic on the leading master.
+    FULL = auto()
+    # Reading, and adding data and snapshots. This is for a node's backup.
+    APPEND = auto()
+    # Only reading. Locks and new keys stay in memory, so that a restore works with read-only credentials.
+    READ = auto()
+
+
+class Gateway:
+    """The repository at `path` in a destination, as one restic command sees it. End with `release_locks`.
+
+    `keys` maps the names of key files to their content. If it is given, restic sees only these keys.
+    """
+
+    def __init__(
+        self,
+        destination: BackupDestination,
+        path: str,
+        access: Access,
+        traffic: Traffic,
+        keys: dict[str, bytes] | None = None,
+    ) -> None:
+        self._destination = destination
+        self._path = path
+        self._access = access
+        self._traffic = traffic
+        self._only_keys = keys
+        # The key files that restic has written with Access.READ, by name. They are not in the destination.
+        self.new_keys: dict[str, bytes] = {}
+        # The locks that restic has created and not yet removed, by name.
+        self._locks: dict[str, bytes] = {}
+        # The ID of the last snapshot that restic has written, or "".
+        self.new_snapshot = ""
+
+    async def handle(self, request: RestRequest) -> RestResponse:
+        """Carries out a request. Raises: OrchestraError, also if the request is not allowed; OSError."""
+        for seconds in _RETRY_SECONDS:
+            try:
+                return await self._handle_once(request)
+            except DestinationUnavailable:
+                await asyncio.sleep(seconds)
+        return await self._handle_once(request)
+
+    async def release_locks(self) -> None:
+        """Removes the locks of a restic that was killed. Raises: OrchestraError, OSError."""
+        for name in list(self._locks):
+            await self._delete("locks", name)
+
+    async def _handle_once(self, request: RestRequest) -> RestResponse:
+        method = request.method
+        if (method, request.path, self._access) == ("POST", "/?create=true", Access.FULL):
+            # Folders are created with their first file.
+            return RestResponse(status=HTTPStatus.OK)
+        match = _PATH.fullmatch(request.path)
+        if match is None:
+            raise _refusal(request)
+        file_type = match["type"] or "config"
+        name = match["name"] or ""
+        is_listing = file_type != "config" and not name
+        if is_listing and method == "GET":
+            files = [{"name": each, "size": size} for each, size in (await self._list(file_type)).items()]
+            return RestResponse(status=HTTPStatus.OK, body=json.dumps(files).encode())
+        if is_listing or not self._is_allowed(method, file_type, name):
+            raise _refusal(request)
+        if method == "POST":
+            await self._write(file_type, name, request.body)
+        elif method == "DELETE":
+            await self._delete(file_type, name)
+        else:
+            return await self._read(file_type, name, request)
+        return RestResponse(status=HTTPStatus.OK)
+
+    def _is_allowed(self, method: str, file_type: str, name: str) -> bool:
+        if method in ("GET", "HEAD"):
+            return True
+        if self._access is Access.FULL:
+            return method in ("POST", "DELETE")
+        if file_type == "locks":
+            return len(self._locks) < _LOCKS_MAX if method == "POST" else name in self._locks
+        if self._access is Access.READ:
+            return method == "POST" and file_type == "keys" and self._only_keys is None
+        return method == "POST" and file_type in ("data", "index", "snapshots")
+
+    def _file(self, file_type: str, name: str) -> str:
+        """Returns a file's path in the destination, as in a repository that restic has written directly."""
+        parts = self._path, file_type, name[:2] if file_type == "data" else "", name
+        return "/".join(filter(None, parts))
+
+    def _in_memory(self, file_type: str) -> dict[str, bytes] | None:
+        """Returns all files of a type, if those in the destination are hidden from this restic."""
+        if file_type == "locks" and self._access is Access.READ:
+            return self._locks
+        # `restic key add` ends with a test of the new key, and then needs no other.
+        return (self.new_keys or self._only_keys) if file_type == "keys" else None
+
+    async def _list(self, file_type: str) -> dict[str, int]:
+        files = self._in_memory(file_type)
+        if files is not None:
+            return {name: len(content) for name, content in files.items()}
+        sizes = await self._destination.sizes_below(f"{self._path}/{file_type}")
+        return {path.rpartition("/")[2]: size for path, size in sizes.items()}
+
+    async def _read(self, file_type: str, name: str, request: RestRequest) -> RestResponse:
+        files = self._in_memory(file_type)
+        path = self._file(file_type, name)
+        if files is not None:
+            content = files.get(name)
+            size = None if content is None else len(content)
+            if content is not None:
+                content = content[request.offset :][: request.length or None]
+        elif request.method == "HEAD":
+            content = None
+            size = await self._destination.size(path)
+        else:
+            content = await self._destination.read(path, request.offset, request.length)
+            size = None if content is None else len(content)
+            self._traffic.from_destination += size or 0
+        if size is None:
+            return RestResponse(status=HTTPStatus.NOT_FOUND)
+        if request.method == "HEAD":
+            return RestResponse(status=HTTPStatus.OK, size=size)
+        is_part = request.offset or request.length
+        return RestResponse(
+            status=HTTPStatus.PARTIAL_CONTENT if is_part else HTTPStatus.OK, body=content or b""
+        )
+
+    async def _write(self, file_type: str, name: str, content: bytes) -> None:
+        """Stores a file, and reads it back."""
+        path = self._file(file_type, name)
+        if name and hashlib.sha256(content).hexdigest() != name:
+            raise OrchestraError(f"restic has sent {path} with the wrong content")
+        if file_type == "locks":
+            self._locks[name] = content
+        if self._access is Access.READ:
+            if file_type == "keys":
+                self.new_keys[name] = content
+            return
+        await self._destination.write(path, content)
+        self._traffic.to_destination += len(content)
+        if file_type == "locks":
+            return
+        self._traffic.from_destination += len(content)
+        if await self._destination.read(path) != content:
+            await self._destination.delete(path)
+            raise OrchestraError(f"{path} was damaged when it was read back, and is deleted")
+        if file_type == "snapshots":
+            self.new_snapshot = name
+
+    async def _delete(self, file_type: str, name: str) -> None:
+        if self._access is not Access.READ:
+            await self._destination.delete(self._file(file_type, name))
+        if file_type == "locks":
+            self._locks.pop(name, None)
+
+
+def _refusal(request: RestRequest) -> OrchestraError:
+    return OrchestraError(f"restic is not allowed to {request.method[:10]!r} {request.path[:100]!r}")

@@ -1,0 +1,117 @@
+"""Names the restic repositories in the backups' destination, and reads and writes the references to them.
+
+A series is the set of backups of one cluster. Its repositories are in these folders of the destination:
+
+    orchestra-SERIES-restic/keys                        the cluster's keys, as the file KEYS_FILE
+    orchestra-SERIES-restic/volumes/NAMESPACE/CLAIM     a volume's files, in the folder `data`
+
+A backup's file ends with a ZIP archive, the annex, whose entries are called items. The item
+`restic/NAMESPACE/CLAIM/VOLUME` has a `SnapshotReference` as JSON, and KEYS_ITEM has the path of the keys'
+repository. An item with a `problem` has no content: the problem says why its data could not be saved.
+"""
+
+import json
+import re
+from typing import Final, NamedTuple
+
+from orchestra.base.errors import OrchestraError
+from orchestra.objects.volumes.backups import VOLUMES_PREFIX, SavedVolume, parse_volume_item
+from orchestra.store.persistence.backup_archive import Annex
+
+KEYS_ITEM: Final = "restic-keys"
+KEYS_FILE: Final = "cluster.keys"
+_REFERENCES_PREFIX: Final = "restic/"
+_NAME: Final = r"[a-z0-9][a-z0-9.-]{0,252}"
+_REPOSITORY: Final = re.compile(rf"orchestra-[0-9a-f]{{12}}-restic/(keys|volumes/({_NAME}|_)/{_NAME})")
+
+
+class SnapshotReference(NamedTuple):
+    """Where a volume's data is. The fields are the keys of the JSON."""
+
+    # The repository's path in the destination.
+    repository: str
+    # The ID of the restic snapshot.
+    snapshot: str
+    # The total size of the volume's files, in bytes.
+    size: int
+
+
+class VolumeInBackup(NamedTuple):
+    """The data of one volume in a backup."""
+
+    # In bytes.
+    size: int
+    # Why the data could not be saved, or "".
+    problem: str
+    # None if the annex has the data itself, as the item `SavedVolume.item`, or if there is a problem.
+    reference: SnapshotReference | None = None
+
+
+def keys_repository(series: str) -> str:
+    """Returns the path of the repository with a cluster's keys."""
+    return f"orchestra-{series}-restic/keys"
+
+
+def volumes_folder(series: str) -> str:
+    """Returns the folder that has a folder for each namespace, with the repositories of its claims."""
+    return f"orchestra-{series}-restic/volumes"
+
+
+def volume_repository(series: str, saved: SavedVolume) -> str:
+    """Returns the path of a volume's repository. A volume without a claim has the namespace "_"."""
+    has_claim = re.fullmatch(_NAME, saved.namespace) and re.fullmatch(_NAME, saved.claim)
+    name = f"{saved.namespace}/{saved.claim}" if has_claim else f"_/{saved.volume}"
+    return f"{volumes_folder(series)}/{name}"
+
+
+def reference_item(saved: SavedVolume) -> str:
+    """Returns the name of the item that refers to a volume's restic snapshot."""
+    return _REFERENCES_PREFIX + "/".join(saved)
+
+
+def encode_reference(reference: SnapshotReference) -> bytes:
+    """Returns the content of a reference's item."""
+    return json.dumps(reference._asdict()).encode()
+
+
+def decode_reference(content: bytes) -> SnapshotReference:
+    """Parses the content of a reference's item. Raises: OrchestraError."""
+    try:
+        fields = json.loads(content)
+        reference = SnapshotReference(fields["repository"], fields["snapshot"], fields["size"])
+        is_valid = (
+            _REPOSITORY.fullmatch(reference.repository)
+            and re.fullmatch("[0-9a-f]{64}", reference.snapshot)
+            and isinstance(reference.size, int)
+        )
+    except (ValueError, KeyError, TypeError, RecursionError):
+        is_valid = False
+    if not is_valid:
+        raise OrchestraError("the backup has a damaged reference to a restic snapshot")
+    return reference
+
+
+def volumes_in(annex: Annex) -> dict[SavedVolume, VolumeInBackup]:
+    """Returns a backup's volumes, whether their data is in restic or in the annex. Raises: OrchestraError."""
+    found = {}
+    for item in annex.items(VOLUMES_PREFIX):
+        if saved := parse_volume_item(item.name):
+            found[saved] = VolumeInBackup(0 if item.problem else item.size, item.problem)
+    for item in annex.items(_REFERENCES_PREFIX):
+        saved = parse_volume_item(VOLUMES_PREFIX + item.name.removeprefix(_REFERENCES_PREFIX))
+        if saved and item.problem:
+            found[saved] = VolumeInBackup(0, item.problem)
+        elif saved:
+            reference = decode_reference(next(annex.chunks(item.name), b""))
+            found[saved] = VolumeInBackup(reference.size, "", reference)
+    return found
+
+
+def keys_repository_in(annex: Annex) -> str:
+    """Returns the path of the repository with a backup's keys, or "" if the backup names none.
+
+    The path is returned even if the keys could not be saved this time, since an earlier backup may have
+    saved the same keys.
+    """
+    path = next(annex.chunks(KEYS_ITEM), b"").decode(errors="replace") if annex.items(KEYS_ITEM) else ""
+    return path if _REPOSITORY.fullmatch(path) else ""

@@ -1,0 +1,199 @@
+"""Runs restic on one repository in the backups' destination, either on this machine or on a volume's node.
+
+The callers are a master's backup process (`saving.py`), and the commands that restore. In both cases a
+`Gateway` in this process serves the repository's files, so only this process needs the destination's
+credentials and the user's password. A node gets a random password, whose key file exists only in memory.
+"""
+
+import asyncio
+import contextlib
+import secrets
+from collections.abc import AsyncIterator, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from google.protobuf.message import DecodeError
+
+from orchestra.aio.waiting import in_daemon_thread
+from orchestra.base.errors import BadRequest, OrchestraError
+from orchestra.base.records import dataclass
+from orchestra.base.restic import FILE_BYTES_MAX
+from orchestra.base.restic.running import Restic, ResticFailed
+from orchestra.master.backups.destinations import BackupDestination
+from orchestra.master.backups.job import Traffic
+from orchestra.master.backups.restic.gateway import Access, Gateway
+from orchestra.pb.restic_v1_pb2 import ResticTask, RestRequest, RestResponse
+
+if TYPE_CHECKING:
+    from orchestra.client import Client
+
+# The largest piece of a message on the stream to a node.
+_CHUNK_BYTES: Final = 256 << 10
+# A request has one file of the repository, and a few short fields.
+_REQUEST_BYTES_MAX: Final = FILE_BYTES_MAX + 4096
+# restic's words when a lock keeps it from running.
+_LOCKED: Final = "repository is already locked"
+
+
+@dataclass(frozen=True, slots=True)
+class Repository:
+    """A restic repository. The methods raise OrchestraError and OSError."""
+
+    destination: BackupDestination
+    # The repository's folder in the destination.
+    path: str
+    # The path of restic on this machine.
+    program: str
+    password: str
+    traffic: Traffic
+    # The folder for restic's cache on this machine, or None for no cache.
+    cache: Path | None = None
+
+    async def exists(self) -> bool:
+        """Whether the repository has been created."""
+        return await self.destination.size(f"{self.path}/config") is not None
+
+    async def create_if_missing(self) -> None:
+        """Creates the repository."""
+        if await self.exists():
+            return
+        if await self.destination.sizes_below(f"{self.path}/data"):
+            raise OrchestraError(f"{self.path} has data but no file `config`: move that folder away")
+        # An interrupted `restic init` may have left a key, which would make the next one fail.
+        await self.delete()
+        await self.run(["init"])
+
+    async def delete(self) -> None:
+        """Deletes all files of the repository. `config` is last, so that an interruption can be repaired."""
+        for name in sorted(await self.destination.sizes_below(self.path), key="config".__eq__):
+            await self.destination.delete(f"{self.path}/{name}")
+
+    async def run(self, arguments: Sequence[str], stdin: bytes = b"") -> bytes:
+        """Runs a restic command that may change the repository, and returns its output."""
+        try:
+            return await self._run(self._gateway(Access.FULL), arguments, stdin)
+        except ResticFailed as error:
+            if _LOCKED not in str(error):
+                raise
+        await self._remove_stale_locks()
+        return await self._run(self._gateway(Access.FULL), arguments, stdin)
+
+    async def read(self, arguments: Sequence[str]) -> bytes:
+        """Runs a restic command that only reads, and returns its output. It ignores all locks."""
+        return await self._run(self._gateway(Access.READ), arguments)
+
+    async def back_up_on_node(self, client: "Client", volume: str, task: ResticTask) -> tuple[str, int]:
+        """Has the node of a PersistentVolume add a snapshot. Returns its ID, and the size of its files."""
+        if await self.destination.sizes_below(f"{self.path}/locks"):
+            await self._remove_stale_locks()
+        gateway = self._gateway(Access.APPEND, await self._key_for_node(task))
+        size = await self._serve_node(gateway, client, volume, "", task)
+        if not gateway.new_snapshot:
+            raise OrchestraError("the node's restic has written no snapshot")
+        return gateway.new_snapshot, size
+
+    async def restore_on_node(self, client: "Client", volume: str, into: str, snapshot: str) -> None:
+        """Fills the empty snapshot `into` of a PersistentVolume with the restic snapshot of this ID."""
+        if await self.destination.size(f"{self.path}/snapshots/{snapshot}") is None:
+            raise OrchestraError(f"its data is missing: {self.path} has no restic snapshot {snapshot[:8]}")
+        task = ResticTask(snapshot=snapshot)
+        gateway = self._gateway(Access.READ, await self._key_for_node(task))
+        await self._serve_node(gateway, client, volume, into, task)
+
+    def _gateway(self, access: Access, keys: dict[str, bytes] | None = None) -> Gateway:
+        return Gateway(self.destination, self.path, access, self.traffic, keys)
+
+    async def _remove_stale_locks(self) -> None:
+        """Removes the locks of dead processes on this machine, and those not renewed for 30 minutes."""
+        await self._run(self._gateway(Access.FULL), ["unlock"])
+
+    async def _key_for_node(self, task: ResticTask) -> dict[str, bytes]:
+        """Puts a new password into `task`, and returns the key file that it opens, by name."""
+        task.password = secrets.token_hex(32)
+        gateway = self._gateway(Access.READ)
+        await self._run(gateway, ["key", "add"], stdin=task.password.encode())
+        return gateway.new_keys
+
+    async def _run(self, gateway: Gateway, arguments: Sequence[str], stdin: bytes = b"") -> bytes:
+        loop = asyncio.get_running_loop()
+        has_ended = False
+
+        def handle(request: RestRequest) -> RestResponse:
+            if has_ended:
+                # The caller was cancelled. This error stops restic.
+                raise OrchestraError("the command was interrupted")
+            return asyncio.run_coroutine_threadsafe(gateway.handle(request), loop).result()
+
+        restic = Restic(self.program, handle, self.cache, work_folder=self.cache)
+        async with _releasing_locks(gateway):
+            try:
+                return await in_daemon_thread(lambda: restic.run(arguments, self.password, stdin))
+            except ResticFailed as error:
+                if "wrong password" in str(error):
+                    raise OrchestraError(f"the password does not open the repository {self.path}") from error
+                raise
+            finally:
+                has_ended = True
+
+    async def _serve_node(
+        self, gateway: Gateway, client: "Client", volume: str, into: str, task: ResticTask
+    ) -> int:
+        """Answers the requests of restic on a node until it ends. Returns the size that the node reports."""
+        # The task, and then each response. The node sends a request only when it has read the last message.
+        messages: asyncio.Queue[bytes] = asyncio.Queue(1)
+        messages.put_nowait(task.SerializeToString())
+
+        async def chunks() -> AsyncIterator[bytes]:
+            while True:
+                message = await messages.get()
+                self.traffic.to_nodes += len(message)
+                message = len(message).to_bytes(4) + message
+                for start in range(0, len(message), _CHUNK_BYTES):
+                    yield message[start : start + _CHUNK_BYTES]
+
+        received = bytearray()
+        outputs = client.run_restic(volume, into, chunks())
+        async with _releasing_locks(gateway), contextlib.aclosing(outputs):
+            async for output in outputs:
+                if output.HasField("size"):
+                    return output.size
+                self.traffic.from_nodes += len(output.data)
+                received += output.data
+                request = take_request(received)
+                if request is None:
+                    continue
+                if messages.full():
+                    raise BadRequest("the node has not waited for a response")
+                messages.put_nowait((await gateway.handle(request)).SerializeToString())
+        raise OrchestraError("the node has sent no result")
+
+
+def take_request(received: bytearray) -> RestRequest | None:
+    """Removes the first request from a node's bytes, or returns None if it is incomplete.
+
+    Raises: BadRequest.
+    """
+    if len(received) < 4:
+        return None
+    end = 4 + int.from_bytes(received[:4])
+    if end > _REQUEST_BYTES_MAX:
+        raise BadRequest(f"the node has sent a request of {end} bytes, which is too long")
+    if len(received) < end:
+        return None
+    try:
+        with memoryview(received) as view:
+            request = RestRequest.FromString(bytes(view[4:end]))
+    except (DecodeError, UnicodeDecodeError):
+        raise BadRequest("the node has sent a damaged request") from None
+    del received[:end]
+    return request
+
+
+@contextlib.asynccontextmanager
+async def _releasing_locks(gateway: Gateway) -> AsyncIterator[None]:
+    try:
+        yield
+    finally:
+        # A failure must not hide the block's error. A later backup removes the lock once it is stale.
+        with contextlib.suppress(OrchestraError, OSError):
+            await gateway.release_locks()

@@ -1,0 +1,102 @@
+"""A fleet gets restic, takes a scheduled backup, is lost, and returns from that backup and its password."""
+
+import base64
+import io
+import json
+import shutil
+import tarfile
+
+import pytest
+
+from orchestra.base.restic.locating import BUNDLE_EXECUTABLE_PATH
+from orchestra.hosts.fleet.bundles import releases
+from orchestra.hosts.fleet.bundles.builder import BundleBuilder
+from orchestra.hosts.fleet.inventory.hosts import InventoryHost
+from orchestra.hosts.fleet.operation import FleetOperation
+from orchestra.hosts.fleet.progress import FleetProgress
+from orchestra.hosts.fleet.restic import ensure_restic
+from orchestra.hosts.fleet.ssh.shell import SshPool
+from orchestra.master.backups.destinations import open_destination
+from tests.integration.backups.conftest import bucket  # noqa: F401
+from tests.integration.fleet.debian_mirror import Mirror
+from tests.integration.fleet.laptop import Laptop
+from tests.integration.fleet.machines import Machines
+from tests.integration.fleet.test_disasters import DATABASE, RUNS
+from tests.integration.laptops.systems import MACOS
+from tests.needs import needs, needs_pod_network
+from tests.waiting import until
+
+pytestmark = [
+    needs_pod_network,
+    needs("restic", "/usr/bin/restic", "haproxy"),
+    pytest.mark.exhaustive,
+    pytest.mark.timeout(1500),
+]
+
+BACKUP_FLAGS = {
+    "backup-to": "/var/backups/o",
+    "backup-volumes": True,
+    "backup-password-file": "/etc/password",
+}
+
+
+async def test_a_host_gets_restic_only_if_backups_need_it(tmp_path):
+    bundles = BundleBuilder(
+        cache=tmp_path / "cache", debian=Mirror(tmp_path / "mirror", has_restic=True).archive
+    )
+    with Machines(tmp_path, 1) as machines:
+        machines.run("pi1", "rm -f $(which -a restic)")
+        async with SshPool(str(machines.ssh_config)) as ssh:
+            for flags in ({}, BACKUP_FLAGS):
+                assert "orchestra" not in machines.run("pi1", "ls /opt")
+                hosts = [
+                    InventoryHost("pi1", roles=frozenset(["agent"])),
+                    InventoryHost("master", roles=frozenset(["master"]), master=flags),
+                ]
+                fleet = FleetOperation(hosts, ssh, FleetProgress(io.StringIO()), 300)
+                node = fleet.remotes[0]
+                await node.inspect()
+                await ensure_restic(bundles, node, fleet.remotes)
+            await releases.prune(node.shell)
+            program = f"/opt/orchestra/restic/{BUNDLE_EXECUTABLE_PATH}"
+            assert "created restic" in machines.run(
+                "pi1", f"env -i RESTIC_PASSWORD=a {program} init -r /tmp/r"
+            )
+            await releases.remove_all(node.shell)
+            assert "orchestra" not in machines.run("pi1", "ls /opt")
+
+
+async def test_a_lost_fleet_returns_from_the_bucket_in_one_command(bucket, tmp_path):  # noqa: F811
+    with Machines(tmp_path, 2) as machines:
+        laptop = Laptop(tmp_path, machines, MACOS)
+        (laptop.home / "db.yaml").write_text(DATABASE)
+        (laptop.home / "shop").mkdir()
+        (laptop.home / "shop/main.py").write_text("import signal\nsignal.pause()\n")
+        (laptop.home / "password").write_text("swordfish\n")
+        machines.run("pi1", "echo swordfish >/etc/password")
+        await laptop.type("orchestra fleet up pi1")
+        await laptop.type(f"orchestra push -q shop shop:1 && orchestra apply -f db.yaml && {RUNS}")
+        await laptop.type("orchestra exec db-0 -- sh -c 'echo row >/data/rows'")
+        await laptop.type("orchestra create secret generic s --from-literal=k=v")
+        flags = BACKUP_FLAGS | {"backup-images": True, "backup-schedule": "@every 480000h"}
+        (laptop.home / "fleet.yaml").write_text(json.dumps({"master": flags, "hosts": ["pi1"]}))
+        await laptop.type("orchestra fleet up -f fleet.yaml --settle 0s")
+        events = "orchestra get events --field-selector involvedObject.name=backups"
+        said = await until(lambda: laptop.type(events), lambda found: "Backup" in found, seconds=300)
+        assert "it has 1 volume" in said
+
+        # The machines do not reach the test's S3 server, so the test copies their folder into the bucket.
+        packed = base64.b64decode(machines.run("pi1", "tar -cC /var/backups/o . | base64"))
+        async with open_destination(bucket.location) as place:
+            with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
+                for entry in filter(tarfile.TarInfo.isfile, archive):
+                    await place.write(entry.name.removeprefix("./"), archive.extractfile(entry).read())
+        machines.power_off("pi1")
+        shutil.rmtree(laptop.home / ".orchestra")
+
+        said = await laptop.type(f"orchestra fleet up pi2 --password-file password --restore {bucket.words}")
+        assert "claim default/data-db-0 is restored on node pi2" in said
+        await laptop.type(RUNS)
+        assert await laptop.type("orchestra exec db-0 -- cat /data/rows") == "row\n"
+        assert await laptop.type("orchestra get secret s -o jsonpath={.data.k}") == "dg=="
+        assert "restore" not in machines.run("pi2", "ls /var/lib")
