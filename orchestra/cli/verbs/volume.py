@@ -99,8 +99,8 @@ async def _move(session: Session) -> int:
         peer = mirrors.read_mirror(volume).peer
         if peer and session.options.to not in (volumes.node_of(volume), peer):
             session.warn(
-                f"Warning: node {session.options.to} replaces node {peer} for the second copy. Until it is "
-                "synchronized, the volume has only one up-to-date copy, and cannot fail over."
+                f"Warning: the second copy is on node {peer}. A move to any other node replaces that copy. "
+                "Until the new one is synchronized, the volume has only one copy and cannot fail over."
             )
     return await _run_task(session, claim, MOVE, session.options.to)
 

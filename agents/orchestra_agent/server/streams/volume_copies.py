@@ -38,7 +38,7 @@ from orchestra.objects.volumes import mirrors
 from orchestra.objects.volumes.copies import COPY_FOLDER
 from orchestra.pb import storage
 from orchestra.pb import streams_v1_pb2 as streams
-from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
+from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra_agent.node.data_dir import DATA_DIR_MODE
 from orchestra_agent.node.pressure import disk_thresholds
@@ -105,7 +105,6 @@ def _why_mirror_unready(
         return "the volume is not being converted"
     uses_data = command.source == volumes.DATA_FOLDER or command.verb in (
         CopyCommand.CHECK,
-        CopyCommand.LOOK,
         CopyCommand.INSTALL_MIRRORED,
     )
     if (fills_mirror or (uses_data and uses_mirror)) and command.volume not in catalog.usable_mirrors:
@@ -114,12 +113,11 @@ def _why_mirror_unready(
     return ""
 
 
-def _has_lost_mirror(command: CopyCommand, catalog: VolumeCatalog, data_dir: Path) -> bool:
-    """Whether the node lacks its copy of a mirrored volume, so that waiting for the mount is pointless."""
-    volume = catalog.volumes.get(command.volume)
-    if volume is None or not mirrors.uses_mirror(volume) or not mirrors.read_mirror(volume).is_formatted:
+def _will_be_mounted(volume: storage.PersistentVolume, home: Path) -> bool:
+    """Whether a volume is mirrored, and the node has its copy or is about to create it."""
+    if not mirrors.uses_mirror(volume):
         return False
-    return not (data_dir / volumes.home_of(volume) / mirrors.MIRROR_FOLDER).is_dir()
+    return not mirrors.read_mirror(volume).is_formatted or (home / mirrors.MIRROR_FOLDER).is_dir()
 
 
 async def _until_safe(command: CopyCommand, catalog: VolumeCatalog, node: str) -> None:
@@ -195,13 +193,14 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
     # of a deleted pod. A SEND's `target` is the receiver's folder. An EXPORT sets it too, but writes nothing.
     if (command.source, command.target) == (volumes.DATA_FOLDER, COPY_FOLDER):
         await _until_stopped(catalog, command.volume)
-    if command.verb == CopyCommand.LOOK and _has_lost_mirror(command, catalog, settings.data_dir):
-        await call.send(result=CopyResult(kept=False).SerializeToString())
-        return
     await _until_safe(command, catalog, node=settings.name)
     if mirrors.MIRROR_FOLDER in command.folders and context.mirrors is not None:
         await (await context.mirrors.manager()).take_down(catalog.volumes[command.volume])
     home = settings.data_dir / volumes.home_of(catalog.volumes[command.volume])
+    if command.verb == CopyCommand.LOOK and _will_be_mounted(catalog.volumes[command.volume], home):
+        # Before the mount, the answer would be that the data is lost.
+        check = CopyCommand(verb=CopyCommand.CHECK, volume=command.volume, uid=command.uid)
+        await _until_safe(check, catalog, node=settings.name)
     try:
         if command.verb in (CopyCommand.RECEIVE, CopyCommand.IMPORT, CopyCommand.RECOVER):
             await asyncio.to_thread(_make_home, home, settings.data_dir)

@@ -185,7 +185,8 @@ def why_no_failover(observed: VolumeObserved, mirror: Mirror) -> str:
         return why
     peer = _node_named(observed, mirror.peer)
     # A peer that is only cordoned or full is still the better place: from there, the volume can be moved.
-    if peer is not None and (why := observed.why_ruled_out(peer)):
+    why = "" if peer is None else observed.why_ruled_out(peer)
+    if why:
         return f"node {mirror.peer} {why}"
     if observed.is_connected(observed.node):
         return ""

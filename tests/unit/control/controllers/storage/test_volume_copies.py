@@ -21,8 +21,9 @@ from orchestra.control.scheduling.algorithm.fit_check import why_unplaced
 from orchestra.objects import volumes
 from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
-from orchestra.objects.volumes.copies import NO_ROOM, Task, read_copies, write_copies
+from orchestra.objects.volumes.copies import CONVERT, NO_ROOM, Copies, Task, read_copies, write_copies
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, REPLICA_STATE, awaited_copies
+from orchestra.objects.volumes.mirrors import Mirror, read_mirror, write_mirror
 from orchestra.pb import core, meta
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 from orchestra.store.informer import Informers
@@ -165,7 +166,7 @@ async def site():
     for name in NODES:
         status = {
             "allocatable": {"cpu": {"string": "1"}},
-            "conditions": [{"type": "Ready", "status": "True"}],
+            "conditions": [{"type": name, "status": "True"} for name in ("Ready", volumes.MIRRORS_SUPPORTED)],
         }
         await made.objects.create(core.Node(metadata={"name": name, "labels": {"name": name}}, status=status))
     await made.lead()
@@ -329,3 +330,21 @@ async def test_a_move_to_a_node_without_room_for_the_pod_is_refused(site):
     await site.pod("hog", "n2", cpu="500m")
     await site.move("a", "n2")
     assert 'cannot take pod "db" (Insufficient cpu)' in read_copies(await site.volume("a")).ended.message
+
+
+async def test_a_conversion_does_not_overwrite_a_mirror_record_that_has_changed_since_it_was_read(site):
+    def ask(volume):
+        write_copies(volume, Copies(Task("asked", CONVERT)))
+
+    newer = Mirror(serial=7, is_converting=True)
+
+    async def measure_while_the_record_changes(commands):
+        await site.objects.mutate(PERSISTENT_VOLUME, "", "a", lambda volume: write_mirror(volume, newer))
+        return CopyResult()
+
+    site.obey = measure_while_the_record_changes
+    await site.lead()
+    await running(site, a="once")
+    await site.objects.mutate(PERSISTENT_VOLUME, "", "a", ask)
+    await asyncio.sleep(30)
+    assert read_mirror(await site.volume("a")) == newer

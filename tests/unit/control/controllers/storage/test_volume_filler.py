@@ -1,6 +1,7 @@
 """Filling a new volume from its source, on a store in memory. The test plays the agents."""
 
 import asyncio
+from functools import partial
 
 import pytest
 
@@ -16,7 +17,7 @@ from orchestra.control.controllers.storage.command_locks import CommandLocks
 from orchestra.control.controllers.storage.snapshots.filler import VolumeFiller
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME
-from orchestra.objects.volumes import snapshots
+from orchestra.objects.volumes import mirrors, snapshots
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 from orchestra.store.informer import Informers
 from orchestra.store.kv.memory import MemoryStore
@@ -107,3 +108,21 @@ async def test_a_copy_that_keeps_failing_says_why_and_resumes_when_the_node_conn
     site.liveness.connected("n1", "", site.clock.monotonic_ns())
     await asyncio.sleep(COPY_SECONDS + 1)
     assert not {snapshots.COPY_SOURCE, snapshots.COPY_PROBLEM, volumes.HOLD} & set(await site.annotations())
+
+
+async def test_a_mirrored_volume_is_filled_once_it_has_a_file_system(site):
+    def set_record(mirror, volume):
+        mirrors.write_mirror(volume, mirror)
+        volume.metadata.annotations[mirrors.DEGRADED] = "no second node"
+
+    await site.objects.mutate(PERSISTENT_VOLUME, "", "snapshot-uid-s", partial(set_record, mirrors.Mirror()))
+    await asyncio.sleep(1)
+    await provide_source(site)
+    await asyncio.sleep(300)
+    assert (site.verbs, (await site.annotations())[snapshots.COPY_PROBLEM]) == ([], "no second node")
+
+    formatted = mirrors.Mirror(serial=2, is_formatted=True)
+    await site.objects.mutate(PERSISTENT_VOLUME, "", "snapshot-uid-s", partial(set_record, formatted))
+    await asyncio.sleep(COPY_SECONDS + 1)
+    assert site.verbs == [CopyCommand.LOOK, CopyCommand.SEND, CopyCommand.INSTALL_MIRRORED]
+    assert snapshots.COPY_SOURCE not in await site.annotations()

@@ -87,7 +87,8 @@ def _copy(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
         give_up_ns = lost_ns + tasks.NODE_TIMEOUT_ON_HOLD_NS
     if record.NO_ROOM in problem:
         return tasks.give_up(observed, f"{problem}. Raise the claim's size first")
-    if mirror is not None and (why := _why_no_copies(observed, mirror)):
+    why = "" if mirror is None else _why_no_copies(observed, mirror)
+    if why:
         return tasks.give_up(observed, why)
     # Once the pods are being stopped, one copy is better than a longer outage.
     is_waiting = mirror is not None and not mirror.is_in_sync and task.stage == record.COPYING

@@ -71,7 +71,8 @@ def _plan_restore(observed: VolumeObserved, copies: Copies, task: Task) -> CopyS
     if not isinstance(step, Write) or next_task is None or next_task.stage == task.stage:
         return step
     # The task is about to enter its next stage.
-    if needs_new_copies and (why := mirror_state.why_no_new_mirror(observed, next_task.node)):
+    why = mirror_state.why_no_new_mirror(observed, next_task.node) if needs_new_copies else ""
+    if why:
         return tasks.give_up(observed, why)
     if task.stage == record.ASKED:
         next_task.origin = observed.node
@@ -82,7 +83,7 @@ def _plan_restore(observed: VolumeObserved, copies: Copies, task: Task) -> CopyS
     mirror = read_mirror(observed.volume)
     old_nodes = {observed.node, *mirror.other_nodes()}
     empty = replace(_next_record(observed, mirror, task.node, old_nodes), is_formatted=False, verified_at=0)
-    next_task.summary += f"; {_where_kept(observed, 'the nodes that had a copy keep it')}"
+    next_task.summary += f"; the nodes that had a copy keep it as {_kept_image(observed)}"
     return replace(step, mirror=empty, node=task.node, new_data=True)
 
 
@@ -121,9 +122,10 @@ def _next_record(observed: VolumeObserved, mirror: Mirror, primary: str, superse
     )
 
 
-def _where_kept(observed: VolumeObserved, keepers: str) -> str:
+def _kept_image(observed: VolumeObserved) -> str:
+    """Returns a pattern for the path of a superseded copy."""
     # The number is that of the link in which a node learns of the change, and so is not known yet.
-    return f"{keepers} as {volumes.home_of(observed.volume)}/{MIRROR_FOLDER}-before-*/image"
+    return f"{volumes.home_of(observed.volume)}/{MIRROR_FOLDER}-before-*/image"
 
 
 def _plan_promotion(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
@@ -153,7 +155,7 @@ def _plan_promotion(observed: VolumeObserved, copies: Copies, task: Task) -> Cop
         promoted = replace(promoted, forced_link=promoted.link)
     task.summary = f"the writes that had not reached node {task.node} are lost"
     if task.node != observed.node:
-        task.summary += f"; {_where_kept(observed, f'node {observed.node} keeps its copy')}"
+        task.summary += f"; node {observed.node} keeps its copy as {_kept_image(observed)}"
     return replace(tasks.begin_install(copies, task), mirror=promoted, node=task.node, new_data=True)
 
 
