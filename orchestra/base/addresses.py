@@ -20,6 +20,8 @@ API_PORT = 7070
 PEER_PORT = 7071
 # The default port at which an agent serves the kubelet's API.
 KUBELET_PORT = 10250
+# The TCP ports on which nodes replicate mirrored volumes, one for each copy.
+MIRROR_PORTS = range(7100, 7356)
 
 
 def host_port(host: str, port: int) -> str:

@@ -6,34 +6,58 @@ which runs a cluster on this machine, when it shuts that cluster down.
 """
 
 import asyncio
+import os
 from pathlib import Path
+from typing import Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import KernelNames
+from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.node.kubelet_root import unmount_kubelet_root
 from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
+from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
 from orchestra_agent.volumes.freezer import LOCK_FILE, thaw_abandoned
+from orchestra_agent.volumes.mirrors import firewall
+from orchestra_agent.volumes.mirrors.drbd_status import STATUS_FILE
+
+# How long containers get to end, before their mirrored volumes are taken away by force.
+_BLOCKED_SECONDS: Final = 5.0
 
 
 async def stop_leftovers(data_dir: Path) -> int:
     """Stops the spawner and the containers that a killed agent left running, and removes the node's network.
 
+    It also takes the node's mirrored volumes down.
     Returns how many processes it killed. Raises: OrchestraError.
     """
     # Orchestra can copy a PersistentVolume that is in use, and pauses its containers meanwhile with the
     # cgroup freezer. Resume them if the agent died during a copy. Their cgroups are recorded in LOCK_FILE.
     thaw_abandoned(data_dir / LOCK_FILE)
+    stopping = asyncio.create_task(_stop_containers(data_dir))
+    try:
+        if os.path.exists(STATUS_FILE) and is_host_root():
+            from orchestra_agent.volumes.mirrors.leftovers import take_down_copies
+
+            # A process whose write to a mirrored volume is blocked cannot end until the volume is taken down.
+            await asyncio.wait([stopping], timeout=_BLOCKED_SECONDS)
+            await take_down_copies(data_dir)
+        killed = await stopping
+    finally:
+        stopping.cancel()
+    await asyncio.to_thread(unmount_kubelet_root, data_dir)
+    await asyncio.to_thread(remove_network, data_dir)
+    return killed
+
+
+async def _stop_containers(data_dir: Path) -> int:
     # Connect to the spawner if it still runs, and ask it to end all containers and then itself.
     connection = await LocalRuntime.connect(data_dir)
     if connection is not None:
         await connection.close(stop=True)
     # Kill the processes that a dead spawner has left behind.
-    killed = await asyncio.to_thread(clear_leftovers, data_dir)
-    await asyncio.to_thread(unmount_kubelet_root, data_dir)
-    await asyncio.to_thread(remove_network, data_dir)
-    return killed
+    return await asyncio.to_thread(clear_leftovers, data_dir)
 
 
 def remove_network(data_dir: Path) -> None:
@@ -46,5 +70,8 @@ def remove_network(data_dir: Path) -> None:
             names = KernelNames(files.node_tag())
             devices.remove_mesh(names)
             devices.remove(names)
+        mirrors_table = firewall.table_name(data_dir)
+        if is_host_root() and nftables.has_table(0, mirrors_table):
+            nftables.commit([f"delete table inet {mirrors_table}"])
     except OSError as error:
         raise OrchestraError(f"the network of {data_dir} cannot be removed: {error}") from None

@@ -269,6 +269,7 @@ class AgentParts:
                 self.registry,
                 save_volume=self.known_volumes.save,
                 send_reports=self.session.outbox.report_mirrors,
+                accept_packets=partial(self.network.firewall.accept, "mirrors"),
             )
         )
         # `spawner_root` is a path prefix that leads into the mount namespace of the spawner, the parent

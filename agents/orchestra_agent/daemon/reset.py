@@ -7,12 +7,14 @@ spawner), its network devices, mounts, cgroups and files. The data of persistent
 import asyncio
 import contextlib
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.objects.volumes import VOLUMES_FOLDER
+from orchestra.objects.volumes import VOLUMES_FOLDER, home_of, node_of
+from orchestra.objects.volumes.mirror_readiness import claim_text, has_only_current_copy, mirrored_volumes
+from orchestra.objects.volumes.mirrors import MIRROR_FOLDER
 from orchestra_agent.daemon.cleanup import stop_leftovers
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import KernelNames
@@ -24,6 +26,7 @@ from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.spawner.linux import mountinfo, process_tags, syscalls
 from orchestra_agent.volumes import node_logs
 from orchestra_agent.volumes.directory import remove_orphaned_directories
+from orchestra_agent.volumes.persistent_volumes.known_volumes import saved_volumes
 
 # What agents create in their data directory. Other files are kept.
 _FOLDERS: Final = (
@@ -77,6 +80,17 @@ def _own_mounts(data_dir: Path) -> list[str]:
     return list(dict.fromkeys((*KubeletRoot.of(data_dir).mounts(), *points)))
 
 
+def _mirror_steps(data_dir: Path) -> Iterator[str]:
+    """Describes what happens to the node's copies of mirrored volumes."""
+    for volume in mirrored_volumes(saved_volumes(data_dir)):
+        home = data_dir / home_of(volume)
+        if not (home / MIRROR_FOLDER).is_dir():
+            continue
+        yield f"stop mirroring {claim_text(volume)}, and keep this node's copy in {home / MIRROR_FOLDER}"
+        if has_only_current_copy(volume, node_of(volume)):
+            yield f"warning: only node {node_of(volume)} has an up-to-date copy of {claim_text(volume)}"
+
+
 def plan_reset(data_dir: Path) -> list[str]:
     """Returns a description of each step of a reset, for users. It is empty if nothing is left."""
     # Gives access to the spawner's socket, and to the files with the node's tag.
@@ -98,6 +112,7 @@ def plan_reset(data_dir: Path) -> list[str]:
     if client is not None:
         client.close()
         steps.append("end the spawner, with its namespaces, mounts and control groups")
+    steps += _mirror_steps(data_dir)
     steps += [f"unmount {mountinfo.printable(point)}" for point in _own_mounts(data_dir)]
     for name in _FOLDERS:
         entries = len(os.listdir(data_dir / name)) if (data_dir / name).is_dir() else 0

@@ -20,11 +20,14 @@ from orchestra.objects.kinds import (
     DEPLOYMENT,
     MUTATING_WEBHOOK_CONFIGURATION,
     NODE,
+    PERSISTENT_VOLUME,
     POD,
     Kind,
     ObjectT,
 )
 from orchestra.objects.pods.phases import PHASES
+from orchestra.objects.volumes import is_marked_for_erasure, is_mirrored
+from orchestra.pb import storage
 from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.mvcc.keyindex import prefix_end
@@ -138,7 +141,7 @@ async def _add_object_counts(metrics: Metrics, objects: ObjectStore) -> None:
 
 
 async def _add_object_states(metrics: Metrics, informers: Informers, revision: int) -> None:
-    """Adds the states of pods, nodes and Deployments, once the informers' caches have reached `revision`."""
+    """Adds the states of pods, nodes, Deployments and mirrored volumes, as of `revision` or later."""
 
     async def cached(kind: "Kind[ObjectT]") -> "AsyncIterator[ObjectT]":
         informer = informers.of(kind)
@@ -186,3 +189,40 @@ async def _add_object_states(metrics: Metrics, informers: Informers, revision: i
         available = deployment.status.availableReplicas
         metrics.gauge("kube_deployment_spec_replicas", "Desired replicas.", wanted, **labels)
         metrics.gauge("kube_deployment_status_replicas_available", "Replicas available.", available, **labels)
+    async for volume in cached(PERSISTENT_VOLUME):
+        if is_mirrored(volume) and not is_marked_for_erasure(volume):
+            _add_mirrored_volume(metrics, volume)
+
+
+def _add_mirrored_volume(metrics: Metrics, volume: "storage.PersistentVolume") -> None:
+    from orchestra.objects.volumes.mirror_readiness import record_of
+    from orchestra.objects.volumes.mirrors import why_not_redundant
+
+    claim = volume.spec.claimRef
+    labels = {
+        "namespace": claim.namespace,
+        "persistentvolumeclaim": claim.name,
+        "persistentvolume": volume.metadata.name,
+    }
+    why = why_not_redundant(volume)
+    metrics.gauge(
+        "orchestra_volume_redundant",
+        "1 if a mirrored volume would survive the loss of its node right now.",
+        int(not why),
+        **labels,
+    )
+    if why:
+        metrics.gauge(
+            "orchestra_volume_degraded_info",
+            "1 while a mirrored volume is not redundant, with the reason.",
+            1,
+            **labels,
+            reason=why,
+        )
+    if verified_at := record_of(volume).verified_at:
+        metrics.gauge(
+            "orchestra_volume_verified_timestamp_seconds",
+            "When the two copies of a mirrored volume were last compared.",
+            verified_at,
+            **labels,
+        )

@@ -33,6 +33,7 @@ from orchestra.hosts.doctor.local_machine import (
     rootless_findings,
     route_findings,
 )
+from orchestra.hosts.doctor.mirrors import mirror_findings
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.doctor.wireguard import implementation_findings, mesh_firewall_findings
 from orchestra.hosts.services.layout import MASTER, ROLES
@@ -61,7 +62,9 @@ class _DoctorReport:
         return not any(each.is_fatal for each in (*self.machine, *self.cluster))
 
 
-def _machine_findings(purpose: MachinePurpose, cluster: ClusterChecks) -> list[Finding]:
+def _machine_findings(
+    purpose: MachinePurpose, cluster: ClusterChecks, *, wants_mirrors: bool
+) -> list[Finding]:
     # `local_facts` runs a shell script that collects data about this machine, such as its disks and clock.
     facts = local_facts(purpose)
     found = host_findings(facts, purpose)
@@ -78,6 +81,8 @@ def _machine_findings(purpose: MachinePurpose, cluster: ClusterChecks) -> list[F
     found += restic_findings(
         facts, purpose, has_restic=bool(find_restic()), is_used_on_nodes=cluster.lacks_restic
     )
+    if wants_mirrors or cluster.uses_mirrors or facts.has_mirrored_volumes:
+        found += mirror_findings(facts, purpose)
     # `cluster.clock` is the offset of a master's clock from this machine's, or None if that is unknown.
     if cluster.clock is not None:
         found += clock_skew_findings(
@@ -193,10 +198,10 @@ def _examine_machine(session: Session, cluster: ClusterChecks) -> tuple[_DoctorR
     # user's workstation, with no role. Any other may be about to join a cluster, so both roles are checked.
     default_roles = () if session.settings.is_server_configured else ROLES
     purpose = replace(purpose, roles=frozenset(options.role or purpose.roles or default_roles))
-    found = _machine_findings(purpose, cluster)
+    found = _machine_findings(purpose, cluster, wants_mirrors=options.mirrored)
     fixed, all_fixed = _apply_fixes(session, found) if options.fix else ([], True)
     if fixed:
-        found = _machine_findings(purpose, cluster)
+        found = _machine_findings(purpose, cluster, wants_mirrors=options.mirrored)
     skipped = ["the firewall and /etc/orchestra (they need root)"] if purpose.roles and os.geteuid() else []
     report = _DoctorReport(
         sorted(purpose.roles, reverse=True),
@@ -217,6 +222,9 @@ COMMANDS = (
         (
             Flag(
                 "fix", "Apply the safe fixes on this machine. It needs root, and never reboots.", type="bool"
+            ),
+            Flag(
+                "mirrored", "Check what mirrored volumes need, even if the cluster has none yet.", type="bool"
             ),
             Flag(
                 "role",

@@ -31,7 +31,7 @@ from orchestra.objects.findings import cluster, masters
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.findings.mesh import doctor_findings
 from orchestra.objects.findings.mesh_status import MemberData, mesh_data
-from orchestra.objects.findings.volumes import volume_findings
+from orchestra.objects.findings.volumes import mirror_setup_findings, volume_findings
 from orchestra.objects.kinds import (
     EVENT,
     INGRESS,
@@ -39,12 +39,15 @@ from orchestra.objects.kinds import (
     NETWORK_POLICY,
     NODE,
     PERSISTENT_VOLUME,
+    PERSISTENT_VOLUME_CLAIM,
     SERVICE,
+    STORAGE_CLASS,
 )
 from orchestra.objects.network.exposing import addresses_of, port_of
 from orchestra.objects.network.ingress_classes import class_of, served_names
+from orchestra.objects.volumes import is_mirrored, is_mirrored_class, storage_class_name_of
 from orchestra.pb import api_v1_pb2 as api
-from orchestra.pb import core
+from orchestra.pb import core, storage
 from orchestra.pb.trust_v1_pb2 import SECURE
 
 T = TypeVar("T")
@@ -77,6 +80,8 @@ class ClusterChecks:
         self.has_scrapers = False
         # Whether an Event says that a recent backup lacks something, because some machine has no restic.
         self.lacks_restic = False
+        # Whether a claim has a class of mirrored volumes. If so, this machine is checked for their needs.
+        self.uses_mirrors = False
         self.findings: list[Finding] = []
         # The members of the WireGuard mesh between sites, with their paths.
         self.mesh_members: list[MemberData] = []
@@ -169,8 +174,10 @@ class ClusterChecks:
             "applications and sites", problem_findings(self._session, on_skipped=self.skipped.append)
         ):
             self.findings += problems
-        if volumes := await self._fetch_or_skip("the volumes", client.list(PERSISTENT_VOLUME)):
+        volumes = await self._fetch_or_skip("the volumes", client.list(PERSISTENT_VOLUME))
+        if volumes is not None:
             self.findings += volume_findings(volumes.items)
+            await self._check_mirrors(volumes.items, nodes.items if nodes else ())
         # `check_extensions` makes a master test the admission webhooks and the APIServices.
         if extensions := await self._fetch_or_skip("webhooks and APIServices", client.check_extensions()):
             self.findings += (Finding(each.problem, each.remedy, each.fatal) for each in extensions.faults)
@@ -202,6 +209,22 @@ class ClusterChecks:
         found = list(backup_findings(events.items))
         self.findings += found
         self.lacks_restic = any(NO_RESTIC in each.problem for each in found)
+
+    async def _check_mirrors(
+        self, volumes: Sequence[storage.PersistentVolume], nodes: Sequence[core.Node]
+    ) -> None:
+        client = self._session.client
+        self.uses_mirrors = any(map(is_mirrored, volumes))
+        if not self.uses_mirrors:
+            # A claim may be waiting for nodes that support its class. A user who may not list claims or
+            # classes loses only this check.
+            with contextlib.suppress(Forbidden):
+                classes = filter(is_mirrored_class, (await client.list(STORAGE_CLASS)).items)
+                names = {each.metadata.name for each in classes}
+                claims = (await client.list(PERSISTENT_VOLUME_CLAIM)).items if names else ()
+                self.uses_mirrors = any(storage_class_name_of(each) in names for each in claims)
+        if self.uses_mirrors:
+            self.findings += mirror_setup_findings(nodes, masters=len(self._members))
 
     async def _check_mesh(self) -> None:
         try:

@@ -39,6 +39,7 @@ _LAUNCH_FLAGS = (
     _DRY_RUN,
     _SETTLE,
     Flag("fix", "Fix the hosts' problems where that is safe, and reboot hosts that need it.", type="bool"),
+    Flag("mirrored", "Check the hosts for what mirrored volumes need. With --fix, install it.", type="bool"),
     Flag("release", f"The release to install on new hosts: {_RELEASE_SOURCE_HELP}"),
 )
 

@@ -110,7 +110,14 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
         # `target_and_port` identifies a host by its SSH address and port.
         hosts_in_file = {*map(target_and_port, saved.given)} if options.filename else set()
         # --settle is how long a restarted host must stay healthy before the next one is changed.
-        launch = Launch(fleet, bundles, RollingChanges(fleet, options.settle), restore, hosts_in_file)
+        launch = Launch(
+            fleet,
+            bundles,
+            RollingChanges(fleet, options.settle),
+            restore,
+            hosts_in_file,
+            wants_mirrors=options.mirrored,
+        )
         # Check that the hosts are suitable. --fix also corrects the problems that can be corrected.
         await launch.check(masters, fix=options.fix and not options.dry_run)
         if options.dry_run:
@@ -343,6 +350,7 @@ async def reset(session: Session) -> int:
         await _check_fleet_covers_cluster(fleet, force=options.force)
         data_objects = [] if options.delete_data else await read_data_objects(fleet.cluster, fleet.print_line)
         uninstall = partial(removal.uninstall, delete_data=options.delete_data, data_objects=data_objects)
+        await fleet.run_on_each(fleet.remotes, removal.stop_agent_and_pods)
         await fleet.run_on_each(fleet.remotes, uninstall)
         # Only the failed hosts stay saved. If there are none, `save` deletes the fleet and its context.
         if saved.known:

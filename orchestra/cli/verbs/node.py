@@ -248,7 +248,8 @@ COMMANDS = (
                     ),
                     Flag(
                         "force",
-                        "Also delete pods without a controller, which are not replaced. With --cancel: also "
+                        "Also delete pods without a controller, which are not replaced, and do not wait for "
+                        "the missing second node of a mirrored volume. With --cancel: also "
                         "stop waiting for a machine that has not come back yet.",
                         type="bool",
                     ),

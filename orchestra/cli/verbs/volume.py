@@ -44,6 +44,8 @@ from orchestra.objects.volumes.copies import (
 )
 from orchestra.objects.volumes.copies import title as describe_task
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER
+from orchestra.objects.volumes.mirror_readiness import record_of
+from orchestra.objects.volumes.mirrors import why_not_redundant
 from orchestra.pb import storage
 
 _FORCE: Final = Flag("force", "Also delete pods without a controller, which are not replaced.", type="bool")
@@ -159,10 +161,34 @@ def _copy_row(copy: Copy) -> list[str]:
     return [copy.name, copy.node, size, copy.checksum[:16] or "<none>", _age(copy)]
 
 
+def _redundancy(volume: storage.PersistentVolume) -> str:
+    why = why_not_redundant(volume)
+    return f"not redundant: {why}" if why else "redundant"
+
+
+def _second_copy(volume: storage.PersistentVolume, copies: Copies) -> str:
+    """Returns the text for the column REPLICA."""
+    if volumes.is_mirrored(volume):
+        mirror = record_of(volume)
+        return f"{mirror.peer} ({'in sync' if mirror.is_in_sync else 'behind'})" if mirror.peer else "<none>"
+    return f"{copies.replica.node} ({_age(copies.replica)})" if copies.replica else "<none>"
+
+
+def _mirror_table(volume: storage.PersistentVolume, *, headers: bool) -> str:
+    verified_at = record_of(volume).verified_at
+    compared = (
+        f"{time_since_ns(verified_at * NS_PER_SECOND, time.time_ns())} ago" if verified_at else "<never>"
+    )
+    row = [volumes.node_of(volume), _second_copy(volume, Copies()), compared, _redundancy(volume)]
+    return plain_table(["NODE", "REPLICA", "COMPARED", "STATUS"], [row], headers=headers)
+
+
 def _volume_row(volume: storage.PersistentVolume) -> list[str]:
     copies = read_copies(volume)
     spec = volume.spec
     status = volume.status.phase + (f", not copied: {copies.problem}" if copies.problem else "")
+    if volumes.is_mirrored(volume):
+        status += f", {_redundancy(volume)}"
     # If a volume's node fails, the replica normally takes the volume's place. This annotation is set while
     # that is not possible, and says why.
     if reason := volume.metadata.annotations.get(NO_FAILOVER):
@@ -181,7 +207,7 @@ def _volume_row(volume: storage.PersistentVolume) -> list[str]:
         volumes.node_of(volume),
         storage_size_text(spec.capacity),
         spec.storageClassName or "<none>",
-        f"{copies.replica.node} ({_age(copies.replica)})" if copies.replica else "<none>",
+        _second_copy(volume, copies),
         str(len(copies.snapshots)),
         describe_progress(copies.task) if copies.task else status,
     ]
@@ -195,6 +221,10 @@ async def _list(session: Session) -> int:
         empty_message = f'Claim "{claim}" has no snapshots.'
         volume = await ClaimedVolume(session, session.namespace, claim).fetch()
         rows = [_copy_row(copy) for copy in read_copies(volume).all()]
+        if volumes.is_mirrored(volume):
+            session.write(
+                _mirror_table(volume, headers=not session.options.no_headers) + ("\n" if rows else "")
+            )
     else:
         columns = ["NAMESPACE", "CLAIM", "NODE", "CAPACITY", "CLASS", "REPLICA", "SNAPSHOTS", "STATUS"]
         found = await session.client.list(PERSISTENT_VOLUME, namespace="")

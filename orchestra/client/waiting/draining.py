@@ -6,7 +6,7 @@ more pods to start.
 
 Orchestra can replicate a node-local PersistentVolume by regularly copying it to another node. After the pods
 have stopped, the drain waits for one more copy of each such volume (the "last copy"), so that the other node
-has all their writes. A "master" is a control plane server.
+has all their writes. `redundancy.py` waits for mirrored volumes. A "master" is a control plane server.
 """
 
 import asyncio
@@ -31,6 +31,7 @@ from orchestra.base.errors import (
 from orchestra.base.records import dataclass
 from orchestra.client.client import Client
 from orchestra.client.waiting.last_copies import wait_for_last_copies
+from orchestra.client.waiting.redundancy import RedundancyWaiter
 from orchestra.client.waiting.replacements import UNANSWERED_MAX, WorkloadReader
 from orchestra.client.waiting.watches import wait_until_deleted
 from orchestra.objects.kinds import POD, name_of
@@ -114,8 +115,8 @@ async def drain(client: Client, node: str, options: DrainOptions, say: Say, warn
     if not problems:
         if daemons := [name_of(pod) for pod in pods if is_daemon(pod)]:
             warn(f"Warning: ignoring DaemonSet-managed Pods: {', '.join(daemons)}")
-        problems = await _Evictions(client, options, say, warn).run(
-            node, [p for p in pods if not is_daemon(p)]
+        problems = await _Evictions(client, node, options, say, warn).run(
+            [p for p in pods if not is_daemon(p)]
         )
     if problems:
         raise Reported([f'error: unable to drain node "{node}": {line}' for line in problems])
@@ -137,8 +138,10 @@ class _TrackedWorkload:
 class _Evictions:
     """The evictions of one drain."""
 
-    def __init__(self, client: Client, options: DrainOptions, say: Say, warn: Say) -> None:
+    def __init__(self, client: Client, node: str, options: DrainOptions, say: Say, warn: Say) -> None:
         self._client = client
+        self._node = node
+        self._mirrors = RedundancyWaiter(client, node, warn)
         self._options = options
         self._print_progress = say
         self._warn = warn
@@ -154,21 +157,33 @@ class _Evictions:
             None if patience is None else asyncio.get_running_loop().time() + patience
         )
 
-    async def run(self, node: str, pods: Sequence[core.Pod]) -> list[str]:
+    async def run(self, pods: Sequence[core.Pod]) -> list[str]:
         """Evicts the pods. After a timeout, returns a line for everything that is unfinished."""
         # Each pod's reason is replaced when its eviction request is answered.
-        self._pending = {f"pod {name_of(pod)}": "no master has answered" for pod in pods}
+        unanswered = {f"pod {name_of(pod)}": "no master has answered" for pod in pods}
         try:
             async with asyncio.timeout(self._options.timeout_seconds):
+                if not self._options.dry_run:
+                    await self._wait_until_redundant()
+                self._pending |= unanswered
                 await self._evict_all(pods)
                 if not self._options.dry_run:
                     # This call keeps an entry in `_pending` for each volume copy that it waits for.
-                    await wait_for_last_copies(self._client, node, self._pending, self._warn)
+                    await wait_for_last_copies(self._client, self._node, self._pending, self._warn)
         except TimeoutError:
-            return [f"timed out waiting for {name}: {why}" for name, why in self._pending.items()]
+            pending = self._pending or unanswered or {"the node's volumes": "no master has answered"}
+            return [f"timed out waiting for {name}: {why}" for name, why in pending.items()]
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
         return []
+
+    async def _wait_until_redundant(self) -> None:
+        now = asyncio.get_running_loop().time
+        began = now()
+        await self._mirrors.wait_until_redundant(self._pending)
+        # That may take long, and must not use up the time for replacements.
+        if self._replacements_deadline is not None and self._options.patience_seconds:
+            self._replacements_deadline += now() - began
 
     async def _evict_all(self, pods: Sequence[core.Pod]) -> None:
         async with asyncio.TaskGroup() as group:
@@ -239,6 +254,9 @@ class _Evictions:
             self._pending[f"pod {name_of(pod)}"] = "it is still stopping"
             await wait_until_deleted(self._client, pod)
             self._print_progress(f"pod/{pod.metadata.name} {'deleted' if deletes else 'evicted'}")
+            if owner_of(pod) is not None:
+                self._pending[f"pod {name_of(pod)}"] = "its mirrored volume has not moved yet"
+                await self._mirrors.wait_for_handover(pod)
         del self._pending[f"pod {name_of(pod)}"]
 
     async def _evict_with_retries(self, pod: core.Pod) -> None:

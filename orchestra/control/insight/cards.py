@@ -153,6 +153,11 @@ def fill_claim(index: ClusterIndex, name: ObjectName, entry: IndexEntry, card: p
         card.size = storage_size_text(claim.status.capacity or claim.spec.resources.requests)
     if (volume := index.volume_of(claim)) is not None:
         card.node = volumes.node_of(volume)
+        if volumes.is_mirrored(volume):
+            from orchestra.objects.volumes.mirror_readiness import record_of
+            from orchestra.objects.volumes.mirrors import why_not_redundant
+
+            card.copies.add(node=record_of(volume).peer, is_mirror=True, problem=why_not_redundant(volume))
         copies = health.copies_of(volume)
         # The replica comes first, and then the snapshots. `time` is when a copy was made, in Unix seconds.
         newest_first = sorted(copies.all(), key=lambda copy: (copy is not copies.replica, -copy.time))

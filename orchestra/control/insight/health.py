@@ -250,4 +250,9 @@ def of_claim(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
     if task is not None:
         # `task` is the operation in progress on the volume's data. `title` describes it, as in "move to n2".
         return Health(BUSY, title(task).capitalize())
+    if volumes.is_mirrored(volume):
+        from orchestra.objects.volumes.mirrors import why_not_redundant
+
+        # A new volume has no finding while its nodes connect.
+        return Health(BUSY, "Connecting") if why_not_redundant(volume) else Health(WELL, "Redundant")
     return Health(WELL, phase)

@@ -91,6 +91,14 @@ class MachineFacts:
     has_tun: bool = False
     # Whether the machine's agent has keys for the mesh, the WireGuard network between a cluster's sites.
     is_in_mesh: bool = False
+    # Whether the machine has a copy of a mirrored volume.
+    has_mirrored_volumes: bool = False
+    # The programs and kernel modules that mirrored volumes need, and that are missing.
+    missing_for_mirrors: frozenset[str] = frozenset()
+    # Signs that DRBD serves another purpose: "version" if it is not 8.4, and "resources" in /etc/drbd.d.
+    drbd_conflicts: frozenset[str] = frozenset()
+    # The distribution and its ancestors, as /etc/os-release names them, such as "ubuntu" and "debian".
+    distributions: frozenset[str] = frozenset()
     # The running kernel's command line.
     kernel_cmdline: str = ""
     # The path of a Raspberry Pi's cmdline.txt, and the kernel command line that it sets for the next boot.
@@ -190,6 +198,10 @@ def _build_facts(lines: Mapping[str, list[str]], started_at: float, finished_at:
         has_kernel_wireguard="kernel" in lines["wireguard"],
         has_tun="tun" in lines["wireguard"],
         is_in_mesh=bool(lines["mesh"]),
+        has_mirrored_volumes=bool(lines["mirror_copy"]),
+        missing_for_mirrors=frozenset(lines["mirror_lacks"]),
+        drbd_conflicts=frozenset(lines["mirror_conflict"]),
+        distributions=frozenset(joined("distribution").split()),
         kernel_cmdline=joined("cmdline"),
         boot_file=joined("boot_file"),
         # The firmware reads only the first line.

@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from orchestra.base.addresses import KUBELET_PORT
+from orchestra.base.addresses import KUBELET_PORT, MIRROR_PORTS
 from orchestra.hosts.doctor.purpose import WEB_PORTS, WIREGUARD_PORT, RolePort
 from orchestra.objects.findings.finding import Finding
 
@@ -45,6 +45,8 @@ class FirewallChain(NamedTuple):
     has_kubelet_rule: bool = False
     # Whether the table has a rule for the port of the WireGuard mesh.
     has_mesh_rule: bool = False
+    # Whether the table has a rule for the ports of mirrored volumes.
+    has_mirror_rule: bool = False
 
 
 def find_dropping_chains(nft: Iterable[str], iptables: Sequence[str]) -> tuple[FirewallChain, ...]:
@@ -85,8 +87,11 @@ def _firewall(table: str, tool: str, hook: str, chain: str) -> FirewallChain:
     )
     has_kubelet_rule = any(low <= KUBELET_PORT <= high for low, high in ranges)
     has_mesh_rule = any(low <= WIREGUARD_PORT.number <= high for low, high in ranges)
+    has_mirror_rule = any(low <= MIRROR_PORTS[0] and MIRROR_PORTS[-1] <= high for low, high in ranges)
     has_pod_rule = bool(_POD_RULE.search(table))
-    return FirewallChain(owner, hook, chain, has_pod_rule, web, has_kubelet_rule, has_mesh_rule)
+    return FirewallChain(
+        owner, hook, chain, has_pod_rule, web, has_kubelet_rule, has_mesh_rule, has_mirror_rule
+    )
 
 
 def accept_pods_commands(firewall: FirewallChain) -> list[str]:

@@ -11,6 +11,7 @@ Some keys are not obvious:
 - `address` lists the candidates for the machine's main IP address, the best first.
 - `own` lists all its addresses of global scope, so that it can be recognized by any of them.
 - `mesh` is an agent's data directory that has the keys for the WireGuard mesh between sites.
+- `mirror_lacks` names a program or kernel module that mirrored volumes need, and that is missing.
 
 The script's first argument is the value of SSH_CONNECTION, which sudo does not pass on. The other arguments
 are the folders whose file systems are to be measured.
@@ -82,6 +83,28 @@ fi
 { [ -d /sys/module/wireguard ] || modprobe -n wireguard >/dev/null; } && say wireguard kernel
 [ -c /dev/net/tun ] && say wireguard tun
 
+# What mirrored volumes need. BusyBox's versions of the programs lack options.
+for name in drbdsetup drbdmeta mkfs.ext4 resize2fs losetup mount umount nft; do
+    file=$(has "$name" && readlink -f "$(command -v "$name")")
+    case $file in '' | */busybox) say mirror_lacks "$name" ;; esac
+done
+for name in drbd loop; do
+    [ -d "/sys/module/$name" ] && continue
+    has modprobe || say mirror_lacks modprobe
+    file=$(sed -n "s#^\([^:]*/$name\.ko[^:/]*\):.*#\1#p" "/lib/modules/$(uname -r)/modules.dep")
+    case $name:$file in
+    *:) say mirror_lacks "$name" ;;
+    loop:* | drbd:kernel/*) ;;
+    *) say mirror_conflict version ;;
+    esac
+done
+[ -e /sys/module/drbd/version ] && ! grep -q '^8\.4\.' /sys/module/drbd/version && say mirror_conflict version
+grep -q '^disabled' /sys/module/drbd/parameters/usermode_helper ||
+    for file in /etc/drbd.d/*.res; do [ -e "$file" ] && say mirror_conflict resources; done
+grep -q ' cs:' /proc/drbd && grep -q '^disabled' /sys/module/drbd/parameters/usermode_helper &&
+    say mirror_copy yes
+sed -n 's/^ID\(_LIKE\)*=/distribution /p' /etc/os-release | tr -d "\"'"
+
 # The clock. "written" is a time at which the system is known to have existed.
 say written "$(date -r /etc/passwd +%s)"
 [ -d /run/systemd/system ] && timeout 10 timedatectl show | each time
@@ -89,6 +112,7 @@ say written "$(date -r /etc/passwd +%s)"
 # The file system of each folder, or of its nearest parent that exists.
 for folder; do
     [ -d "$folder/mesh" ] && say mesh "$folder"
+    for copy in "$folder"/volumes/*/mirror; do [ -d "$copy" ] && say mirror_copy yes && break; done
     existing=$folder
     until [ -d "$existing" ] || [ "$existing" = . ]; do existing=$(dirname -- "$existing"); done
     point=$(df -P -- "$existing" | sed -n '2{s/^[^%]*% *//; s/\\/\\134/g; s/ /\\040/g; p;}')

@@ -26,8 +26,10 @@ from orchestra.hosts.fleet.remote import RemoteHost, poll_until_ok
 from orchestra.hosts.fleet.ssh.shell import CommandFailed, Unreachable
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.codec.manifest import from_manifest
-from orchestra.objects.kinds import NODE, POD, Kind, ObjectT, name_of
+from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD, Kind, ObjectT, name_of
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.volumes import mirror_readiness
+from orchestra.objects.volumes.mirror_support import why_unsupported
 
 if TYPE_CHECKING:
     from orchestra.pb import core
@@ -238,8 +240,28 @@ class SshClusterClient:
         finally:
             await self.run("delete", "-nkube-system", "pod", name, "--wait=false", "--ignore-not-found")
 
+    async def wait_for_redundancy(self, remote: RemoteHost) -> None:
+        """Waits for the mirrored volumes on a host whose second copies are catching up."""
+        shown = ""
+
+        async def why_not() -> str:
+            nonlocal shown
+            nodes = await self.get_nodes()
+            # This also skips the releases that have no volumes.
+            if remote.name not in nodes or why_unsupported(nodes[remote.name]):
+                return ""
+            all_volumes = await self.get_objects(PERSISTENT_VOLUME)
+            why = mirror_readiness.why_wait(all_volumes, remote.name, list(nodes.values()))
+            if why and why != shown:
+                shown = why
+                remote.show_step(f"waiting, because {why}")
+            return why
+
+        await poll_until_ok(why_not, self._timeout_seconds)
+
     async def drain(self, remote: RemoteHost, *, force: bool) -> None:
         """Drains a host's node, and returns when the replacements of its pods are ready elsewhere."""
+        await self.wait_for_redundancy(remote)
         remote.show_step("moving its pods away")
         flags = ["--ignore-daemonsets", "--delete-emptydir-data", "--wait-for-replacements"]
         flags.append(f"--timeout={self._timeout_seconds:g}s")

@@ -29,6 +29,8 @@ from orchestra.objects.syntax.documents import read_value
 from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_writer import yaml_text
 from orchestra.objects.volumes.copies import COPIES
+from orchestra.objects.volumes.mirror_readiness import has_only_current_copy, record_of
+from orchestra.objects.volumes.mirrors import MIRROR_FOLDER, Mirror, write_mirror
 from orchestra.objects.volumes.snapshots import is_snapshot_volume
 from orchestra.objects.volumes.versions import VERSION
 from orchestra.pb import core, meta, storage
@@ -48,6 +50,11 @@ done"""
 # No claim has this uid, so no claim is bound to a volume that has it in spec.claimRef.
 _SUPERSEDED: Final = "superseded-by-a-newer-volume"
 _READ_IF_PRESENT: Final = '[ ! -e "$1" ] || cat "$1"'
+# After a failover that one host has missed, two hosts list a mirrored volume. The next cluster gets the first
+# one's data, and may delete the image on the other. A second hard link to the image in the folder $1 keeps
+# that data until `adopt_kept_volumes` has made this host the primary.
+_KEPT_IMAGE: Final = "kept-image"
+_LINK_IMAGE: Final = f'[ ! -e "$1/image" ] || [ -e "$1/{_KEPT_IMAGE}" ] || ln "$1/image" "$1/{_KEPT_IMAGE}"'
 # Prints those of its arguments that are folders, each followed by a NUL.
 _LIST_FOLDERS: Final = r"""for path; do [ ! -d "$path" ] || printf '%s\0' "$path"; done"""
 
@@ -79,7 +86,16 @@ def reusable_volume(record: storage.PersistentVolume, node: str) -> storage.Pers
         names.append(COPIES)
     annotations = record.metadata.annotations
     volume.metadata.annotations.update({name: annotations[name] for name in names if name in annotations})
+    if _has_image(record):
+        # The next cluster may lack the peer. A new link number makes the volume start alone, and find a peer.
+        old = record_of(record)
+        write_mirror(volume, Mirror(serial=old.serial + 1, link=old.link + 1, is_formatted=old.is_formatted))
     return volume
+
+
+def _has_image(volume: storage.PersistentVolume) -> bool:
+    """Whether a volume's data is in the image of a mirrored volume, and not in a plain folder."""
+    return volumes.is_mirrored(volume) and not record_of(volume).is_converting
 
 
 def in_creation_order(records: Iterable[storage.PersistentVolume]) -> list[storage.PersistentVolume]:
@@ -114,6 +130,8 @@ def _describe(remote: RemoteHost, volume: storage.PersistentVolume) -> KeptVolum
     claim = volume.spec.claimRef
     # The volume's path is relative to the agent's data directory, unless its class names another folder.
     path = posixpath.join(_data_dir(remote), volumes.data_path(volume))
+    if _has_image(volume):
+        path = posixpath.join(posixpath.dirname(path), MIRROR_FOLDER)
     if is_snapshot_volume(volume):
         return KeptVolume(f"VolumeSnapshotContent with the snapshotHandle {volume.metadata.name}", path)
     return KeptVolume(f"claim {claim.namespace}/{claim.name}", path)
@@ -172,9 +190,15 @@ async def record_kept_volumes(remote: RemoteHost, data_objects: Sequence[DataObj
         # The agent also has records of volumes that have moved away, and of those that a user has deleted.
         if volumes.node_of(record) == remote.name and not volumes.is_marked_for_erasure(record):
             records.append(record)
+            if has_only_current_copy(record, remote.name):
+                remote.show_note(
+                    f"warning: it has the only up-to-date copy of the {_describe(remote, record).owner}"
+                )
     candidates += [reusable_volume(record, remote.name) for record in in_creation_order(records)]
     kept = await _with_data(remote, candidates)
     mark_superseded(kept)
+    for volume in filter(_has_image, kept):
+        await remote.shell.run(_LINK_IMAGE, _describe(remote, volume).path)
     if kept:
         objects: list[ApiObject] = [
             *kept,
@@ -191,7 +215,7 @@ async def adopt_kept_volumes(cluster: SshClusterClient, remote: RemoteHost) -> N
     listed, data_objects = await read_manifest(remote)
     if not listed:
         return
-    known = {each.metadata.name for each in await cluster.get_objects(PERSISTENT_VOLUME)}
+    known = {each.metadata.name: each for each in await cluster.get_objects(PERSISTENT_VOLUME)}
     # The host may have another name than it had when the manifest was written.
     follow_renamed_node(data_objects, listed[0], remote.name)
     kept = [reusable_volume(each, remote.name) for each in await _with_data(remote, listed)]
@@ -203,6 +227,16 @@ async def adopt_kept_volumes(cluster: SshClusterClient, remote: RemoteHost) -> N
         owner, path = _describe(remote, volume)
         if volume.spec.claimRef.uid != _SUPERSEDED:
             remote.show_note(f"a new {owner} gets the data that was kept in {path}")
+    for volume in filter(_has_image, kept):
+        owner, path = _describe(remote, volume)
+        primary = volumes.node_of(known.get(volume.metadata.name, volume))
+        if primary == remote.name:
+            await remote.shell.run('rm -f "$1"', f"{path}/{_KEPT_IMAGE}")
+        else:
+            remote.show_note(
+                f"warning: the {owner} uses the data of node {primary}. This host's copy may be newer, and "
+                f"stays in {path}/{_KEPT_IMAGE}, an ext4 image"
+            )
     await remote.shell.run('rm -f "$1"', manifest_path(remote))
 
 

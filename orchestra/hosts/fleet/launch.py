@@ -71,6 +71,8 @@ class Launch:
     ask_to_fix: Callable[[Finding], Awaitable[bool]] | None = None
     # The flag that makes the command run all fixes, for messages.
     fix_flag: str = "--fix"
+    # Whether to check the hosts for mirrored volumes, even if none of them has such a volume yet.
+    wants_mirrors: bool = False
     # `remote.restart` returns a note for the user that names the host's init system, such as systemd. These
     # are the notes printed so far, so that none is printed twice.
     _shown_init_notes: set[str] = field(default_factory=set)
@@ -152,7 +154,9 @@ class Launch:
             )
             for each in remotes
         ]
-        found = zip(remotes, await preflight.examine_hosts(candidates), strict=True)
+        found = zip(
+            remotes, await preflight.examine_hosts(candidates, wants_mirrors=self.wants_mirrors), strict=True
+        )
         return {remote: [*self._survey.findings[remote], *findings] for remote, findings in found}
 
     async def _apply_fixes(self, findings_by_host: dict[RemoteHost, list[Finding]]) -> None:

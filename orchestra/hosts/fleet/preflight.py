@@ -32,6 +32,7 @@ from orchestra.hosts.doctor.between_hosts import (
 )
 from orchestra.hosts.doctor.facts import MachineFacts, parse_facts
 from orchestra.hosts.doctor.host import MIB, host_findings, unwritable_disk_finding
+from orchestra.hosts.doctor.mirrors import mirror_findings
 from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose, RolePort
 from orchestra.hosts.doctor.script import FACTS_SCRIPT
 from orchestra.hosts.fleet.bundles.platform import format_version
@@ -85,8 +86,13 @@ async def gather_facts(shell: RemoteShell, entry: InventoryHost) -> MachineFacts
     return parse_facts(result.out, started_at, time.time())
 
 
-async def examine_hosts(candidates: Sequence[CandidateHost]) -> list[list[Finding]]:
-    """Returns the findings of each candidate, the fatal ones first. It changes nothing on the hosts."""
+async def examine_hosts(
+    candidates: Sequence[CandidateHost], *, wants_mirrors: bool = False
+) -> list[list[Finding]]:
+    """Returns the findings of each candidate, the fatal ones first. It changes nothing on the hosts.
+
+    What mirrored volumes need is checked with `wants_mirrors`, or if a host has such a volume.
+    """
     hosts = [
         ExaminedHost(
             each.name,
@@ -99,6 +105,9 @@ async def examine_hosts(candidates: Sequence[CandidateHost]) -> list[list[Findin
         for each in candidates
     ]
     found = [[*installation_findings(host), *host_findings(host.facts, host.purpose)] for host in hosts]
+    if wants_mirrors or any(host.facts.has_mirrored_volumes for host in hosts):
+        for findings, host in zip(found, hosts, strict=True):
+            findings.extend(mirror_findings(host.facts, host.purpose))
     for index, finding in (*between_hosts_findings(hosts), *await _PortTest(candidates, hosts).findings()):
         found[index].append(finding)
     return [worst_first(each) for each in found]

@@ -22,7 +22,14 @@ from orchestra.hosts.services.layout import ACCOUNTS_FILE, AGENT, DATA_DIRS, MAS
 from orchestra.objects.findings.cluster import deletion_warning
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.volumes import VOLUMES_FOLDER, node_of
+from orchestra.objects.volumes.mirror_readiness import (
+    claim_text,
+    mirrored_volumes,
+    record_of,
+    volumes_at_risk,
+)
 from orchestra.objects.volumes.snapshots import is_snapshot_volume
+from orchestra.pb import storage
 
 # Prints the folder $1 if it is not empty, and otherwise removes it, unless it is a mount point.
 _REMOVE_IF_EMPTY: Final = (
@@ -78,7 +85,9 @@ async def check_removable(cluster: SshClusterClient, remote: RemoteHost, *, forc
                 f"{pair[0]} and {pair[1]} reach each other only through it: add another host with a public "
                 "address first, or add --force"
             )
-    for volume in await cluster.get_objects(PERSISTENT_VOLUME):
+    all_volumes = await cluster.get_objects(PERSISTENT_VOLUME)
+    await _check_mirrors(cluster, remote, mirrored_volumes(all_volumes), force=force)
+    for volume in all_volumes:
         if node_of(volume) == remote.name and volume.status.phase == "Bound" and not force:
             claim = volume.spec.claimRef
             if is_snapshot_volume(volume):
@@ -90,6 +99,29 @@ async def check_removable(cluster: SshClusterClient, remote: RemoteHost, *, forc
                 f"it has the data of a claim: run `orchestra volume move -n {claim.namespace} {claim.name} "
                 "--to NODE` first, or add --force"
             )
+
+
+async def _check_mirrors(
+    cluster: SshClusterClient,
+    remote: RemoteHost,
+    mirrored: Sequence[storage.PersistentVolume],
+    *,
+    force: bool,
+) -> None:
+    """Refuses, or with `force` warns, if a host has the only usable copy of a mirrored volume."""
+    if not mirrored:
+        return
+    nodes = list((await cluster.get_nodes()).values())
+    at_risk = volumes_at_risk(mirrored, remote.name, nodes)
+    for message in at_risk:
+        if not force:
+            raise OrchestraError(
+                f"it has the only usable copy of a volume, as {message}: wait, or add --force"
+            )
+        remote.show_note(f"warning: it has the only usable copy of a volume, as {message}")
+    for volume in mirrored:
+        if record_of(volume).peer == remote.name and volume not in at_risk.values():
+            remote.show_note(f"warning: {claim_text(volume)} is not redundant until another node has a copy")
 
 
 async def remove(
@@ -178,6 +210,17 @@ async def uninstall(
         if (await shell.run(_REMOVE_IF_EMPTY, folder)).out:
             remote.show_note(f"{folder} is kept: it holds volumes, or files that may be yours")
     remote.show_step("uninstalled")
+
+
+async def stop_agent_and_pods(remote: RemoteHost) -> None:
+    """Does the first step of `uninstall` in advance, if a host has mirrored volumes. Raises: OrchestraError.
+
+    When all hosts are uninstalled at once, a pod must stop while the second copy of its volume is still
+    connected. Otherwise its last writes would be blocked.
+    """
+    if AGENT in remote.installed.roles and remote.facts.has_mirrored_volumes:
+        await remote.run_orchestra("service", "stop", AGENT)
+        await _stop_pods(remote, str(remote.installed.settings[AGENT].get("data-dir", DATA_DIRS[AGENT])))
 
 
 async def _stop_pods(remote: RemoteHost, data_dir: str) -> None:

@@ -73,7 +73,8 @@ class RollingChanges:
             # `apply` records `fallback`, the release to roll back to, on the host during a change. If it is
             # still set, an earlier command was interrupted, and the current release may not be healthy.
             former_release = remote.installed.fallback or remote.installed.release
-            if await fleet.run_on(remote, partial(self.apply, release=targets[remote])):
+            is_safe = await fleet.run_on(remote, fleet.cluster.wait_for_redundancy)
+            if is_safe and await fleet.run_on(remote, partial(self.apply, release=targets[remote])):
                 upgraded.append((remote, former_release))
                 continue
             if self._was_unhealthy:

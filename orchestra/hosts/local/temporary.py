@@ -12,6 +12,7 @@ from pathlib import Path
 
 from orchestra.base.system import rootless
 from orchestra.objects.volumes import DATA_FOLDER, VOLUMES_FOLDER
+from orchestra.objects.volumes.mirrors import MIRROR_FOLDER
 
 # The start of the name of each temporary data directory.
 TEMPORARY_PREFIX = "orchestra-up-"
@@ -40,7 +41,9 @@ def remove_temporary(data_dir: Path, keeps_volumes: bool) -> str:
 
 def _remove(data_dir: Path, keeps_volumes: bool) -> None:
     # Each node has a folder in `data_dir`, and keeps a volume's files in NODE/volumes/VOLUME/data.
-    if keeps_volumes and any(map(_may_have_data, data_dir.glob(f"*/{VOLUMES_FOLDER}/*/{DATA_FOLDER}"))):
+    # A mirrored volume has them in an image in NODE/volumes/VOLUME/mirror.
+    patterns = (f"*/{VOLUMES_FOLDER}/*/{name}" for name in (DATA_FOLDER, MIRROR_FOLDER))
+    if keeps_volumes and any(_may_have_data(each) for pattern in patterns for each in data_dir.glob(pattern)):
         return
     from orchestra_agent.node.tree_removal import remove_tree
 

@@ -18,8 +18,9 @@ from orchestra.objects.findings.finding import Finding
 from orchestra.objects.volumes import snapshots
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, claim_of
+from orchestra.objects.volumes.mirror_support import why_no_pair
 from orchestra.objects.volumes.versions import FAILURE, FOUND
-from orchestra.pb import storage
+from orchestra.pb import core, storage
 
 
 def volume_findings(all_volumes: Sequence[storage.PersistentVolume]) -> Iterator[Finding]:
@@ -28,6 +29,43 @@ def volume_findings(all_volumes: Sequence[storage.PersistentVolume]) -> Iterator
         # Skip the volumes that the provisioner has not placed on a node, and those about to be erased.
         if volumes.node_of(volume) and not volumes.is_marked_for_erasure(volume):
             yield from _findings(volume)
+
+
+def mirror_setup_findings(nodes: Sequence[core.Node], masters: int) -> Iterator[Finding]:
+    """Yields what a cluster that uses mirrored volumes lacks for them. `masters` is 0 if it is unknown."""
+    if nodes and (why := why_no_pair(nodes)):
+        remedy = (
+            "run `orchestra fleet up --mirrored --fix`, or on each node "
+            "`sudo orchestra doctor --mirrored --fix`"
+        )
+        yield Finding(why, remedy if len(nodes) > 1 else "add a second node", is_fatal=False)
+    if masters == 1:
+        yield Finding(
+            "the cluster has one master: if it fails together with one node of a mirrored volume, the volume "
+            "neither accepts writes nor fails over until the master is back",
+            "run three masters, or keep the master on a machine that has no copies",
+            is_fatal=False,
+        )
+
+
+def _redundancy_findings(
+    volume: storage.PersistentVolume, claim: str, describe_hint: str
+) -> Iterator[Finding]:
+    from orchestra.objects.volumes import mirrors
+    from orchestra.objects.volumes.mirror_readiness import record_of
+
+    why = mirrors.why_not_redundant(volume)
+    # Without the annotation DEGRADED, the controller has not looked at the current record yet.
+    is_starting = why.startswith(mirrors.CONNECTING) or mirrors.DEGRADED not in volume.metadata.annotations
+    # A new volume has no data to lose while its nodes connect.
+    if why and not (is_starting and not record_of(volume).is_formatted):
+        is_recovering = why.startswith((mirrors.CONNECTING, mirrors.RESYNCHRONIZING))
+        remedy = (
+            f"keep node {volumes.node_of(volume)} running until that is done"
+            if is_recovering
+            else describe_hint
+        )
+        yield Finding(f"{claim} is not redundant: {why}", remedy, is_fatal=False)
 
 
 def _findings(volume: storage.PersistentVolume) -> Iterator[Finding]:
@@ -53,6 +91,8 @@ def _findings(volume: storage.PersistentVolume) -> Iterator[Finding]:
     if notice := annotations.get(FOUND):
         remedy = f"check its data; then run `orchestra annotate pv {volume.metadata.name} {FOUND}-`"
         yield Finding(f"{claim}: {notice[0].lower()}{notice[1:]}", remedy, is_fatal=False)
+    if volumes.is_mirrored(volume):
+        yield from _redundancy_findings(volume, claim, describe_hint)
     if copies.problem:
         yield Finding(f"{claim} is not being copied: {copies.problem}", describe_hint, is_fatal=False)
     if why := annotations.get(NO_FAILOVER):

@@ -35,6 +35,10 @@ from orchestra.pb import storage
 DEGRADED: Final = "orchestra.dev/degraded"
 # The value of DEGRADED begins with this while nothing is wrong, and the nodes only need a moment.
 CONNECTING: Final = "connecting to node"
+# It begins with this while the peer catches up.
+RESYNCHRONIZING: Final = "resynchronizing node"
+# It ends with this while one of the two nodes is away.
+NOT_CONNECTED: Final = "is not connected"
 # The secret with which the two nodes authenticate the current link. This annotation is never stored: the
 # master adds it to the objects that it sends to these nodes.
 LINK_SECRET: Final = "orchestra.dev/link-secret"

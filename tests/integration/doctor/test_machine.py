@@ -96,6 +96,18 @@ def test_each_fault_is_found_with_its_remedy(machine, name: str) -> None:
     assert len(findings) == len(FAULTS[name]), out
 
 
+def test_mirrored_volumes_are_checked_on_request(machine) -> None:
+    out = machine(
+        """mkdir -p /etc/drbd.d; touch /etc/drbd.d/r0.res
+        while found=$(which resize2fs); do mount --bind /dev/null "$found"; done
+        doctor --role=agent; doctor --role=agent --mirrored"""
+    )
+    plain, asked, _ = out.split("exit 0\n")
+    assert "mirrored" not in plain
+    assert "resize2fs" in asked
+    assert "/etc/drbd.d has other DRBD resources, so this machine cannot hold mirrored volumes" in asked
+
+
 def test_the_printed_command_repairs_a_firewall(machine) -> None:
     out = machine(
         FIREWALL

@@ -1,11 +1,14 @@
 """Traffic that is meant to be encrypted never travels in plaintext, and only members get any through."""
 
 import os
+import select
 import signal
 import socket
-from contextlib import closing
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 
+from orchestra.base.addresses import MIRROR_PORTS
 from orchestra_agent.network.mesh import keys
 from scripts.site_network.capture import Capture
 from scripts.site_network.layout import Lan, PublicMachine
@@ -24,6 +27,7 @@ from tests.integration.mesh.clusters import (
 from tests.integration.netns_cluster import until
 from tests.integration.sites_cluster import SitesCluster
 from tests.needs import needs_sites
+from tests.waiting import DEADLINE_SECONDS
 
 pytestmark = needs_sites
 
@@ -42,6 +46,27 @@ def kill_wireguard_go(cluster: SitesCluster, machine: str) -> None:
     )
     os.kill(pid, signal.SIGKILL)
     until(lambda: pid not in cluster.network.processes(machine))
+
+
+@contextmanager
+def replication_link(cluster: SitesCluster, one: str, other: str) -> Iterator[Callable[[float], bool]]:
+    """Connects two nodes as DRBD does. Yields a function that sends PAYLOAD, and says if it arrives in time."""
+    own, remote = (
+        cluster.cli("get", "node", node, "-o", "jsonpath={.status.addresses[0].address}")
+        for node in (one, other)
+    )
+    with cluster.network.entered(other):
+        server = socket.create_server((remote, MIRROR_PORTS[0]))
+    with cluster.network.entered(one):
+        client = socket.create_connection(server.getsockname(), DEADLINE_SECONDS, source_address=(own, 0))
+    with server, client, server.accept()[0] as accepted:
+        assert accepted.getpeername()[0] == own
+
+        def arrives(seconds: float = DEADLINE_SECONDS) -> bool:
+            client.sendall(PAYLOAD)
+            return bool(select.select([accepted], [], [], seconds)[0]) and PAYLOAD in accepted.recv(65536)
+
+        yield arrives
 
 
 def lan_can_forge_packets_into_the_mesh(cluster: SitesCluster, pods: dict[str, str]) -> bool:
@@ -83,8 +108,10 @@ def test_the_link_between_sites_shows_nothing_of_the_pods_whatever_happens(tmp_p
             sending_datagrams(cluster, "pi", pods["vm"], cluster.network.address("vm")),
             sending_datagrams(cluster, "vm", pods["pi"], cluster.network.address("pi")),
             connected(cluster, "pi", pods["vm"]) as connection,
+            replication_link(cluster, "pi", "vm") as replication_arrives,
         ):
             echo(connection)
+            assert replication_arrives()
             assert not lan_can_forge_packets_into_the_mesh(cluster, pods)
 
             old_keys = {node: wireguard(cluster, node, "public-key").strip() for node in pods}
@@ -102,8 +129,10 @@ def test_the_link_between_sites_shows_nothing_of_the_pods_whatever_happens(tmp_p
             # systemd-networkd, for example, deletes the routing rules of other programs.
             cluster.run("pi", "ip", "rule", "flush", "protocol", "79")
             assert cluster.greeting("pi", cluster.network.address("vm"), 10250) == []
+            assert not replication_arrives(0.3)
             cluster.start_agent("pi")
             echo(connection)
+            assert replication_arrives()
 
             kill_wireguard_go(cluster, "vm")
             echo(connection)
@@ -146,6 +175,13 @@ def test_a_running_cluster_on_one_lan_switches_to_encryption_and_back(tmp_path: 
             cluster.cli("mesh", "encrypt", "all")
             wait_for_kinds(cluster, {("pi1", "pi2"): "lan"})
             assert not is_visible_on_the_lan(connection)
+
+            with cluster.network.entered("pi2"):
+                capture = Capture("eth0")
+            with closing(capture), replication_link(cluster, "pi1", "pi2") as replication_arrives:
+                assert replication_arrives()
+            assert capture.packets()
+            assert not any(PAYLOAD in packet for packet in capture.packets())
 
             # Another machine on the LAN, here the router, cannot inject packets for pods.
             with cluster.in_pod("pi2"):

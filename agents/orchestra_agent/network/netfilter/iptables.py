@@ -126,6 +126,7 @@ def accept_commands(
             len(existing) != len(wanted)
             or str(family.cluster_cidr) not in existing[0]
             or open_ports != wanted_ports
+            or _listed_ports(existing) != _listed_ports(wanted)
         ):
             # The first command creates the chain, or flushes it.
             commands += [f":{own_chain} - [0:0]", *(f"-A {own_chain} {rule} -j ACCEPT" for rule in wanted)]
@@ -137,6 +138,10 @@ def accept_commands(
             commands += [f"-D {hook} {jump}"] * (len(rules) - len(other_rules))
             commands.append(f"-I {hook} {drop_index + 1} {jump}")
     return commands
+
+
+def _listed_ports(rules: Sequence[str]) -> list[str]:
+    return re.findall(r"multiport --dports (\S+)", " ".join(rules))
 
 
 def removal_commands(names: KernelNames, listing: Sequence[str], hooks: Sequence[str] = _HOOKS) -> list[str]:

@@ -1,8 +1,9 @@
 """Measures the volumes on this node, for the dashboard, /stats/summary and `kubelet_volume_stats_*`.
 
 `metering.py` calls it only when somebody asks. A volume that is a folder on the node's disk is measured by
-adding up its files. One with a file system of its own, such as an NFS export, reports that file system's
-numbers. A CSI driver measures its own volumes. As with the kubelet, hostPaths are not measured.
+adding up its files. One with a file system of its own, such as an NFS export or a mirrored volume,
+reports that file system's numbers. A CSI driver measures its own volumes. As with the kubelet, hostPaths are
+not measured.
 """
 
 import asyncio
@@ -55,7 +56,12 @@ class VolumeMeter:
         known = self._context.volumes.volumes
         node = self._context.settings.name
         own = [name for name in names if name in known and volumes.node_of(known[name]) == node]
-        found = await self._folders.read({name: self._provisioned_job(known[name]) for name in own})
+        jobs: _Jobs = {name: self._provisioned_job(known[name]) for name in own}
+        mirrored: _Jobs = {name: jobs.pop(name) for name in own if volumes.is_mirrored(known[name])}
+        of_folders, of_mirrors = await asyncio.gather(
+            self._folders.read(jobs), self._file_systems.read(mirrored)
+        )
+        found = of_folders | of_mirrors
         return [
             wire.VolumeUsage(
                 name=str(name), used_bytes=each.used_bytes or 0, available_bytes=each.available_bytes or 0
@@ -82,7 +88,11 @@ class VolumeMeter:
                 key: Hashable = worker.uid, volume.name
                 size = 0
                 bound = self._context.volumes.volume_of(pod.metadata.namespace, claim) if claim else None
-                if bound is not None and volumes.is_provisioned(bound):
+                if bound is not None and volumes.is_mirrored(bound):
+                    key = bound.metadata.name
+                    # Its file system may block, which must not delay the measurements of other volumes.
+                    file_systems[key] = self._provisioned_job(bound)
+                elif bound is not None and volumes.is_provisioned(bound):
                     key = bound.metadata.name
                     size = as_int(parse_quantity(bound.spec.capacity["storage"].string))
                     folders[key] = self._provisioned_job(bound)
@@ -113,7 +123,7 @@ class VolumeMeter:
 
     def _provisioned_job(self, volume: storage.PersistentVolume) -> Callable[[], VolumeStats]:
         data_dir = self._context.settings.data_dir
-        return partial(_folder_stats, data_dir / volumes.home_of(volume) / volumes.DATA_FOLDER)
+        return partial(_provisioned_stats, data_dir / volumes.home_of(volume) / volumes.DATA_FOLDER)
 
     def _pod_folder(self, worker: "PodWorker", volume: core.Volume) -> Path | None:
         """Returns the folder of an emptyDir or of a volume of generated files, and None for other volumes."""
@@ -165,6 +175,11 @@ def _file_system_stats(path: Path) -> VolumeStats:
 
 def _linked_file_system(link: Path, spawner_root: str) -> VolumeStats:
     return _file_system_stats(Path(f"{spawner_root}{link.readlink()}"))
+
+
+def _provisioned_stats(data: Path) -> VolumeStats:
+    # For a mirrored volume, `data` is a symlink into its file system. It dangles while that is unmounted.
+    return _file_system_stats(data) if data.is_symlink() else _folder_stats(data)
 
 
 def _folder_stats(folder: Path) -> VolumeStats:

@@ -9,6 +9,7 @@ Read `orchestra/objects/volumes/mirrors.py` first, which defines the protocol an
 - `file_system` creates, mounts and grows the file system on the DRBD device.
 - `mounter` runs those operations in the background.
 - `firewall` closes the replication ports to everything but the other node.
+- `leftovers` takes the copies from DRBD when the node is reset.
 - `programs` runs the system's programs for these modules.
 
 `persistent_volumes/mirror_loader.py` imports this package when the node gets its first such volume.

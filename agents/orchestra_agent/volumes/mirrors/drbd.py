@@ -14,6 +14,7 @@ import re
 from pathlib import Path
 from typing import Final
 
+from orchestra.base.addresses import MIRROR_PORTS
 from orchestra.objects.volumes import mirrors
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.mirrors.copy_files import CopyFiles
@@ -21,7 +22,7 @@ from orchestra_agent.volumes.mirrors.drbd_status import STAND_ALONE, STATUS_FILE
 from orchestra_agent.volumes.mirrors.programs import run
 
 # A device's minor number is also its TCP port, so the two are unique together.
-PORTS: Final = range(7100, 7356)
+PORTS: Final = MIRROR_PORTS
 RESOURCE_PREFIX: Final = "orchestra-"
 # With this policy, DRBD blocks writes when the connection is lost, until `Resource.resume` is called.
 _BLOCK_WITHOUT_PEER: Final = "--fencing=resource-and-stonith"

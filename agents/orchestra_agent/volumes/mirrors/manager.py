@@ -11,6 +11,7 @@ from typing import Final
 from orchestra.base.log import get_logger
 from orchestra.objects import volumes
 from orchestra.objects.pods.fencing import is_fenced
+from orchestra.objects.volumes.mirror_readiness import record_of
 from orchestra.objects.volumes.mirrors import VOLUME_LOST, uses_mirror
 from orchestra.pb import storage
 from orchestra.pb.mirrors_v1_pb2 import MirrorReports
@@ -18,7 +19,7 @@ from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.mirrors import file_system
 from orchestra_agent.volumes.mirrors.drbd import read_devices
-from orchestra_agent.volumes.mirrors.firewall import protect_links
+from orchestra_agent.volumes.mirrors.firewall import Link, LinkFirewall
 from orchestra_agent.volumes.mirrors.worker import MirrorWorker, WorkerServices
 from orchestra_agent.volumes.persistent_volumes.mirror_loader import MirrorDependencies
 
@@ -26,6 +27,8 @@ log = get_logger("agent.mirrors")
 
 # How often DRBD's state is read. It is one small file for all volumes.
 _POLL_SECONDS: Final = 0.25
+# How often the firewall's rules are checked, and how soon a failed update is tried again.
+_FIREWALL_SECONDS: Final = 15.0
 # How long an ending pod waits for its cached writes to reach both copies.
 _FLUSH_SECONDS: Final = 30.0
 
@@ -41,7 +44,7 @@ class MirrorManager:
             catalog=agent.catalog,
             save_volume=agent.save_volume,
             stop_pods=self._stop_pods,
-            protect_links=self._protect_links,
+            protect_link=self._protect_link,
             report_changed=self._send_reports,
         )
         # The workers and their tasks, by the volume's name.
@@ -49,7 +52,8 @@ class MirrorManager:
         self._tasks: dict[str, asyncio.Task[None]] = {}
         # What was last sent: the reports without their durations, and the volumes that were disconnected.
         self._sent: tuple[MirrorReports, list[str]] = MirrorReports(), []
-        self._firewall_lock = asyncio.Lock()
+        self._firewall = LinkFirewall(agent.settings.data_dir, agent.accept_packets)
+        self._links_changed = asyncio.Event()
         self._is_shutting_down = False
         self._changed = asyncio.Event()
         self._catalog.subscribe(self._changed.set)
@@ -58,10 +62,12 @@ class MirrorManager:
         """Starts and wakes the workers until it is cancelled. DRBD keeps running without them."""
         try:
             async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._maintain_firewall())
                 while True:
                     if self._changed.is_set() or not self._workers:
                         self._changed.clear()
                         self._update_workers(tasks)
+                        self._links_changed.set()
                     devices = read_devices()
                     for worker in self._workers.values():
                         if devices.get(worker.resource.minor or 0) != worker.observed_device:
@@ -106,6 +112,8 @@ class MirrorManager:
         return not self._catalog.users(worker.name)
 
     def _send_reports(self) -> None:
+        # A worker reports after it has acted on a new record, which may have other endpoints.
+        self._links_changed.set()
         workers = [worker for worker in self._workers.values() if worker.report is not None]
         reports = MirrorReports(
             volumes={each.uid: each.report for each in workers if each.report is not None}
@@ -121,10 +129,43 @@ class MirrorManager:
                 message.volumes[worker.uid].disconnected_ms = int(seconds * 1000)
         self._agent.send_reports(message.SerializeToString())
 
-    async def _protect_links(self) -> None:
-        async with self._firewall_lock:
-            links = [worker.endpoints for worker in self._workers.values() if worker.endpoints is not None]
-            await protect_links(self._agent.settings.data_dir, links)
+    def _links(self) -> set[Link]:
+        """Returns the links that DRBD may have."""
+        links = {Link(*each.endpoints) for each in self._workers.values() if each.endpoints is not None}
+        # After a restart of the agent, DRBD has connections that their workers have not looked at yet.
+        node = self._agent.settings.name
+        for volume in filter(volumes.is_mirrored, self._catalog.volumes.values()):
+            endpoints = record_of(volume).endpoints
+            if node in endpoints and self._has_copy(volume):
+                links.update(Link(endpoints[node], each) for name, each in endpoints.items() if name != node)
+        return links
+
+    async def _protect_link(self, own_endpoint: str, other_endpoint: str) -> None:
+        link = Link(own_endpoint, other_endpoint)
+        self._firewall.check(link)
+        await self._firewall.update(lambda: {link, *self._links()})
+
+    async def _maintain_firewall(self) -> None:
+        """Removes the rules of closed links, and restores rules that another program has deleted."""
+        checked_at = time.monotonic()
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(_FIREWALL_SECONDS):
+                    await self._links_changed.wait()
+            self._links_changed.clear()
+            # Until a master has sent its list, the rules of the previous agent process stay.
+            if self._firewall.links is None and not self._catalog.is_current:
+                continue
+            is_intact = True
+            if time.monotonic() - checked_at >= _FIREWALL_SECONDS:
+                checked_at = time.monotonic()
+                is_intact = await self._firewall.is_intact()
+            try:
+                if not is_intact or self._links() != self._firewall.links:
+                    await self._firewall.update(self._links)
+            except (VolumeFailure, OSError) as error:
+                log.warning("cannot update the firewall for mirrored volumes", why=error)
+                await asyncio.sleep(_FIREWALL_SECONDS)
 
     async def _stop_pods(self, volume: str, message: str, only_fenced: bool) -> None:
         listed = self._catalog.volumes.get(volume)

@@ -51,8 +51,8 @@ class WorkerServices:
     # Kills the pods that use the volume with this name. It takes a message, and whether to kill only the pods
     # that must not run twice.
     stop_pods: Callable[[str, str, bool], Awaitable[None]]
-    # Updates the firewall for the workers' `endpoints`.
-    protect_links: Callable[[], Awaitable[None]]
+    # Updates the firewall before a link with these `endpoints` is connected.
+    protect_link: Callable[[str, str], Awaitable[None]]
     # Called after a worker has changed its `report`.
     report_changed: Callable[[], None]
 
@@ -264,7 +264,7 @@ class MirrorWorker:
         if self._label is None or self.endpoints is None or not secret:
             raise VolumeFailure("the master has not sent the addresses and the secret of the link")
         endpoints = self.endpoints
-        await self._services.protect_links()
+        await self._services.protect_link(*endpoints)
         await self._write_label(replace(self._label, used_link=view.mirror.link))
         await self.resource.connect(*endpoints, secret, is_peer=self._node != view.primary)
         self._is_connecting = True

@@ -20,7 +20,7 @@ or its claim. A volume's "home" is its folder on the node, which has the data in
 
 import asyncio
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
@@ -55,6 +55,19 @@ def _significant_fields(volume: storage.PersistentVolume) -> object:
     )
 
 
+def saved_volumes(data_dir: Path) -> Iterator[storage.PersistentVolume]:
+    """Yields the objects that are saved in an agent's data directory. It blocks."""
+    for path in (data_dir / FOLDER).glob(f"*{_SUFFIX}"):
+        try:
+            volume = storage.PersistentVolume.FromString(path.read_bytes())
+        except (OSError, DecodeError) as error:
+            log.warning("cannot read what this node knew of a volume", file=path, why=error)
+            continue
+        # `node_of` is the node in the volume's node affinity, or "" if Orchestra has not provisioned it.
+        if volume.metadata.name == path.stem and volumes.node_of(volume):
+            yield volume
+
+
 class KnownVolumes:
     """Maintains `last_known` and `erased` of the catalog.
 
@@ -81,15 +94,8 @@ class KnownVolumes:
 
     def load(self) -> None:
         """Reads the saved objects from disk. It blocks."""
-        for path in self._folder.glob(f"*{_SUFFIX}"):
-            try:
-                volume = storage.PersistentVolume.FromString(path.read_bytes())
-            except (OSError, DecodeError) as error:
-                log.warning("cannot read what this node knew of a volume", file=path, why=error)
-                continue
-            # `node_of` is the node in the volume's node affinity, or "" if Orchestra has not provisioned it.
-            if volume.metadata.name == path.stem and volumes.node_of(volume):
-                self._catalog.last_known[path.stem] = volume
+        for volume in saved_volumes(self._data_dir):
+            self._catalog.last_known[volume.metadata.name] = volume
 
     def _home(self, volume: storage.PersistentVolume) -> Path:
         return self._data_dir / volumes.home_of(volume)

@@ -29,6 +29,8 @@ class MirrorDependencies:
     save_volume: Callable[[str], Awaitable[object]]
     # Sends an encoded MirrorReports message to the master.
     send_reports: Callable[[bytes], None]
+    # Makes an iptables firewall that drops by default accept packets. It takes matches by built-in chain.
+    accept_packets: Callable[[dict[str, list[str]]], None]
 
 
 class MirrorLoader:

@@ -14,7 +14,9 @@ from orchestra.hosts.install.machine import refuse_foreign_data
 from orchestra.hosts.install.plan import InstallRequest, desired_host, parse_changes, unfinished_join
 from orchestra.objects import volumes
 from orchestra.objects.volumes.copies import COPIES
+from orchestra.objects.volumes.mirrors import DEGRADED, Mirror, read_mirror
 from orchestra.pb import storage
+from tests.mirrored_volumes import RESYNCING, mirrored_volume
 
 BOTH = frozenset(("master", "agent"))
 MACHINE = InventoryHost("pi1", name="pi1", is_local=True)
@@ -170,3 +172,10 @@ def test_the_data_of_a_process_that_was_started_by_hand_is_not_taken_over(tmp_pa
     (tmp_path / name).touch()
     with pytest.raises(OrchestraError, match=f"data of another {role}"):
         refuse_foreign_data(role, str(tmp_path))
+
+
+def test_a_kept_mirrored_volume_starts_alone_in_a_new_link():
+    kept = reusable_volume(mirrored_volume(RESYNCING), "pi1")
+    assert read_mirror(kept) == Mirror(serial=2, link=8, is_formatted=True)
+    assert volumes.holders(kept) == ["pi1"]
+    assert DEGRADED not in kept.metadata.annotations

@@ -10,7 +10,8 @@ another stage. Its main fields are:
 - `id`: identifies the reboot, also in the agent's report of a failure.
 - `since`: when its current stage began.
 - `message`: what it waits for, or why it ended.
-- `force`: whether it may evict pods that have no controller.
+- `force`: whether it may evict pods that have no controller, and take down a mirrored volume whose second
+  node is away.
 - `masters`: how many masters ran before the drain.
 - `ready`: how many healthy pods each affected workload had before the drain, by the workload's uid.
 
@@ -153,7 +154,24 @@ def _obstacle(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> str:
             if not _controller_uid(pod) and not is_deleting(pod):
                 return f"pod {name_of(pod)} has no controller, and would be lost (use --force to override)"
     # `why_cannot_reboot` gives a reason if the node's agent has no means to reboot its machine.
-    return why_cannot_reboot(node) or _why_unavailable(cluster, node, reboot)
+    return (
+        why_cannot_reboot(node)
+        or _why_unavailable(cluster, node, reboot)
+        or _why_mirror_waits(cluster, node, reboot)
+    )
+
+
+def _why_mirror_waits(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> str:
+    """Returns a message if a mirrored volume needs the node until its second copy is back, or ""."""
+    from orchestra.objects.volumes import mirror_readiness
+
+    at_risk = mirror_readiness.volumes_at_risk(cluster.volumes(), name_of(node), cluster.nodes)
+    for message, volume in at_risk.items():
+        if mirror_readiness.is_recovering(volume, cluster.nodes):
+            return message
+        if mirror_readiness.is_a_node_away(volume, cluster.nodes) and not reboot.force:
+            return f"{message} (use --force to override)"
+    return ""
 
 
 def _ready_daemons(cluster: RebootObserved, node: core.Node) -> set[str]:
@@ -225,6 +243,8 @@ def _plan_draining(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> 
         return RebootStep(
             node, replace(reboot, message=wait_reasons[0] if wait_reasons else "its pods are stopping"), evict
         )
+    if why := _awaited_handover(cluster, node, reboot):
+        return RebootStep(node, replace(reboot, message=why))
     # The node's replicated volumes that still need their last copy. A volume is left out if waiting is
     # useless, for example because its previous copy has failed.
     uncopied = awaited_copies(cluster.volumes(), name_of(node), cluster.pods_on(name_of(node)))
@@ -232,6 +252,20 @@ def _plan_draining(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> 
         claim_name = "/".join(claim_of(uncopied[0]))  # Its PersistentVolumeClaim, as NAMESPACE/NAME.
         return RebootStep(node, replace(reboot, message=f"claim {claim_name} gets its last copy"))
     return RebootStep(node, reboot.at(stages.REBOOTING, cluster.now))
+
+
+def _awaited_handover(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> str:
+    """Returns a message if a mirrored volume is moving to its other node for a replacement pod, or ""."""
+    from orchestra.objects.volumes import mirror_readiness
+
+    unscheduled = [
+        pod
+        for workload in _degraded_workloads(cluster, reboot)
+        for pod in workload.pods
+        if not pod.spec.nodeName
+        and cluster.now - pod.metadata.creationTimestamp.seconds < mirror_readiness.HANDOVER_SECONDS
+    ]
+    return mirror_readiness.awaited_handover(cluster.volumes(), name_of(node), cluster.nodes, unscheduled)
 
 
 def choose_evictions(

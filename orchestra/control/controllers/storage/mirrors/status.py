@@ -5,7 +5,7 @@ from typing import Final
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.storage.mirrors import arbiter
 from orchestra.control.controllers.storage.mirrors.arbiter import Situation
-from orchestra.objects.volumes.mirrors import CONNECTING, LINKING
+from orchestra.objects.volumes.mirrors import CONNECTING, LINKING, NOT_CONNECTED, RESYNCHRONIZING
 from orchestra.pb import core
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport
 
@@ -29,9 +29,9 @@ def why_degraded(situation: Situation, claim: core.ObjectReference) -> str | Non
     if arbiter.needs_failover(situation):
         return _why_unavailable(situation, claim)
     if situation.primary in situation.lost_for_ns:
-        return f"node {situation.primary} is not connected"
+        return f"node {situation.primary} {NOT_CONNECTED}"
     if mirror.peer in situation.lost_for_ns:
-        return f"node {mirror.peer}, which has the second copy, is not connected"
+        return f"node {mirror.peer}, which has the second copy, {NOT_CONNECTED}"
     for node, report in ((situation.primary, primary), (mirror.peer, peer)):
         if report.problem:
             return f"node {node}: {report.problem}"
@@ -44,7 +44,7 @@ def why_degraded(situation: Situation, claim: core.ObjectReference) -> str | Non
             return None
         return f"it cannot fail over: {situation.why_no_failover}" if situation.why_no_failover else ""
     if primary.HasField("synced_percent"):
-        return f"resynchronizing node {mirror.peer} ({primary.synced_percent}%)"
+        return f"{RESYNCHRONIZING} {mirror.peer} ({primary.synced_percent}%)"
     is_overdue = mirror.state == LINKING and situation.unchanged_for_ns >= _CONNECT_NS
     if is_overdue and primary.HasField("disconnected_ms"):
         endpoints = " and ".join(mirror.endpoints.values())

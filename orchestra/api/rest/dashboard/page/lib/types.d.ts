@@ -40,7 +40,15 @@ interface Card {
   requested?: Amounts;
   size?: string;
   node?: string;
-  copies?: { name: string; node: string; time: number }[];
+  copies?: VolumeCopy[];
+}
+
+interface VolumeCopy {
+  name: string;
+  node?: string;
+  time: number;
+  isMirror?: boolean;
+  problem?: string;
 }
 
 interface Load {

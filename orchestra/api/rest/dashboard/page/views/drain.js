@@ -134,7 +134,7 @@ export function Drain({ target, path, onClose }) {
     return li({ key: pod.metadata.uid }, span(null, keyOf(pod.metadata)), said && badge(said[0], said[1]));
   };
   const plan = `This cordons the node and evicts ${counted(pods.length, "pod")}, while this dialog is open. Those of DaemonSets stay.`;
-  const copies = ` Before you switch it off, \`orchestra drain ${target.name} --ignore-daemonsets\` waits for the last copies of its replicated volumes.`;
+  const copies = ` Before you switch it off, \`orchestra drain ${target.name} --ignore-daemonsets\` waits for its mirrored volumes and for the last copies of its replicated volumes.`;
   const result = `The node is drained.${pods.some((pod) => hasVolume(pod, "persistentVolumeClaim")) ? copies : ""}`;
   const confirm = Boolean(planned) && !isRefused(pods) && drain;
   return h(

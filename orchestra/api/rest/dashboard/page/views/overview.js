@@ -128,6 +128,16 @@ function tiles({ summary, loads }) {
   );
 }
 
+/** @param {VolumeCopy} copy */
+function copyItem({ name, node, time, isMirror, problem }) {
+  if (isMirror) return li(null, problem ? `Not redundant: ${problem}` : `Mirror on ${node}, in sync`);
+  return li(
+    null,
+    `${name === "replica" ? "Replica" : `Snapshot ${name}`} on ${node}, `,
+    h(Age, { seconds: time, suffix: " old" }),
+  );
+}
+
 /**
  * @param {Card} card
  * @param {ClaimUsage | undefined} usage
@@ -144,13 +154,7 @@ function volumeCard({ key, ref, state, status, size, node, copies = [] }, usage)
     node &&
       ul(
         { class: "copies" },
-        copies.map((copy) =>
-          li(
-            null,
-            `${copy.name === "replica" ? "Replica" : `Snapshot ${copy.name}`} on ${copy.node}, `,
-            h(Age, { seconds: copy.time, suffix: " old" }),
-          ),
-        ),
+        copies.map(copyItem),
         copies.length === 0 && li(null, "It has no copy"),
       ),
   );

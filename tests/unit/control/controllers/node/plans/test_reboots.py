@@ -23,6 +23,7 @@ from orchestra.objects.nodes.reboots import (
 from orchestra.objects.volumes import set_node
 from orchestra.objects.volumes.failover_readiness import REPLICA_STATE
 from orchestra.objects.workloads.replacements import Workload
+from tests.mirrored_volumes import RESYNCING, mirrored_volume, mount_claim, supporting_node
 from tests.unit.control.controllers.storage.plans.copies.test_planner import World
 from tests.unit.objects.workloads import node, workload
 
@@ -127,3 +128,33 @@ def test_a_reboot_waits_a_while_for_the_last_copy(standing: str, now: int, stage
     volume.metadata.annotations[REPLICA_STATE] = standing
     (step,) = plan(replace(cluster(DRAINING, "bb"), now=now, volumes=lambda: [volume]))
     assert step.reboot.stage == stage
+
+
+@pytest.mark.parametrize(
+    ("why_degraded", "is_peer_ready", "force", "waits"),
+    [
+        ("", True, False, False),
+        (RESYNCING, True, True, True),
+        ("node b, which has the second copy, is not connected", True, False, True),
+        ("node b, which has the second copy, is not connected", False, False, True),
+        ("node b, which has the second copy, is not connected", False, True, False),
+        ("", False, False, True),
+        ("node b: the disk is full", True, False, False),
+    ],
+)
+def test_a_primary_waits_for_its_second_copy(why_degraded, is_peer_ready, force, waits) -> None:
+    found = cluster(WAITING, "aa", force=force)
+    nodes = [found.nodes[0], supporting_node("b", is_ready=is_peer_ready)]
+    (step,) = plan(replace(found, nodes=nodes, volumes=lambda: [mirrored_volume(why_degraded)]))
+    assert step.reboot.stage == (WAITING if waits else DRAINING)
+    assert step.reboot.message.startswith("claim default/data is not redundant: ") == waits
+
+
+@pytest.mark.parametrize(("now", "message"), [(10, "claim default/data moves to node b"), (100, "")])
+def test_a_drained_primary_waits_a_while_for_the_handover(now: int, message: str) -> None:
+    found = replace(cluster(DRAINING, "b?"), now=now, volumes=lambda: [mirrored_volume()])
+    for pod in found.workload("web").pods:
+        pod.metadata.namespace = "default"
+        mount_claim(pod)
+    (step,) = plan(found)
+    assert (step.reboot.stage, step.reboot.message) == (DRAINING if message else REBOOTING, message)
