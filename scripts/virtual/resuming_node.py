@@ -14,6 +14,7 @@ import threading
 import time
 import uuid
 from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
@@ -25,6 +26,8 @@ from scripts.virtual.machine import HOST, WAIT_SECONDS, Machine, has_kvm
 _MEMORY = "2G"
 _DATA_DISK_BYTES = 4 << 30
 _UNIT = "/etc/systemd/system/orchestra-agent.service"
+# nbdkit 1.32 shuts down when the thread that has started it ends.
+_LASTING_THREAD = ThreadPoolExecutor(1)
 # This runs once, before the state is saved. Loading the modules saves time at each start.
 _PREPARE = f"""{node_machine.LOG_TO_CONSOLE}
 modprobe -a drbd loop overlay nf_tables nf_conntrack nf_nat bridge veth vxlan
@@ -126,7 +129,9 @@ class ResumingNode(Machine):
             "nbdkit", "--foreground", "--unix=data.socket", "--pidfile=data.pid", "--filter=cache", "--filter=fua",
             "file", "data", "cache=writeback", "fuamode=discard",
         ]  # fmt: skip
-        server = subprocess.Popen(words, cwd=self.folder, stdin=subprocess.DEVNULL, start_new_session=True)
+        server = _LASTING_THREAD.submit(
+            subprocess.Popen, words, cwd=self.folder, stdin=subprocess.DEVNULL, start_new_session=True
+        ).result()
         self._disk_server = server
         while not (self.folder / "data.pid").exists():
             expect(server.poll() is None, "nbdkit has ended")
