@@ -10,6 +10,6 @@ leading master, which decides what the node may read and write (`orchestra.maste
 
 from typing import Final
 
-# The limit for one file of a repository, which is held in memory. restic's files have about 16 MiB. Only the
+# The limit for one file of a repository, which is held in memory. restic's files have 4 to 12 MiB. Only the
 # listing of a directory with a million entries would be much larger.
 FILE_BYTES_MAX: Final = 128 << 20

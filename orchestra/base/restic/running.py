@@ -98,6 +98,8 @@ class Restic:
         # Secrets go into the environment, because other users can read a command line.
         environment = {name: os.environ[name] for name in _INHERITED if name in os.environ}
         environment.update(RESTIC_REPOSITORY=address, RESTIC_PASSWORD=password)
+        # The smallest size, in MiB. A file is held in memory, and must pass a slow link within 5 minutes.
+        environment["RESTIC_PACK_SIZE"] = "4"
         if self.work_folder:
             environment["TMPDIR"] = str(self.work_folder)
         cache = (f"--cache-dir={self.cache}", "--cleanup-cache") if self.cache else ("--no-cache",)

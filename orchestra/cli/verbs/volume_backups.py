@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from orchestra.base.errors import NotFound, OrchestraError, UsageError
 from orchestra.cli.session import Session
 from orchestra.cli.verbs import restored_claims
-from orchestra.cli.verbs.restic_backups import check_restic, key_file_of
+from orchestra.cli.verbs.restic_backups import check_restic, key_file_of, open_repository
 from orchestra.cli.verbs.stored_backups import LocalBackup, volumes_of
 from orchestra.cli.verbs.volume_tasks import ClaimedVolume
 from orchestra.control.controllers.storage.plans.copies.restore_placement import new_nodes
@@ -63,7 +63,7 @@ async def restore_volumes(session: Session, backup: LocalBackup, names: Sequence
                 advice = "--at chooses an earlier backup"
                 raise OrchestraError(f"the backup lacks its volume: {in_backup[saved].problem} ({advice})")
             if names:
-                volume, is_new = await _volume_for(claim_of(saved), backup, saved)
+                volume, is_new = await _volume_for(claim_of(saved), backup, saved, in_backup[saved])
                 if is_new:
                     created.add(saved)
             if volume is not None:
@@ -123,7 +123,7 @@ async def _named_volumes(
 
 
 async def _volume_for(
-    claim: ClaimedVolume, backup: LocalBackup, saved: SavedVolume
+    claim: ClaimedVolume, backup: LocalBackup, saved: SavedVolume, data: VolumeInBackup
 ) -> tuple[storage.PersistentVolume, bool]:
     """Returns the volume of a claim that the user has named, and whether the claim had to be created."""
     session = claim.session
@@ -133,6 +133,10 @@ async def _volume_for(
         existing = None
     if existing is not None and existing.spec.volumeName:
         return await claim.fetch(), False
+    if data.reference:
+        # Fail for a wrong password before the claim gets an empty volume, on which waiting pods would start.
+        async with open_repository(session, backup, data.reference.repository) as repository:
+            await repository.read(["cat", "config"])
     stored = await stored_objects(session, backup, with_secrets=False)
     if existing is None:
         old = stored.get(PERSISTENT_VOLUME_CLAIM, saved.namespace, saved.claim)

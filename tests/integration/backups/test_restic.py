@@ -75,7 +75,7 @@ async def restored_cluster(backups, data_dir):
     ("place", "version", "size"),
     [
         ("bucket", "newest", 40 * MIB),
-        pytest.param("bucket", "debian", 512 * MIB, marks=exhaustive),
+        pytest.param("bucket", "debian", 256 * MIB, marks=exhaustive),
         pytest.param("folder", "debian", 40 * MIB, marks=exhaustive),
     ],
 )

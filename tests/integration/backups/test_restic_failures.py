@@ -140,12 +140,23 @@ async def test_backups_outlast_a_full_destination_a_stale_lock_and_lost_data(fol
             assert "--at chooses an earlier backup" in await site.type(restore, 1)
             await site.type(f"{restore} --at 2026-03-01T12:00Z")
 
+            # The leader dies while the node's restic runs. That restic must end, or it would block the volume.
+            (data / "large").write_bytes(bytes(range(256)) * (256 << 10))
+            interrupted = asyncio.create_task(backups.take(site, DAYS[1] + 1, keep=1))
+            await until(lambda: list(repository.glob("locks/*")) or interrupted.done())
+            interrupted.cancel()
+            await asyncio.wait([interrupted])
+            (data / "large").unlink()
+            before = set(repository.glob("locks/*"))
+
             # A restic that is killed leaves its lock.
             words = f"--repo={repository}", f"--password-file={backups.password_file}", "--no-cache"
             killed = await asyncio.create_subprocess_exec(
                 "restic", "backup", "--stdin", *words, stdin=subprocess.PIPE
             )
-            await until(lambda: [path for path in repository.glob("locks/*") if "tmp" not in path.name])
+            await until(
+                lambda: [path for path in set(repository.glob("locks/*")) - before if "tmp" not in path.name]
+            )
             killed.kill()
             await killed.communicate()
             assert (await backups.take(site, DAYS[2], keep=1)).warning == ""

@@ -80,6 +80,7 @@ from tests.unit.fuzz import (
     mesh_messages,
     nginx_snippets,
     rest_requests,
+    restic_messages,
     sign_in,
     vpn_settings,
 )
@@ -416,6 +417,7 @@ TARGETS = {
         (nginx_snippets.nginx_snippets, nginx_snippets.SNIPPETS),
         (rest_requests.rest_heads, rest_requests.HEADS),
         (rest_requests.rest_bodies, rest_requests.BODIES),
+        (restic_messages.restic_messages, restic_messages.SEEDS),
         (vpn_settings.vpn_settings, vpn_settings.SEEDS),
         (wal_files, [WAL]),
         (image_formats.image_documents, image_formats.DOCUMENTS),

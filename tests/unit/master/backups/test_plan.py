@@ -2,7 +2,15 @@
 
 import pytest
 
-from orchestra.master.backups.plan import SKEW_SECONDS, Backup, backups_among, due_time, expired, stored_for
+from orchestra.master.backups.plan import (
+    SKEW_SECONDS,
+    Backup,
+    backups_among,
+    due_time,
+    expired,
+    stored_for,
+    unneeded_snapshots,
+)
 from orchestra.objects.schedules import parse_schedule
 
 OWN, OTHER, HOUR = "a" * 12, "b" * 12, 3600
@@ -40,3 +48,17 @@ def test_other_files_are_no_backups():
     name = f"orchestra-{OWN}-19700101T010000Z.snapshot"
     others = (f"{name}.keys", f"old/{name}", name.replace("0101", "1399"), "backup.snapshot")
     assert [each.name for each in backups_among(dict.fromkeys((name, *others), 1))] == [name]
+
+
+def test_only_the_restic_snapshots_of_earlier_deleted_backups_are_forgotten():
+    deleted, kept, good, later = (Backup(hour * HOUR, OWN) for hour in (1, 2, 3, 4))
+    tags = {
+        "deleted": [deleted.name],
+        "kept": [kept.name],
+        "good": [good.name],
+        "of a new leader": [later.name],
+        "of another cluster": [Backup(1, OTHER).name],
+        "marked by a user": [deleted.name, "keep"],
+        "made by a user": [],
+    }
+    assert unneeded_snapshots(good, [kept, good], tags) == ["deleted"]
