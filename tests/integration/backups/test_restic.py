@@ -9,7 +9,8 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from orchestra.objects.kinds import EVENT
+from orchestra.base.errors import Unavailable
+from orchestra.objects.kinds import EVENT, PERSISTENT_VOLUME
 from tests.integration.access.secure_master import files_with, typed
 from tests.integration.backups.restic_clusters import (
     DAYS,
@@ -23,6 +24,7 @@ from tests.integration.backups.test_scheduled import RARELY
 from tests.integration.clusters import PATIENT, until_objects
 from tests.integration.test_volume_copies import Database, is_of_one_moment
 from tests.needs import needs, needs_root
+from tests.waiting import until
 
 pytestmark = [needs("restic", "/usr/bin/restic"), needs_root]
 
@@ -64,6 +66,11 @@ async def restored_cluster(backups, data_dir):
     code, out, err = await typed(f"{restore} {backups.words}")
     assert (code, "1 of 1 volumes" in out) == (0, True), err
     async with site_of(data_dir=data_dir) as site:
+        # The restored Node is Ready from the start. So wait until its agent has connected.
+        (volume,) = (await site.client.list(PERSISTENT_VOLUME)).items
+        await until(
+            lambda: site.client.has_volume(volume.metadata.name), lambda has: not has, retry_on=Unavailable
+        )
         # The first command has printed the second.
         said = await site.type(out.splitlines()[-1].strip().removeprefix("orchestra "))
         assert "claim default/data is restored on node n1" in said
