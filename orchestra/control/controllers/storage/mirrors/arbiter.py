@@ -13,8 +13,11 @@ from typing import Final
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.storage.plans.copies.model import VolumeEvent
+from orchestra.objects import volumes
 from orchestra.objects.volumes import mirrors
 from orchestra.objects.volumes.mirrors import ALONE, HANDOVER, IN_SYNC, LINKING, Mirror
+from orchestra.objects.volumes.versions import advance, version_of
+from orchestra.pb import storage
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport
 
 # How long the primary's node must be lost before a failover. This outlasts a reconnection of its agent.
@@ -22,6 +25,9 @@ FAILOVER_AFTER_NS: Final = 3 * NS_PER_SECOND
 # A peer is replaced after this many links in a row that did not bring its copy up to date.
 ATTEMPTS_MAX: Final = 8
 _BACKOFF_SECONDS_MAX: Final = 60
+# A record that is confirmed after a restore skips this many generations of the volume's version. A third node
+# may know a failover from before the restore that neither copy has acted on, and that must not seem newer.
+GENERATIONS_SKIPPED: Final = 100
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,6 +95,19 @@ def decide(situation: Situation) -> Change | None:
     if change is None:
         return None
     return replace(change, mirror=replace(change.mirror, serial=mirror.serial + 1))
+
+
+def write_change(volume: storage.PersistentVolume, change: Change) -> None:
+    """Puts a change into the volume whose record it was decided on, and advances the volume's version.
+
+    After a restore from a backup, the version shows whether a node knows a newer record.
+    """
+    beyond = version_of(volume)
+    if change.mirror.confirmed_restore_ns != mirrors.read_mirror(volume).confirmed_restore_ns:
+        beyond = beyond._replace(generation=beyond.generation + GENERATIONS_SKIPPED)
+    advance(volume, new_data=change.primary != volumes.node_of(volume), beyond=beyond)
+    volumes.set_node(volume, change.primary)
+    mirrors.write_mirror(volume, change.mirror)
 
 
 def unconfirmed_nodes(situation: Situation) -> list[str]:

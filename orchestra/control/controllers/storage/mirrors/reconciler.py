@@ -19,8 +19,7 @@ from orchestra.control.controllers.storage.volume_copy_inputs import VolumeObser
 from orchestra.objects import volumes
 from orchestra.objects.volumes import mirrors
 from orchestra.objects.volumes.copies import COPIES, seconds_of
-from orchestra.objects.volumes.mirrors import Mirror, read_mirror, write_mirror
-from orchestra.objects.volumes.versions import advance
+from orchestra.objects.volumes.mirrors import Mirror, read_mirror
 from orchestra.pb import core, storage
 from orchestra.store.informer import latest
 
@@ -165,10 +164,7 @@ class MirrorsReconciler:
         def apply(live: storage.PersistentVolume) -> None:
             if _precondition(live) != _precondition(observed.volume):
                 raise Conflict(f'the mirror of persistentvolume "{name}" has changed since it was read')
-            volumes.set_node(live, change.primary)
-            write_mirror(live, change.mirror)
-            # After a restore from a backup, this version shows whether a node knows a newer record.
-            advance(live, new_data=change.primary != observed.node)
+            arbiter.write_change(live, change)
 
         volume = await self._writes.mutate(name, observed.volume, apply)
         if change.event is not None:

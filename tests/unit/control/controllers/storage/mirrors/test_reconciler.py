@@ -1,0 +1,179 @@
+"""The controller of mirrored volumes on a store in memory, with `placement.py`. The test plays the agents."""
+
+import asyncio
+
+import pytest
+
+from orchestra.aio.supervisor import Supervisor
+from orchestra.base.clock import SystemClock
+from orchestra.base.errors import NotFound
+from orchestra.control.controllers.framework.contract import ControllerContext
+from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.control.controllers.framework.pod_loads import PodLoads
+from orchestra.control.controllers.framework.runner import Controller
+from orchestra.control.controllers.framework.settings import ControllerSettings
+from orchestra.control.controllers.storage.mirrors.reconciler import MirrorsReconciler
+from orchestra.control.scheduling.algorithm.fit_check import why_unplaced
+from orchestra.objects import volumes
+from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
+from orchestra.objects.network.sites import SITE_LABEL
+from orchestra.objects.pods.fencing import AT_MOST_ONE, PINNED
+from orchestra.objects.volumes.mirrors import IN_SYNC, Mirror, read_mirror, why_not_redundant, write_mirror
+from orchestra.pb import core
+from orchestra.pb.mirrors_v1_pb2 import MirrorReport, MirrorReports
+from orchestra.store.informer import Informers
+from orchestra.store.kv.memory import MemoryStore
+from orchestra.store.objects import ObjectStore
+from tests.conformance import claims
+from tests.conformance.place import message
+from tests.unit.control.controllers.cluster import RecordedEvents
+
+NODES = ("n1", "n2", "n3")
+REDUNDANT = Mirror(state=IN_SYNC, peer="n2", is_formatted=True)
+
+
+class Cluster:
+    """Three nodes. Volumes begin on n1."""
+
+    def __init__(self):
+        self.clock = SystemClock()
+        self.objects = ObjectStore(MemoryStore(), clock=self.clock)
+        self.liveness = Liveness()
+
+    async def add_volume(self, name, mirror):
+        claim = message(claims.claim(name, volumeName=name, storageClassName="mirrored"))
+        claim.metadata.namespace = "default"
+        ref = {"namespace": "default", "name": name, "uid": (await self.objects.create(claim)).metadata.uid}
+        path = {"path": f"volumes/{name}/data"}
+        volume = message(claims.volume(name, "n1", local=path, storageClassName="mirrored", claimRef=ref))
+        volume.metadata.annotations[volumes.PROVISIONED_BY] = volumes.PROVISIONER
+        write_mirror(volume, mirror)
+        await self.objects.create(volume)
+
+    async def add_pod(self, names, node="n1", annotations=None):
+        owner = {"controller": True, "apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "u"}
+        pod = core.Pod(
+            metadata={
+                "namespace": "default",
+                "name": "db",
+                "ownerReferences": [owner],
+                "annotations": annotations,
+            },
+            spec={"nodeName": node, "containers": [{"name": "c", "command": ["true"]}]},
+        )
+        for name in names:
+            pod.spec.volumes.add(name=name).volumeSource.persistentVolumeClaim.claimName = name
+        await self.objects.create(pod)
+
+    async def volume(self, name):
+        return await self.objects.get(PERSISTENT_VOLUME, "", name)
+
+    async def nodes_of(self, name):
+        volume = await self.volume(name)
+        return volumes.node_of(volume), read_mirror(volume).peer
+
+    async def report(self, node, names, condition=MirrorReport.BUSY, **fields):
+        """Reports on the current records of these volumes."""
+        reports = MirrorReports()
+        for name in names:
+            volume = await self.volume(name)
+            serial = read_mirror(volume).serial
+            report = MirrorReport(
+                serial=serial, condition=condition, used_link=1, is_consistent=True, **fields
+            )
+            reports.volumes[volume.metadata.uid].CopyFrom(report)
+        self.liveness.record_mirror_reports(node, "", reports.SerializeToString(), self.clock.monotonic_ns())
+        await asyncio.sleep(0.1)
+
+    def lose(self, node):
+        self.liveness.disconnected(node, None, self.clock.monotonic_ns())
+
+
+@pytest.fixture
+async def cluster():
+    made = Cluster()
+    await made.objects.ensure_namespaces()
+    conditions = [{"type": each, "status": "True"} for each in ("Ready", volumes.MIRRORS_SUPPORTED)]
+    for name in NODES:
+        await made.objects.create(core.Node(metadata={"name": name}, status={"conditions": conditions}))
+        made.liveness.connected(name, "", made.clock.monotonic_ns())
+    informers = Informers(made.objects)
+    events = RecordedEvents()
+    context = ControllerContext(
+        made.objects,
+        informers,
+        made.liveness,
+        lambda _: events,
+        made.clock,
+        ControllerSettings(),
+        PodLoads(made.clock),
+    )
+    controller = Controller("mirrors", MirrorsReconciler(context, why_unplaced), 4)
+    leader = Supervisor("leader")
+    leader.start("informers", informers.run)
+    leader.start("mirrors", controller.run)
+    yield made
+    await leader.stop()
+
+
+async def test_both_volumes_of_a_pod_fail_over_and_the_pod_is_removed_after_17_seconds(cluster):
+    for name in "ab":
+        await cluster.add_volume(name, REDUNDANT)
+    await cluster.add_pod("ab", annotations={AT_MOST_ONE: PINNED})
+    await cluster.report("n2", "ab")
+    cluster.lose("n1")
+    await asyncio.sleep(2.5)
+    assert await cluster.nodes_of("a") == ("n1", "n2")
+    await asyncio.sleep(2)
+    assert await cluster.nodes_of("a") == await cluster.nodes_of("b") == ("n2", "n1")
+    await cluster.report("n2", "ab", MirrorReport.READY, is_mounted=True, disconnected_ms=1000)
+    await asyncio.sleep(15.5)
+    assert await cluster.objects.get(POD, "default", "db")
+    await asyncio.sleep(2)
+    with pytest.raises(NotFound):
+        await cluster.objects.get(POD, "default", "db")
+
+
+@pytest.mark.parametrize(
+    ("other", "annotations", "why"),
+    [
+        (
+            Mirror(peer="n2", is_formatted=True),
+            {AT_MOST_ONE: PINNED},
+            "which has no up-to-date copy on node n2",
+        ),
+        (REDUNDANT, {}, 'pod "db" has not been evicted from node n1'),
+    ],
+)
+async def test_a_volume_stays_if_its_pod_could_not_follow(cluster, other, annotations, why):
+    await cluster.add_volume("a", REDUNDANT)
+    await cluster.add_volume("b", other)
+    await cluster.add_pod("ab", annotations=annotations)
+    await cluster.report("n2", "ab")
+    cluster.lose("n1")
+    await asyncio.sleep(60)
+    assert await cluster.nodes_of("a") == ("n1", "n2")
+    assert why in why_not_redundant(await cluster.volume("a"))
+
+
+@pytest.mark.parametrize(("remote", "peer"), [("n2", "n3"), ("n3", "n2")])
+async def test_the_volumes_of_a_pod_get_the_same_peer_at_the_same_site(cluster, remote, peer):
+    await cluster.objects.mutate(
+        NODE, "", remote, lambda node: node.metadata.labels.update({SITE_LABEL: "far"})
+    )
+    await cluster.add_volume("a", Mirror())
+    await cluster.add_volume("b", Mirror(peer=remote))
+    await cluster.add_pod("ab")
+    await cluster.report("n1", "ab")
+    await asyncio.sleep(2)
+    assert await cluster.nodes_of("a") == await cluster.nodes_of("b") == ("n1", peer)
+
+
+async def test_a_volume_is_handed_over_if_its_waiting_pod_cannot_start_on_a_cordoned_primary(cluster):
+    await cluster.add_volume("a", REDUNDANT)
+    await cluster.objects.mutate(NODE, "", "n1", lambda node: setattr(node.spec, "unschedulable", True))
+    await cluster.add_pod("a", node="")
+    for condition in (MirrorReport.SYNCED, MirrorReport.RELEASED):
+        await cluster.report("n2", "a")
+        await cluster.report("n1", "a", condition)
+    assert await cluster.nodes_of("a") == ("n2", "n1")
