@@ -26,6 +26,9 @@ PORTS: Final = MIRROR_PORTS
 RESOURCE_PREFIX: Final = "orchestra-"
 # With this policy, DRBD blocks writes when the connection is lost, until `Resource.resume` is called.
 _BLOCK_WITHOUT_PEER: Final = "--fencing=resource-and-stonith"
+# DRBD ignores that policy if the primary's own disk has had an error, and would acknowledge the writes that
+# were waiting for the peer. This option blocks them.
+_BLOCK_WITHOUT_DATA: Final = "--on-no-data-accessible=suspend-io"
 DISK_OPTIONS: Final = (
     _BLOCK_WITHOUT_PEER,
     # After a failed write, DRBD marks the copy as inconsistent in its metadata. With `detach` it would not.
@@ -104,6 +107,8 @@ class Resource:
         self.name = RESOURCE_PREFIX + hashlib.sha256(os.fsencode(files.home)).hexdigest()[:16]
         # The number of the device, or None if the kernel does not have the resource.
         self.minor: int | None = None
+        # The argument of the last `set_error_policy`, or None for a resource of an earlier agent process.
+        self.detaches_on_error: bool | None = None
 
     @property
     def path(self) -> str:
@@ -148,7 +153,7 @@ class Resource:
             minor = next((each for each in PORTS if each not in used), None)
             if minor is None:
                 raise VolumeFailure(f"this machine has {len(PORTS)} copies of mirrored volumes already")
-            await run("drbdsetup", "new-resource", self.name)
+            await run("drbdsetup", "new-resource", self.name, _BLOCK_WITHOUT_DATA)
             await run("drbdsetup", "new-minor", self.name, str(minor), "0")
             self.minor = minor
         try:
@@ -157,6 +162,7 @@ class Resource:
             # After a crash of a primary, this marks the areas that it was writing to as out of sync.
             await self._edit_metadata(minor, metadata, "apply-al")
             await self._setup("attach", image, metadata, "flexible", *DISK_OPTIONS)
+            self.detaches_on_error = False
         except (VolumeFailure, OSError):
             await self.remove()
             raise
@@ -224,6 +230,11 @@ class Resource:
     async def detach(self) -> None:
         """Takes the disk away, so that all new reads and writes fail."""
         await self._setup("detach", "--force=yes")
+
+    async def set_error_policy(self, *, detaches: bool) -> None:
+        """Chooses whether a failed write makes DRBD give up the disk, or mark the copy as inconsistent."""
+        await self._setup("disk-options", f"--on-io-error={'detach' if detaches else 'pass_on'}")
+        self.detaches_on_error = detaches
 
     async def verify(self) -> None:
         """Begins to compare the copies."""

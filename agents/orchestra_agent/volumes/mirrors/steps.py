@@ -47,6 +47,9 @@ class Action(enum.Enum):
     SUSPEND = "block writes"
     RESUME = "continue without the peer"
     VERIFY = "compare the copies"
+    # These choose how DRBD reacts to a failed write. See `_error_policy`.
+    DETACH_ON_ERROR = "give up the disk at its next error"
+    MARK_ON_ERROR = "mark the copy as inconsistent at the disk's next error"
     # These two can block while DRBD is suspended, so the worker runs them in the background.
     MOUNT = "mount the file system"
     UNMOUNT = "unmount the file system"
@@ -83,6 +86,8 @@ class NodeView:
     refusals: int = 0
     # Whether the comparison that the record asks for has been started.
     has_begun_verification: bool = False
+    # Whether DETACH_ON_ERROR is in effect, or None if an earlier agent process has chosen that.
+    detaches_on_error: bool | None = False
 
     @property
     def is_link_unused(self) -> bool:
@@ -116,6 +121,8 @@ def next_action(view: NodeView) -> Action | None:
         # The connection belongs to an earlier link. On a new primary, this step blocks the old one (rule 3).
         return Action.DISCONNECT
     action = None if is_peer else _primary_action(view, device)
+    if action in (None, Action.VERIFY):
+        action = _error_policy(view, device) or action
     if action is None and mirror.state == LINKING and view.is_link_unused and view.is_current:
         return Action.CONNECT if is_peer or not _has_failed(view) else None
     return action
@@ -152,6 +159,21 @@ def _primary_action(view: NodeView, device: Device) -> Action | None:
     if mirror.wants_verification and not view.has_begun_verification and device.is_synced:
         return Action.VERIFY
     return None if view.is_mounted else Action.MOUNT
+
+
+def _error_policy(view: NodeView, device: Device) -> Action | None:
+    """Returns the action that gives DRBD the right reaction to a failed write, or None if it has that.
+
+    Marking the copy is safer, because the mark survives a reboot. But DRBD keeps a disk UpToDate during a
+    comparison, and as the source of a resynchronization. It would acknowledge the failed write, because the
+    other disk has it, and later overwrite it there with the old block.
+    """
+    mirror = view.mirror
+    is_planned = mirror.state == LINKING or mirror.wants_verification
+    must_detach = is_planned or device.is_verifying or device.is_resyncing
+    if device.disk == DISKLESS or must_detach == view.detaches_on_error:
+        return None
+    return Action.DETACH_ON_ERROR if must_detach else Action.MARK_ON_ERROR
 
 
 def _promotion(view: NodeView, device: Device) -> Action | None:

@@ -179,6 +179,7 @@ class MirrorWorker:
             is_in_use=bool(self._catalog.users(self.name)) and not mirror.is_converting,
             refusals=self._refusals,
             has_begun_verification=self._verified_link == mirror.link,
+            detaches_on_error=self.resource.detaches_on_error,
         )
 
     async def _reconcile(self) -> None:
@@ -228,6 +229,8 @@ class MirrorWorker:
                 await self.resource.disconnect()
             case Action.PROMOTE_ALONE | Action.PROMOTE_BY_FORCE:
                 await self.resource.promote_alone(by_force=action is Action.PROMOTE_BY_FORCE)
+            case Action.DETACH_ON_ERROR | Action.MARK_ON_ERROR:
+                await self.resource.set_error_policy(detaches=action is Action.DETACH_ON_ERROR)
             case Action.VERIFY:
                 await self.resource.verify()
                 self._verified_link = view.mirror.link
