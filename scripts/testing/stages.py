@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 from scripts.programs import DEBIAN, FOR_TESTS, ROOT
 
-_SEEDS = {"group": 1000, "cluster": 200, "attachments": 100}
-_SEEDS_PER_STEP = {"group": 200, "cluster": 25, "attachments": 25}
+_SEEDS = {"group": 1000, "cluster": 200, "attachments": 100, "mirrors": 5000}
+_SEEDS_PER_STEP = {"group": 200, "cluster": 25, "attachments": 25, "mirrors": 2500}
 # The default run plays each scripted scenario of tests/simulation with seed 1.
 _SCENARIO_SEEDS = "2..3"
 _FUZZ_SECONDS = 60
@@ -101,6 +101,13 @@ def all_stages() -> list[Stage]:
         vm_stage("vm-install", "./scripts/vm install"),
         vm_stage("vm-mesh", "./scripts/vm mesh"),
         vm_stage("vm-mirror", "./scripts/vm mirror-faults"),
+        Stage(
+            "vm-mirror-model",
+            [Step("all", "./scripts/vm mirror-model")],
+            summarize_vm,
+            needs_root=True,
+            debian_groups=["vm"],
+        ),
         vm_stage("vm-arm64", "./scripts/vm --arch arm64"),
     ]
 

@@ -4,6 +4,7 @@ The scenario `install` takes two such machines from a wheel, by `orchestra insta
 The scenario `mesh` runs a node with the kernel's WireGuard behind NAT, against nodes that use wireguard-go.
 The scenario `mesh-throughput` runs the benchmark `mesh_throughput_ratio` inside such a machine.
 The scenario `mirror-faults` kills machines while PostgreSQL and SQLite commit rows on mirrored volumes.
+The scenario `mirror-model` compares the simulation's model of DRBD with the kernel's driver.
 With --arch arm64 it runs an agent on Debian's kernel with 16K pages instead, against a master on this machine.
 """
 
@@ -24,7 +25,15 @@ from orchestra.base.errors import OrchestraError
 from scripts.own_network import own_network
 from scripts.programs import ROOT
 from scripts.tour import Failed, expect
-from scripts.virtual import arm_image, arm_steps, install_steps, mesh_steps, node_image, supplies
+from scripts.virtual import (
+    arm_image,
+    arm_steps,
+    install_steps,
+    mesh_steps,
+    mirror_model,
+    node_image,
+    supplies,
+)
 from scripts.virtual.arm_node import ArmNode
 from scripts.virtual.image import image
 from scripts.virtual.machine import HOST, Machine, has_kvm
@@ -125,6 +134,7 @@ _SCENARIOS = {
     ("mesh", "amd64"): (_mesh, "vm-mesh"),
     ("mesh-throughput", "amd64"): (_mesh_throughput, "vm"),
     ("mirror-faults", "amd64"): (_mirror_faults, "vm-mirror"),
+    ("mirror-model", "amd64"): (mirror_model.compare_with_drbd, "vm"),
 }
 
 

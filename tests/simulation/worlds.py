@@ -11,7 +11,9 @@ GROUP = "group"
 CLUSTER = "cluster"
 # A whole cluster whose pods use CSI volumes.
 ATTACHMENTS = "attachments"
-# The seed chooses among the three worlds.
+# One mirrored volume, with a model of DRBD.
+MIRRORS = "mirrors"
+# The seed chooses among the first three worlds.
 ALL = "all"
 # With ALL, one seed in so many is a whole cluster, and another one is a cluster with CSI volumes.
 CLUSTER_EVERY = 10
@@ -41,6 +43,8 @@ def play(seed: int, kind: str, turbulent_seconds: float | None = None) -> Outcom
     gc.collect()
     gc.disable()
     try:
+        if kind == MIRRORS:
+            return _mirrors(seed, turbulent_seconds)
         return _group(seed, turbulent_seconds) if kind == GROUP else _cluster(seed, kind, turbulent_seconds)
     finally:
         gc.enable()
@@ -68,6 +72,18 @@ def _cluster(seed: int, kind: str, turbulent_seconds: float | None) -> Outcome:
     except Exception as error:  # noqa: BLE001 - whatever it is, the world has not held
         return Outcome(seed, kind, world.trace.hash(), world.timeline.now, _said(world.trace, error))
     return Outcome(seed, kind, digest, seconds)
+
+
+def _mirrors(seed: int, turbulent_seconds: float | None) -> Outcome:
+    from tests.simulation.mirrors.world import TURBULENT_SECONDS, World
+
+    world = World(seed)
+    failure = ""
+    try:
+        world.play(TURBULENT_SECONDS if turbulent_seconds is None else turbulent_seconds)
+    except Exception as error:  # noqa: BLE001 - whatever it is, the world has not held
+        failure = _said(world.trace, error)
+    return Outcome(seed, MIRRORS, world.trace.hash(), world.now_ns / 1e9, failure)
 
 
 def _said(told: trace.Trace, error: BaseException) -> str:

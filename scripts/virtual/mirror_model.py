@@ -1,0 +1,59 @@
+"""`./scripts/vm mirror-model`: compares the simulation's model of DRBD with the kernel's driver.
+
+`drbd_check.py` runs the sequences of `tests/simulation/mirrors/sequences.py` in one virtual machine. Its
+observations are saved in RESULT. Copy that file to tests/simulation/mirrors after a change of the sequences or
+of the agent's `drbd.py`, so that the default tests hold the model to it.
+"""
+
+import json
+import signal
+import time
+from contextlib import closing
+from pathlib import Path
+
+from scripts.programs import ROOT
+from scripts.virtual import node_image
+from scripts.virtual.machine import HOST, Machine
+from tests.simulation.mirrors import sequences
+
+RESULT = ROOT / "build/observed.json"
+_RANDOM_SEEDS = range(1, 5)
+
+
+def compare_with_drbd(folder: Path, hold: bool) -> bool:
+    """Returns whether the model agrees with the driver after each step of each sequence."""
+    wanted = sequences.scripted() | {
+        f"seed {seed}": sequences.random_sequence(seed) for seed in _RANDOM_SEEDS
+    }
+    system = node_image.system_image()
+    code = node_image.make_code_disk(system, folder, ("scripts", "tests"))
+    drive = ["-drive", f"file={code},format=raw,if=virtio,readonly=on"]
+    began = time.monotonic()
+    with closing(Machine(system, folder, drive)) as machine:
+        machine.power_on()
+        machine.run(f"mount -o ro /dev/vdb {node_image.CODE}")
+        print(machine.run("echo Linux $(uname -r)"), flush=True)
+        output = machine.run("python3 -m scripts.virtual.drbd_check", json.dumps(wanted))
+        observed: dict[str, list[tuple[str, str]]] = {name: [] for name in wanted}
+        for name, step, observation in map(json.loads, output.splitlines()):
+            observed[name].append((step, observation))
+        RESULT.parent.mkdir(exist_ok=True)
+        RESULT.write_text(_format(observed))
+        differences = {name: sequences.first_difference(pairs) for name, pairs in observed.items()}
+        for name, difference in differences.items():
+            outcome = f"FAILED  {name}: {difference}" if difference else f"ok  {name}"
+            print(f"{time.monotonic() - began:5.0f}s  {outcome}", flush=True)
+        print(f"The observations of {sum(map(len, wanted.values()))} steps are in {RESULT}", flush=True)
+        if hold and any(differences.values()):
+            print(f"Look around with: ssh -F {machine.ssh_config} {HOST}", flush=True)
+            signal.pause()
+    return not any(differences.values())
+
+
+def _format(observed: dict[str, list[tuple[str, str]]]) -> str:
+    """Returns JSON with one step in each line."""
+    entries = [
+        f"{json.dumps(name)}: [\n" + ",\n".join(f"  {json.dumps(pair)}" for pair in pairs) + "\n]"
+        for name, pairs in observed.items()
+    ]
+    return "{\n" + ",\n".join(entries) + "\n}\n"
