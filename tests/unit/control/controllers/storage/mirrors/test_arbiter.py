@@ -10,10 +10,11 @@ from orchestra.control.controllers.storage.mirrors.status import why_degraded
 from orchestra.objects import volumes
 from orchestra.objects.volumes.mirrors import ALONE, HANDOVER, IN_SYNC, LINKING, Mirror, write_mirror
 from orchestra.objects.volumes.versions import version_of
-from orchestra.pb import storage
+from orchestra.pb import core, storage
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport as Report
 
 MIRROR = Mirror(serial=7, state=IN_SYNC, link=3, peer="b", is_formatted=True)
+CLAIM = core.ObjectReference(namespace="default", name="data")
 LOST = 3 * NS_PER_SECOND
 
 
@@ -71,6 +72,7 @@ def test_the_next_state_link_primary_and_peer(given, expected):
         (situation(LINKING, b=report()), "cannot fail over: the copy on node b is out of date"),
         (situation(b=report(is_consistent=False)), "cannot fail over: the copy on node b is unusable"),
         (situation(b=report(used_link=0)), "cannot fail over: the copy on node b is unusable"),
+        (situation(ALONE, b=report(used_link=2)), "orchestra volume restore -n default data replica --to b"),
         (situation(), "node b, which has the other copy, is not connected"),
         (situation(b=report(), why_no_failover="a reason"), "cannot fail over: a reason"),
         (situation(b=report(), restored_ns=5), "node a may have newer data"),
@@ -82,14 +84,14 @@ def test_the_next_state_link_primary_and_peer(given, expected):
 )
 def test_the_arbiter_waits_and_the_status_says_why(given, why):
     assert decide(given) is None
-    assert why in why_degraded(given)
-    assert bool(why) == bool(why_degraded(given))
+    assert why in why_degraded(given, CLAIM)
+    assert bool(why) == bool(why_degraded(given, CLAIM))
 
 
 def test_a_report_about_another_record_counts_for_nothing():
     given = situation(LINKING, a=report(Report.SYNCED, serial=6), b=report())
     assert decide(given) is None
-    assert why_degraded(given) is None
+    assert why_degraded(given, CLAIM) is None
 
 
 def test_a_confirmed_record_is_newer_than_a_failover_that_only_a_former_peer_knows():
