@@ -7,11 +7,14 @@ import shlex
 import pytest
 from playwright.async_api import expect
 
+from orchestra.objects.codec.manifest import to_manifest
 from orchestra.objects.kinds import NODE
 from orchestra.objects.network.gateways import GROUP
 from scripts.benchmarks.scale.agents import simulated_agents
+from tests.conformance.claims import claim
 from tests.integration.dashboard.visits import MARKS, button, card, go, service, site_of, verdict, workload
 from tests.integration.edge.test_gateway_controller import manifest
+from tests.mirrored_volumes import mirrored_volume
 from tests.waiting import until
 
 pytestmark = MARKS
@@ -78,12 +81,12 @@ async def test_a_machine_dies_and_its_pods_return_and_masters_volumes_and_backup
 
         mount = {"volumeMounts": [{"name": "data", "mountPath": str(tmp_path)}]}
         database = workload("db", kind="StatefulSet", **mount)
-        claim = {
+        template = {
             "accessModes": ["ReadWriteOnce"],
             "storageClassName": "replicated",
             "resources": {"requests": {"storage": "10Mi"}},
         }
-        database["spec"]["volumeClaimTemplates"] = [{"metadata": {"name": "data"}, "spec": claim}]
+        database["spec"]["volumeClaimTemplates"] = [{"metadata": {"name": "data"}, "spec": template}]
         await site.apply("default", database, workload("web", replicas=6))
         await expect(card(page, "data-db-0")).to_contain_text(
             re.compile(r"in default on n\d.*of 10 MiB usedReplica on n\d, \d+[sm]\w* old")
@@ -110,6 +113,18 @@ async def test_a_machine_dies_and_its_pods_return_and_masters_volumes_and_backup
         await expect(verdict(page)).to_contain_text("1 master")
         site.cluster.kill(site.cluster.masters["m1"])
         await expect(verdict(page)).to_contain_text("Not connected")
+
+
+@pytest.mark.exhaustive
+async def test_a_mirrored_volume_says_why_it_is_not_redundant(browser):
+    async with site_of(browser, 1, keep=False) as site, site.visit() as page:
+        volume = mirrored_volume()
+        await site.apply(
+            "default", to_manifest(volume), claim(volumeName="pvc-1", storageClassName="mirrored")
+        )
+        # Neither of its nodes exists.
+        await expect(card(page, "data")).to_contain_text(re.compile("At risk.*Not redundant: node a "))
+        await expect(verdict(page)).to_contain_text("default/data is not redundant")
 
 
 async def test_a_page_has_what_its_pods_use_and_a_cron_job_its_own_jobs(site):
