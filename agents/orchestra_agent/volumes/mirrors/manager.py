@@ -161,7 +161,7 @@ class MirrorManager:
                 checked_at = time.monotonic()
                 is_intact = await self._firewall.is_intact()
             try:
-                if not is_intact or self._links() != self._firewall.links:
+                if not is_intact or frozenset(self._links()) != self._firewall.links:
                     await self._firewall.update(self._links)
             except (VolumeFailure, OSError) as error:
                 log.warning("cannot update the firewall for mirrored volumes", why=error)
