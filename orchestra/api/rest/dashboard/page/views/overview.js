@@ -151,12 +151,7 @@ function volumeCard({ key, ref, state, status, size, node, copies = [] }, usage)
       `${size && !usage ? bytes(quantity(size)) : "Claim"} in ${ref.namespace}${node ? ` on ${node}` : ""}`,
     ),
     usage && claimMeter(usage),
-    node &&
-      ul(
-        { class: "copies" },
-        copies.map(copyItem),
-        copies.length === 0 && li(null, "It has no copy"),
-      ),
+    node && ul({ class: "copies" }, copies.map(copyItem), copies.length === 0 && li(null, "It has no copy")),
   );
 }
 
