@@ -1,0 +1,37 @@
+"""What `orchestra doctor` says about scheduled backups and restic."""
+
+import pytest
+
+from orchestra.hosts.doctor.backups import backup_findings, restic_findings
+from orchestra.hosts.doctor.facts import MachineFacts
+from orchestra.hosts.doctor.purpose import MachinePurpose
+from orchestra.pb import core
+
+
+@pytest.mark.parametrize(
+    ("role", "flags", "has_restic", "is_used_on_nodes", "said"),
+    [
+        ("master", {"backup-password-file": "/p"}, False, False, "while this master leads"),
+        ("master", {"backup-password-file": "/p"}, True, True, ""),
+        ("master", {"backup-volumes": True}, False, True, ""),
+        ("agent", {}, False, True, "the volumes of this node"),
+        ("agent", {}, False, False, ""),
+    ],
+)
+def test_restic_is_missed_only_where_backups_need_it(role, flags, has_restic, is_used_on_nodes, said):
+    facts = MachineFacts(programs=frozenset(["apt-get"]))
+    purpose = MachinePurpose(frozenset([role]), flags={role: flags})
+    found = restic_findings(facts, purpose, has_restic=has_restic, is_used_on_nodes=is_used_on_nodes)
+    assert [said in each.problem and "install -y restic" in each.fix for each in found] == (
+        [True] if said else []
+    )
+
+
+def test_only_the_last_backup_counts():
+    def event(seconds, type_, reason):
+        return core.Event(lastTimestamp={"seconds": seconds}, type=type_, reason=reason, message="why")
+
+    incomplete = [event(5, "Warning", "BackupsNotPruned"), event(5, "Normal", "BackupSaved")]
+    assert [each.problem for each in backup_findings(incomplete)] == ["scheduled backups: why"]
+    later = [event(9, "Normal", "BackupSaved"), event(9, "Warning", "BackupNeedsKeys")]
+    assert not list(backup_findings(incomplete + later))
