@@ -14,8 +14,20 @@ import (
 	"github.com/rclone/gofakes3/s3mem"
 )
 
+// Like S3, and unlike s3mem, this backend ignores an empty delimiter, which restic sends to list recursively.
+type memoryBackend struct{ *s3mem.Backend }
+
+func (b memoryBackend) ListBucket(
+	ctx context.Context, name string, prefix *gofakes3.Prefix, page gofakes3.ListBucketPage,
+) (*gofakes3.ObjectList, error) {
+	if prefix != nil && prefix.Delimiter == "" {
+		prefix.HasDelimiter = false
+	}
+	return b.Backend.ListBucket(ctx, name, prefix, page)
+}
+
 func main() {
-	backend := s3mem.New()
+	backend := memoryBackend{s3mem.New()}
 	if err := backend.CreateBucket(context.Background(), os.Args[1]); err != nil {
 		log.Fatal(err)
 	}
