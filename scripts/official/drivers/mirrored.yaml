@@ -3,9 +3,11 @@
 StorageClass:
   FromExistingClassName: mirrored
 SnapshotClass:
-  FromName: true
+  # Relative to the checkout, in which the suite runs.
+  FromFile: scripts/official/drivers/mirrored_snapshots.yaml
 DriverInfo:
-  Name: orchestra.dev/local
+  # The suite puts this into the names of objects, so it cannot be the provisioner's name.
+  Name: mirrored
   MaxFileSize: 104857600
   SupportedSizeRange:
     Min: 256Mi

@@ -44,7 +44,7 @@ class Result(NamedTuple):
 GROUPS = {
     "csi": {"CSI Volumes": "[sig-storage] CSI Volumes ", "CSI Mock": "[sig-storage] CSI Mock "},
     "dra": {"DRA": "[DRA]"},
-    "mirrored": {"External Storage": "External Storage [Driver: orchestra.dev/local]"},
+    "mirrored": {"External Storage": "External Storage [Driver: mirrored]"},
 }
 # Why specs cannot run here, by a text in their names. The first match counts.
 _LEFT_OUT = {

@@ -22,6 +22,7 @@ from pathlib import Path
 
 from scripts.official.cluster import NotStarted
 from scripts.official.drivers.selection import Result
+from scripts.programs import ROOT
 
 _POLL_SECONDS = 0.25
 # An interrupted process cleans up after its spec. Each further signal makes Ginkgo leave out more of that.
@@ -105,6 +106,7 @@ class SpecQueue:
                 stdin=subprocess.DEVNULL,
                 stdout=file,
                 stderr=file,
+                cwd=ROOT,
                 env=environment,
                 start_new_session=True,
             )
