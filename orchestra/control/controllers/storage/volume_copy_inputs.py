@@ -34,6 +34,7 @@ from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE
 from orchestra.objects.volumes import snapshots
 from orchestra.objects.volumes.copies import MOVE, read_copies
+from orchestra.objects.volumes.matching import is_in_topology
 from orchestra.pb import core, storage
 from orchestra.store.informer import BY_NODE
 from orchestra.store.volume_caches import VolumeCaches
@@ -189,6 +190,9 @@ class VolumeObserver:
             # True if the whole control plane was shut down gracefully, and the volume's node has not
             # connected since the restart. The node was then probably switched off on purpose, too.
             is_absent_after_planned_stop=liveness.after_planned_stop and liveness.state(node) is None,
+            is_in_topology=lambda node: (
+                storage_class is None or is_in_topology(storage_class, node.metadata.labels)
+            ),
             mirror_report=partial(self._mirror_report, volume.metadata.uid),
             find_group=cache(partial(self._group, volume)),
             why_unplaced=lambda pods, node: self._why_unplaced(

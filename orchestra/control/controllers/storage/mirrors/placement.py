@@ -11,6 +11,7 @@ from typing import Final
 from orchestra.base.errors import BadRequest
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.pods import is_deleting
+from orchestra.control.controllers.storage.plans.copies.mirror_state import can_be_peer
 from orchestra.control.controllers.storage.plans.copies.model import VolumeObserved
 from orchestra.objects import volumes
 from orchestra.objects.network.sites import SITE_LABEL
@@ -18,7 +19,6 @@ from orchestra.objects.nodes import is_marked_as_master
 from orchestra.objects.pods.fencing import is_fenced, is_pinned
 from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes import mirrors
-from orchestra.objects.volumes.mirror_support import why_unsupported
 from orchestra.objects.volumes.mirrors import Mirror
 from orchestra.pb import core
 
@@ -90,13 +90,14 @@ def candidates(observed: VolumeObserved, mirror: Mirror) -> list[str]:
     if primary is None:
         return []
 
-    def rank(node: core.Node) -> tuple[bool, bool, bool, bool, bool, int]:
+    def rank(node: core.Node) -> tuple[bool, bool, bool, bool, bool, bool, int]:
         name = node.metadata.name
         labels = node.metadata.labels
         # With the link's number in the hash, all former peers get another try in turn.
         salt = mirror.link if name in mirror.former_peers else 0
         return (
             name in mirror.former_peers,
+            bool(observed.why_ruled_out(node)),
             # Each write waits for the peer, so a node at another site is the last resort.
             labels.get(SITE_LABEL) != primary.metadata.labels.get(SITE_LABEL),
             bool(observed.why_unschedulable(node)),
@@ -110,10 +111,7 @@ def candidates(observed: VolumeObserved, mirror: Mirror) -> list[str]:
         node
         for node in observed.nodes()
         if node.metadata.name not in (observed.node, mirror.peer, *mirror.superseded)
-        and observed.is_connected(node.metadata.name)
-        and not node.spec.unschedulable
-        and not why_unsupported(node)
-        and not observed.why_ruled_out(node, include_transient_taints=True)
+        and can_be_peer(observed, node)
     ]
     return [node.metadata.name for node in sorted(suitable, key=rank)]
 
@@ -133,8 +131,10 @@ def wanted_peer(observed: VolumeObserved, mirror: Mirror) -> str:
         return node if observed.is_connected(node) else ""
     peer = _node_named(observed, mirror.peer)
     if peer is not None and observed.why_ruled_out(peer):
-        # The pods' selectors or the node's taints have changed, so the pods could never fail over to it.
-        return next(iter(candidates(observed, mirror)), "")
+        # The pods could never fail over to this peer, so one that they can run on is better.
+        usable = {node.metadata.name for node in observed.nodes() if not observed.why_ruled_out(node)}
+        untried = (name for name in candidates(observed, mirror) if name not in mirror.former_peers)
+        return next((name for name in untried if name in usable), "")
     return ""
 
 

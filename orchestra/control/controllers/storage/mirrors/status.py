@@ -36,7 +36,7 @@ def why_degraded(situation: Situation, claim: core.ObjectReference) -> str | Non
         if report.problem:
             return f"node {node}: {report.problem}"
     if not mirror.peer and not situation.candidates:
-        return "no second node supports mirrored volumes and can run its pods"
+        return "no second node is ready, schedulable and supports mirrored volumes"
     if not (primary.serial and peer.serial):
         return None
     if mirror.is_in_sync:

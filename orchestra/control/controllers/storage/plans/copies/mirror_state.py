@@ -1,4 +1,4 @@
-"""Answers questions about a mirrored volume, for the plans of its tasks (`mirror_tasks`, `conversion`).
+"""Answers questions about a mirrored volume, for `mirror_tasks`, `conversion` and `mirrors.placement`.
 
 `orchestra/objects/volumes/mirrors.py` defines the terms. The functions are pure.
 """
@@ -7,6 +7,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.storage.plans.copies.model import RECONNECT_GRACE_NS, VolumeObserved, Wait
 from orchestra.objects.volumes.mirror_support import why_unsupported
 from orchestra.objects.volumes.mirrors import read_mirror, why_not_redundant
+from orchestra.pb import core
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport
 
 
@@ -58,16 +59,28 @@ def why_node_unsupported(observed: VolumeObserved, name: str) -> str:
     return f'node "{name}" does not support mirrored volumes: {why}' if why else ""
 
 
+def can_be_peer(observed: VolumeObserved, node: core.Node) -> bool:
+    """Whether a node can take a second copy now.
+
+    Pods that are tied to one node by a selector cannot fail over, but a copy elsewhere still protects their
+    data. So a node that they cannot run on qualifies too, unless a taint reserves it for other pods.
+    """
+    is_tainted = any(taint.effect != "PreferNoSchedule" for taint in node.spec.taints)
+    return (
+        observed.is_connected(node.metadata.name)
+        and not node.spec.unschedulable
+        and not why_unsupported(node)
+        and observed.is_in_topology(node)
+        and not (is_tainted and observed.why_ruled_out(node, include_transient_taints=True))
+    )
+
+
 def possible_peers(observed: VolumeObserved, primary: str) -> set[str]:
     """Returns the nodes that could have the second copy if the node `primary` has the first."""
     return {
         node.metadata.name
         for node in observed.nodes()
-        if node.metadata.name != primary
-        and observed.is_connected(node.metadata.name)
-        and not node.spec.unschedulable
-        and not why_unsupported(node)
-        and not observed.why_ruled_out(node, include_transient_taints=True)
+        if node.metadata.name != primary and can_be_peer(observed, node)
     }
 
 
@@ -76,5 +89,5 @@ def why_no_new_mirror(observed: VolumeObserved, primary: str) -> str:
     if why := why_node_unsupported(observed, primary):
         return why
     if not possible_peers(observed, primary):
-        return "no second node is connected, supports mirrored volumes and can run the volume's pods"
+        return "no second node is ready, schedulable and supports mirrored volumes"
     return ""

@@ -214,6 +214,8 @@ class VolumeObserved:
     find_group: Callable[[], ColocationGroup] | None = None
     # Returns "" if the scheduler would fit all these pods on the node. Otherwise: 'pod "NAME" (REASON)'.
     why_unplaced: Callable[[Sequence[core.Pod], core.Node], str] = lambda pods, node: ""
+    # Returns whether the allowedTopologies of the volume's class include a node.
+    is_in_topology: Callable[[core.Node], bool] = lambda node: True
     # Returns a connected node's latest report about its copy of this mirrored volume, or None.
     mirror_report: "Callable[[str], MirrorReport | None]" = lambda node: None
 
