@@ -1,7 +1,7 @@
 """A program that runs sequences of commands and faults on the kernel's DRBD, and prints what it observes.
 
 `mirror_model.py` runs it in the virtual machine. It reads a JSON object with the sequences by their names,
-and prints a line of JSON for each step. `tests/simulation/mirrors/sequences.py` defines steps and observations.
+and prints a line of JSON for each step. `tests/simulation/mirrors/sequences.py` defines the formats.
 Each sequence gets two resources that are connected over loopback. The model is never consulted.
 """
 
@@ -34,7 +34,7 @@ _IMAGE_BYTES = (USED_BLOCKS - 1) * _BLOCK_DISTANCE + (64 << 10)
 _METADATA_BYTES = 1 << 20
 # A step has ended when nothing has changed for this long, and no state is a transitional one.
 _QUIET_SECONDS = 2.0
-_STEP_SECONDS_MAX = 90
+_STEP_SECONDS_MAX = 600
 # The ioctls FS_IOC_GETFLAGS and FS_IOC_SETFLAGS, and the flag that makes ext4 fail each write to a file.
 _GET_FLAGS = 0x80086601
 _SET_FLAGS = 0x40086602
@@ -248,6 +248,7 @@ class _RealPair:
             elif time.monotonic() - quiet_since >= _QUIET_SECONDS:
                 return
             await asyncio.sleep(0.7)
+        raise TimeoutError(f"DRBD has not come to rest in {_STEP_SECONDS_MAX} s: {last_state}")
 
     def _is_final(self, connections: list[str]) -> bool:
         if connections == [CONNECTED, CONNECTED]:

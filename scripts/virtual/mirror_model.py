@@ -1,8 +1,8 @@
 """`./scripts/vm mirror-model`: compares the simulation's model of DRBD with the kernel's driver.
 
 `drbd_check.py` runs the sequences of `tests/simulation/mirrors/sequences.py` in one virtual machine. Its
-observations are saved in RESULT. Copy that file to tests/simulation/mirrors after a change of the sequences or
-of the agent's `drbd.py`, so that the default tests hold the model to it.
+observations are saved in RESULT. Copy that file to tests/simulation/mirrors after a change of the sequences
+or of the agent's `drbd.py`, so that the default tests hold the model to it.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""Bugs that `test_bugs.py` plants in the protocol of mirrored volumes, to show that the simulation finds them.
+"""Bugs in the protocol of mirrored volumes, which `test_bugs.py` plants and the simulation must find.
 
 The rules' numbers are those of `orchestra/objects/volumes/mirrors.py`.
 """

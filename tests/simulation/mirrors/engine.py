@@ -98,7 +98,7 @@ class Engine:
         self.is_primary = False
         self.blocks_without_peer = True
         self.detaches_on_error = False
-        # The reasons for a suspension: `suspend-io`, a lost connection, and no up-to-date disk on either side.
+        # The reasons for a suspension: `suspend-io`, a lost connection, and no up-to-date disk at all.
         self.is_suspended_by_user = False
         self.is_suspended_by_fencing = False
         self.is_suspended_without_data = False
@@ -338,7 +338,7 @@ class Engine:
                 engine.change(disk=UP_TO_DATE, peer_disk=UP_TO_DATE)
 
     def _ask_partner(self) -> "Engine | None":
-        """Returns the other device for a change that needs its consent. Waiting for it reveals a dead link."""
+        """Returns the other device for a change that needs its consent. Asking reveals a dead link."""
         if self.is_connected and self.live_partner() is None:
             self.lose_connection()
         return self.partner

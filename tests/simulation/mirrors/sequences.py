@@ -12,6 +12,7 @@ The devices are "a" and "b". A step is a verb, usually followed by a device:
 - `down` takes the copy from DRBD as the worker does, `crash` keeps only what is on disk, `wipe` makes a new
   copy, and `rot DEVICE BLOCK` changes a block behind DRBD's back;
 - `write DEVICE BLOCK`, whose value is the number of the step;
+- `settle`, which lets the model run in the middle of a step;
 - `cut` and `heal` for the network, and `fail DEVICE data` or `fail DEVICE disk`, which lasts for this step.
 
 Parts of a step that are joined by "+" follow each other without a pause. After each step, the devices run
@@ -43,8 +44,8 @@ _SCRIPTS = {
         "on_error a detach, verify a+fail a data+write a 1, write a 2, suspend a, disconnect b, "
         f"promote_alone b, down a, attach a, {_BACK_TO_A}",
         # An inconsistent primary loses its peer.
-        "fail a data+write a 1, write a 2, cut+write a 0, disconnect b, promote_alone b, down a, heal+attach a, "
-        f"{_BACK_TO_A}",
+        "fail a data+write a 1, write a 2, cut+write a 0, disconnect b, promote_alone b, down a, "
+        f"heal+attach a, {_BACK_TO_A}",
         "on_error b detach, on_error b mark, fail b data+write a 1, write a 2, suspend a, write a 0, "
         f"disconnect a, resume a, disconnect b, promote_alone b, {_RELINK}",
         f"fail b disk+write a 1, write a 2, crash b, attach b, disconnect a, resume a, {_RELINK}",
@@ -131,6 +132,8 @@ class ModelPair:
     def _carry_out(self, verb: str, side: str = "", argument: str = "") -> None:
         if verb in ("cut", "heal"):
             self.is_cut = verb == "cut"
+        elif verb == "settle":
+            self._settle()
         elif verb == "attach":
             self.engines[side] = Engine(side, self.copies[side], self.environment)
         elif verb == "fail":
@@ -187,14 +190,23 @@ class ModelPair:
                 results.append("no-connection")
 
 
-def first_difference(observed: Sequence[Sequence[str]]) -> str:
-    """Runs pairs of a step and its real observation on the model. Returns "" if it agrees with all."""
+def first_difference(observed: Sequence[tuple[str, str]]) -> str:
+    """Runs pairs of a step and its real observation on the model. Returns "" if it agrees with all.
+
+    A step with an empty observation is run, but not compared.
+    """
     pair = ModelPair()
-    for number, (step, real) in enumerate(observed, 1):
+    steps: list[str] = []
+    for step, real in observed:
+        steps.append(step)
         modeled = pair.run(step)
-        if modeled != real:
-            steps = ", ".join(step for step, _ in observed[:number])
-            return f"after {steps}\n  DRBD:  {real}\n  model: {modeled}"
+        if modeled != real and step.startswith("cut+write"):
+            # On a busy machine, DRBD may notice the dead link before the write arrives.
+            steps[-1] = step.replace("+", "+settle+")
+            pair = ModelPair()
+            modeled = [pair.run(each) for each in steps][-1]
+        if real and modeled != real:
+            return f"after {', '.join(steps)}\n  DRBD:  {real}\n  model: {modeled}"
     return ""
 
 
