@@ -94,7 +94,7 @@ def plan(observed: VolumeObserved, copies: Copies) -> CopyStep:
 
 def supervise(
     observed: VolumeObserved, copies: Copies, problem: str, give_up_ns: int | None, *, is_irreversible: bool
-) -> Write | None:
+) -> CopyStep | None:
     """Gives up a task that is cancelled or stuck, or records a new problem. Returns None if it may go on.
 
     `problem` and `give_up_ns` are as `problem_of` returns them.
