@@ -108,6 +108,13 @@ def all_stages() -> list[Stage]:
             needs_root=True,
             debian_groups=["vm"],
         ),
+        Stage(
+            "vm-mirror-operations",
+            [Step("all", "./scripts/vm mirror-operations --node-ping-timeout 15s")],
+            summarize_vm,
+            needs_root=True,
+            debian_groups=["vm-mirror"],
+        ),
         vm_stage("vm-arm64", "./scripts/vm --arch arm64"),
     ]
 

@@ -5,6 +5,7 @@ The scenario `mesh` runs a node with the kernel's WireGuard behind NAT, against 
 The scenario `mesh-throughput` runs the benchmark `mesh_throughput_ratio` inside such a machine.
 The scenario `mirror-faults` kills machines while PostgreSQL and SQLite commit rows on mirrored volumes.
 The scenario `mirror-model` compares the simulation's model of DRBD with the kernel's driver.
+The scenario `mirror-operations` converts, moves, restores, clones and expands a mirrored volume.
 With --arch arm64 it runs an agent on Debian's kernel with 16K pages instead, against a master on this machine.
 """
 
@@ -31,12 +32,14 @@ from scripts.virtual import (
     install_steps,
     mesh_steps,
     mirror_model,
+    mirror_operations,
     node_image,
     supplies,
 )
 from scripts.virtual.arm_node import ArmNode
 from scripts.virtual.image import image
 from scripts.virtual.machine import HOST, Machine, has_kvm
+from scripts.virtual.mirror_cluster import keep_logs, mirror_cluster
 from scripts.virtual.mirror_faults import scenario as mirror_faults
 from scripts.virtual.steps import STEPS
 
@@ -104,12 +107,23 @@ def _mesh_throughput(folder: Path, _options: argparse.Namespace) -> bool:
     return True
 
 
+def _master_flags(options: argparse.Namespace) -> list[str]:
+    return [f"--node-ping-timeout={options.node_ping_timeout}"] if options.node_ping_timeout else []
+
+
 def _mirror_faults(folder: Path, options: argparse.Namespace) -> bool:
     seed = random.randrange(1_000_000) if options.seed is None else options.seed
     chosen = [mirror_faults.FAULTS[name] for name in options.fault]
-    flags = [f"--node-ping-timeout={options.node_ping_timeout}"] if options.node_ping_timeout else []
-    mirror_faults.run(folder, chosen or mirror_faults.plan(options.kills, seed), seed, flags)
+    mirror_faults.run(folder, chosen or mirror_faults.plan(options.kills, seed), seed, _master_flags(options))
     return True
+
+
+def _mirror_operations(folder: Path, options: argparse.Namespace) -> bool:
+    with mirror_cluster(folder, spare_nodes=("c",), master_flags=_master_flags(options)) as cluster:
+        is_right = walk(cluster, mirror_operations.STEPS, "KVM" if has_kvm() else "emulated")
+        if not is_right:
+            keep_logs(cluster)
+    return is_right
 
 
 def _arm_node(folder: Path, options: argparse.Namespace) -> bool:
@@ -134,6 +148,7 @@ _SCENARIOS = {
     ("mesh", "amd64"): (_mesh, "vm-mesh"),
     ("mesh-throughput", "amd64"): (_mesh_throughput, "vm"),
     ("mirror-faults", "amd64"): (_mirror_faults, "vm-mirror"),
+    ("mirror-operations", "amd64"): (_mirror_operations, "vm-mirror"),
     ("mirror-model", "amd64"): (mirror_model.compare_with_drbd, "vm"),
 }
 
@@ -156,11 +171,13 @@ def main() -> int:
         metavar="NAME",
         help="run only this fault; may be repeated (%(choices)s)",
     )
-    group.add_argument("--node-ping-timeout", metavar="DURATION", help="the masters' flag of this name")
+    parser.add_argument(
+        "--node-ping-timeout", metavar="DURATION", help="for mirror-*: the masters' flag of this name"
+    )
     options = parser.parse_args()
     if (options.scenario, options.arch) not in _SCENARIOS:
         parser.error(f"the scenario {options.scenario} does not run on {options.arch}")
-    if options.hold and options.scenario in ("mesh-throughput", "mirror-faults"):
+    if options.hold and options.scenario in ("mesh-throughput", "mirror-faults", "mirror-operations"):
         parser.error(f"the scenario {options.scenario} does not support --hold")
     scenario, programs = _SCENARIOS[options.scenario, options.arch]
     if code := subprocess.call([ROOT / "scripts/install", programs]):

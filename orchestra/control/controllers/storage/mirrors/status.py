@@ -36,6 +36,9 @@ def why_degraded(situation: Situation, claim: core.ObjectReference) -> str | Non
         if report.problem:
             return f"node {node}: {report.problem}"
     if not mirror.peer and not situation.candidates:
+        if any(node not in situation.lost_for_ns for node in mirror.superseded):
+            # That node can become the peer once it has set its old copy aside.
+            return None
         return "no second node is ready, schedulable and supports mirrored volumes"
     if not (primary.serial and peer.serial):
         return None
