@@ -128,7 +128,7 @@ def test_a_restore_that_needs_new_copies_is_rejected_without_a_second_node():
     volume.images.pop("n2", None)
     world.ask("restore", "n2", "one")
     world.take_step(volume)
-    assert "no second node is connected" in volume.copies.ended.message
+    assert "no second node is ready" in volume.copies.ended.message
 
 
 def test_a_restore_does_not_undo_a_failover():
