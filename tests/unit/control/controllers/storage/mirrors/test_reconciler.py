@@ -19,7 +19,7 @@ from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
 from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.objects.pods.fencing import AT_MOST_ONE, PINNED
 from orchestra.objects.volumes.mirrors import IN_SYNC, Mirror, read_mirror, why_not_redundant, write_mirror
-from orchestra.pb import core
+from orchestra.pb import core, storage
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport, MirrorReports
 from orchestra.store.informer import Informers
 from orchestra.store.kv.memory import MemoryStore
@@ -50,7 +50,7 @@ class Cluster:
         write_mirror(volume, mirror)
         await self.objects.create(volume)
 
-    async def add_pod(self, names, node="n1", annotations=None):
+    async def add_pod(self, names, node="n1", annotations=None, selector=None):
         owner = {"controller": True, "apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "u"}
         pod = core.Pod(
             metadata={
@@ -59,7 +59,11 @@ class Cluster:
                 "ownerReferences": [owner],
                 "annotations": annotations,
             },
-            spec={"nodeName": node, "containers": [{"name": "c", "command": ["true"]}]},
+            spec={
+                "nodeName": node,
+                "nodeSelector": selector,
+                "containers": [{"name": "c", "command": ["true"]}],
+            },
         )
         for name in names:
             pod.spec.volumes.add(name=name).volumeSource.persistentVolumeClaim.claimName = name
@@ -177,3 +181,33 @@ async def test_a_volume_is_handed_over_if_its_waiting_pod_cannot_start_on_a_cord
         await cluster.report("n2", "a")
         await cluster.report("n1", "a", condition)
     assert await cluster.nodes_of("a") == ("n2", "n1")
+
+
+async def test_the_volume_of_a_pod_that_is_tied_to_its_node_gets_a_peer_that_no_taint_reserves(cluster):
+    await cluster.objects.mutate(NODE, "", "n1", lambda node: node.metadata.labels.update(stick="zigbee"))
+    for name in ("n2", "n3"):
+        await cluster.objects.mutate(
+            NODE, "", name, lambda node: node.spec.taints.append(core.Taint(key="gpu", effect="NoSchedule"))
+        )
+    await cluster.add_volume("a", Mirror())
+    await cluster.add_pod("a", selector={"stick": "zigbee"})
+    await cluster.report("n1", "a")
+    assert await cluster.nodes_of("a") == ("n1", "")
+    await cluster.objects.mutate(NODE, "", "n3", lambda node: node.spec.ClearField("taints"))
+    await asyncio.sleep(2)
+    assert await cluster.nodes_of("a") == ("n1", "n3")
+
+
+@pytest.mark.parametrize("allowed", ["n2", "n3"])
+async def test_the_peer_is_in_the_allowed_topologies_of_the_class(cluster, allowed):
+    await cluster.objects.mutate(NODE, "", allowed, lambda node: node.metadata.labels.update(disk="ssd"))
+    await cluster.objects.create(
+        storage.StorageClass(
+            metadata={"name": "mirrored"},
+            provisioner=volumes.PROVISIONER,
+            allowedTopologies=[{"matchLabelExpressions": [{"key": "disk", "values": ["ssd"]}]}],
+        )
+    )
+    await cluster.add_volume("a", Mirror())
+    await cluster.report("n1", "a")
+    assert await cluster.nodes_of("a") == ("n1", allowed)
