@@ -201,6 +201,8 @@ class MirrorWorker:
                 raise VolumeFailure(f"the attempt to {action.value} has had no effect")
             previous_view = view
             log.info(action.value, volume=self.name, link=view.mirror.link)
+            # The saved object only matters if the store is restored from a backup. If saving fails, as on a
+            # full disk, the catalog retries later, and the action must not wait for that.
             await self._services.save_volume(self.name)
             await self._carry_out(action, volume, view)
         self._set_report(None)

@@ -166,7 +166,8 @@ def adopt_node_record(
         return False
     old = read_copies(volume)
     old_version = version_of(volume)
-    if node != stored_node and restored_ns and now_ns > restored_ns + TAKEOVER_NS:
+    is_late = restored_ns and now_ns > restored_ns + TAKEOVER_NS
+    if node != stored_node and is_late and not _is_awaited(volume, node, restored_ns):
         # It is too late for a takeover. The stored volume gets a version above the record's, so that it wins.
         advance(volume, beyond=version_of(record))
         if report.has_data:
@@ -197,6 +198,16 @@ def adopt_node_record(
     if recorded_node != stored_node or FOUND not in volume.metadata.annotations:
         volume.metadata.annotations[FOUND] = f"{_NOTICE_PREFIX}: {details}"
     return True
+
+
+def _is_awaited(volume: storage.PersistentVolume, node: str, restored_ns: int | None) -> bool:
+    """Whether a mirrored volume has been waiting for its peer since the restore. That node is never too late."""
+    if not volumes.is_mirrored(volume):
+        return False
+    from orchestra.objects.volumes.mirrors import read_mirror
+
+    mirror = read_mirror(volume)
+    return node == mirror.peer and mirror.confirmed_restore_ns != restored_ns
 
 
 def _set_aside(volume: storage.PersistentVolume, copies: Copies, node: str, now_ns: int) -> str:

@@ -9,6 +9,7 @@ from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
 from orchestra.objects.volumes import snapshots
 from orchestra.objects.volumes.copies import read_copies
+from orchestra.objects.volumes.mirrors import Mirror, write_mirror
 from orchestra.objects.volumes.versions import VERSION, version_of
 from orchestra.pb import agent_v1_pb2 as wire
 from tests.unit.control.controllers.storage.plans.copies.test_planner import REPLICATED, S, World
@@ -78,6 +79,22 @@ def test_the_data_of_a_node_that_comes_very_late_is_kept_aside():
     (chore,) = read_copies(backup).chores
     assert (volumes.node_of(backup), chore.keep.node, chore.remove) == ("n1", "n2", [])
     assert version_of(backup) > version_of(world.volume)
+
+
+@pytest.mark.parametrize(
+    ("stored", "primary"),
+    [
+        (Mirror(peer="n2"), "n2"),
+        (Mirror(peer="n3"), "n1"),
+        (Mirror(peer="n2", confirmed_restore_ns=RESTORED_NS), "n1"),
+    ],
+)
+def test_only_the_peer_that_a_mirrored_volume_waits_for_may_come_very_late(stored, primary):
+    world, backup = moved()
+    write_mirror(backup, stored)
+    write_mirror(world.volume, Mirror(peer="n1"))
+    assert told(world, "n2", backup, now_ns=RESTORED_NS + TAKEOVER_NS + 1)
+    assert volumes.node_of(backup) == primary
 
 
 def test_an_empty_volume_that_was_made_after_the_restore_yields():
