@@ -201,7 +201,7 @@ def adopt_node_record(
 
 
 def _is_awaited(volume: storage.PersistentVolume, node: str, restored_ns: int | None) -> bool:
-    """Whether a mirrored volume has been waiting for its peer since the restore. That node is never too late."""
+    """Whether a mirrored volume has been waiting for its peer since the restore, however long ago."""
     if not volumes.is_mirrored(volume):
         return False
     from orchestra.objects.volumes.mirrors import read_mirror
