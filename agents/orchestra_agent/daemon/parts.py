@@ -266,7 +266,8 @@ class AgentParts:
             MirrorDependencies(
                 settings,
                 self.context.volumes,
-                self.registry,
+                running_pod=self.registry.running_pod,
+                kill_pod=self.registry.kill,
                 save_volume=self.known_volumes.save,
                 send_reports=self.session.outbox.report_mirrors,
                 accept_packets=partial(self.network.firewall.accept, "mirrors"),

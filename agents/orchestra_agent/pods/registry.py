@@ -192,6 +192,14 @@ class PodRegistry:
         if worker is not None:
             await self.tell(worker, message)
 
+    def running_pod(self, uid: str) -> core.Pod | None:
+        """Returns the pod with this uid, or None if `is_ending` is true of it."""
+        return None if self.is_ending(uid) else self._active[uid].pod
+
+    async def kill(self, uid: str, reason: str, message: str) -> None:
+        """Fails a pod without a grace period. The reason and the message go into its status."""
+        await self.tell_by_uid(uid, events.PodFailed(reason, message, grace_ns=0))
+
     async def wait_until_gone(self, matches: Callable[[PodWorker], bool], seconds: float) -> bool:
         """Waits until all matching pods are removed. Returns False if some are left after `seconds`."""
         with contextlib.suppress(TimeoutError):

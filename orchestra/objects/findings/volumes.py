@@ -33,7 +33,8 @@ def volume_findings(all_volumes: Sequence[storage.PersistentVolume]) -> Iterator
 
 def mirror_setup_findings(nodes: Sequence[core.Node], masters: int) -> Iterator[Finding]:
     """Yields what a cluster that uses mirrored volumes lacks for them. `masters` is 0 if it is unknown."""
-    if nodes and (why := why_no_pair(nodes)):
+    why = why_no_pair(nodes)
+    if nodes and why:
         remedy = (
             "run `orchestra fleet up --mirrored --fix`, or on each node "
             "`sudo orchestra doctor --mirrored --fix`"

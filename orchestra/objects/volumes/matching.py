@@ -148,7 +148,8 @@ def why_not_provisioned(claim: storage.PersistentVolumeClaim, storage_class: sto
         return f'storageclass "{storage_class.metadata.name}" lacks the provisioner {volumes.PROVISIONER}'
     if claim.spec.volumeMode == "Block":
         return "a block device has to be declared as a persistentvolume"
-    if volumes.is_mirrored_class(storage_class) and (why := why_too_large_to_mirror(claim)):
+    why = why_too_large_to_mirror(claim) if volumes.is_mirrored_class(storage_class) else ""
+    if why:
         return why
     if awaits_restore(claim):
         return ""

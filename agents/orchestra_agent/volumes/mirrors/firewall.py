@@ -54,7 +54,7 @@ def _parse_endpoint(text: str) -> _Endpoint:
 
 
 def _parse_link(link: Link) -> tuple[_Endpoint, _Endpoint]:
-    """Raises: VolumeFailure."""
+    """Returns a link's own and its other endpoint. Raises: VolumeFailure."""
     with contextlib.suppress(ValueError):
         own, other = map(_parse_endpoint, link)
         if own.family == other.family:

@@ -15,7 +15,6 @@ from orchestra.objects.volumes.mirror_readiness import record_of
 from orchestra.objects.volumes.mirrors import VOLUME_LOST, uses_mirror
 from orchestra.pb import storage
 from orchestra.pb.mirrors_v1_pb2 import MirrorReports
-from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.mirrors import file_system
 from orchestra_agent.volumes.mirrors.drbd import read_devices
@@ -172,14 +171,13 @@ class MirrorManager:
         if listed is not None and not uses_mirror(listed):
             # The volume is being converted, and its pods still use a plain folder.
             return
-        registry = self._agent.registry
         for uid in self._catalog.users(volume):
-            worker = registry.get(uid)
-            if worker is None or registry.is_ending(uid):
-                continue
-            if is_fenced(worker.pod) or not only_fenced:
-                log.warning("stopping a pod", pod=worker.title, why=message)
-                await registry.tell(worker, events.PodFailed(VOLUME_LOST, message, grace_ns=0))
+            pod = self._agent.running_pod(uid)
+            if pod is not None and (is_fenced(pod) or not only_fenced):
+                log.warning(
+                    "stopping a pod", pod=f"{pod.metadata.namespace}/{pod.metadata.name}", why=message
+                )
+                await self._agent.kill_pod(uid, VOLUME_LOST, message)
 
     async def flush(self, name: str) -> None:
         """Waits for a limited time until the writes that an ended pod has left in the cache are on disk."""

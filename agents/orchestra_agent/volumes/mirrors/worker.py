@@ -185,7 +185,10 @@ class MirrorWorker:
     async def _reconcile(self) -> None:
         """Carries out actions until the worker has to wait, and then reports."""
         previous_view = None
-        while (volume := self._volume()) is not None and not self._is_leaving:
+        while not self._is_leaving:
+            volume = self._volume()
+            if volume is None:
+                break
             view = self._observe(volume)
             self._update_catalog(volume, view)
             await self._stop_pods_if_blocked(view)

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING
 from orchestra.aio.loading import import_in_thread
 from orchestra.base.records import dataclass
 from orchestra.objects import volumes
+from orchestra.pb import core
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
 if TYPE_CHECKING:
-    from orchestra_agent.pods.registry import PodRegistry
     from orchestra_agent.settings import AgentSettings
     from orchestra_agent.volumes.mirrors.manager import MirrorManager
 
@@ -24,7 +24,10 @@ class MirrorDependencies:
 
     settings: "AgentSettings"
     catalog: VolumeCatalog
-    registry: "PodRegistry"
+    # Returns the pod with this uid, or None if it is gone or has been told to stop.
+    running_pod: Callable[[str], core.Pod | None]
+    # Kills the pod with this uid at once. It takes the reason and the message for the pod's status.
+    kill_pod: Callable[[str, str, str], Awaitable[None]]
     # Saves the newest object of the volume with this name on disk.
     save_volume: Callable[[str], Awaitable[object]]
     # Sends an encoded MirrorReports message to the master.

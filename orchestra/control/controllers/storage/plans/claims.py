@@ -180,7 +180,8 @@ def _why_no_mirror(claim: Claim, observed: ClaimObserved) -> str:
     if storage_class is None or not volumes.is_mirrored_class(storage_class):
         return ""
     # The scheduler chooses only nodes that support the class, but a pod may name its node itself.
-    if observed.node is not None and (why := why_unsupported(observed.node)):
+    why = "" if observed.node is None else why_unsupported(observed.node)
+    if observed.node is not None and why:
         return f"node {observed.node.metadata.name} does not support mirrored volumes ({why})"
     return matching.why_too_large_to_mirror(claim) or why_no_pair(observed.nodes())
 
@@ -283,7 +284,8 @@ def _plan_bound(claim: Claim, volume: Volume, storage_class: storage.StorageClas
         volumes.is_provisioned(volume) and storage_class is not None and storage_class.allowVolumeExpansion
     )
     if may_grow and volumes.storage_bytes(requests) > volumes.storage_bytes(volume.spec.capacity):
-        if volumes.is_mirrored(volume) and (why := matching.why_too_large_to_mirror(claim)):
+        why = matching.why_too_large_to_mirror(claim) if volumes.is_mirrored(volume) else ""
+        if why:
             return BinderStep(event=("Warning", "VolumeResizeFailed", why))
         grown = copy_of(volume)
         grown.spec.capacity["storage"].CopyFrom(requests["storage"])
