@@ -27,7 +27,7 @@ _TIMEOUT = aiohttp.ClientTimeout(connect=30, sock_read=120)
 # The size of one part of a multipart upload, which is read into memory. S3 allows at most 10,000 parts.
 PART_BYTES = 16 << 20
 _PARTS_MAX = 10_000
-# The listing of a folder may have at most this many pages. With 1,000 files of restic on each, that is over 4 TB.
+# The most pages of a folder's listing. With 1,000 files of restic on each, that is over 4 TB.
 _PAGES_MAX = 1000
 # The size limit of an XML response, such as one page of a listing.
 _XML_BYTES_MAX = 8 << 20
