@@ -123,6 +123,11 @@ def wanted_peer(observed: VolumeObserved, mirror: Mirror) -> str:
         return target if target != observed.node else mirror.peer
     if _is_group_relocating(observed):
         return ""
+    plain = _node_named(observed, _node_of_plain_volumes(observed))
+    if plain is not None and plain.metadata.name != observed.node:
+        # The pods cannot start until this volume has been handed over to that node.
+        is_untried = plain.metadata.name not in (mirror.peer, *mirror.former_peers)
+        return plain.metadata.name if is_untried and can_be_peer(observed, plain) else ""
     leading = _leading_volume(observed)
     if leading is not None:
         primary, other = leading

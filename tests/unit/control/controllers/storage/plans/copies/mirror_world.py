@@ -127,7 +127,7 @@ class MirrorWorld:
 
     def report(self, volume, node):
         """Lets a node act on the record, and returns its report."""
-        if node in self.lost or not volume.is_mirrored:
+        if node not in NODES or node in self.lost or not volume.is_mirrored:
             return None
         mirror = volume.mirror
         report = MirrorReport(serial=mirror.serial, used_link=volume.used_links.get(node, 0))

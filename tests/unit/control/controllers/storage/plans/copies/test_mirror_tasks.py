@@ -42,6 +42,17 @@ def test_plain_and_mirrored_volumes_of_a_pod_move_together(number):
     assert world.events.count("VolumeHandover") == 2
 
 
+def test_a_mirrored_volume_follows_a_plain_one_that_has_moved_alone():
+    world = MirrorWorld("mirrored", "local")
+    mirrored, plain = world.volumes
+    node = third_node(mirrored)
+    world.replace_pod()
+    plain.folders[node] = plain.folders.pop("n1")
+    volumes.set_node(plain.object, node)
+    world.settle()
+    assert world.pod.spec.nodeName == node
+
+
 def test_a_move_to_a_node_without_room_fails_and_redundancy_returns():
     world = MirrorWorld("mirrored")
     (volume,) = world.volumes
