@@ -147,8 +147,8 @@ class Inbox:
         elif kind == "volume_report":
             session.queue_volume_report(message.volume_report)
         elif kind == "mirror_reports":
-            now_ns = self.clock.monotonic_ns()
-            self.liveness.record_mirror_reports(node, session.instance, message.mirror_reports, now_ns)
+            session.mirror_reports = message.mirror_reports
+            self._pass_on_mirror_reports(session)
         elif kind == "volumes_in_use":
             self.csi.record_report(session, message.volumes_in_use)
         elif kind == "wake":
@@ -238,12 +238,24 @@ class Inbox:
             self.crash_detector.agent_synced(session.node)
             # `instance` is the id of the agent's process, which changes when the agent restarts.
             self.liveness.connected(session.node, session.instance, now_ns)
+            self._pass_on_mirror_reports(session)
             # From now on, the pod statuses that the agent reports are stored.
             session.pod_reports.begin()
             self.renew_lease(session)
         # This records `endpoints_version`, and returns the terminating pods to which no node routes any more.
         drained_pods = self.drain_notifier.drains.applied(session.node, endpoints_version)
         self.drain_notifier.notify(drained_pods)
+
+    def _pass_on_mirror_reports(self, session: AgentSession) -> None:
+        """Gives the controllers the agent's reports on mirrored volumes, once its node counts as connected.
+
+        The agent sends them at the start of a session, and then only when they change.
+        """
+        if session.synced and session.mirror_reports is not None:
+            now_ns = self.clock.monotonic_ns()
+            self.liveness.record_mirror_reports(
+                session.node, session.instance, session.mirror_reports, now_ns
+            )
 
     def _is_own_claim(self, node: str, namespace: str, name: str) -> bool:
         """Whether a pod of the node uses the PersistentVolumeClaim."""

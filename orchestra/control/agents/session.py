@@ -90,6 +90,8 @@ class AgentSession:
         self.tasks = tasks
         self.outbox = outbox
         self.pod_reports = pod_reports
+        # The agent's latest encoded MirrorReports message, or None if it has sent none.
+        self.mirror_reports: bytes | None = None
         self._new_node_status = new_node_status
         self._new_volume_reports = new_volume_reports
         self._node_status: NodeStatusWriter | None = None

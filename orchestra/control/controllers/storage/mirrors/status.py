@@ -62,8 +62,10 @@ def _why_unavailable(situation: Situation, claim: core.ObjectReference) -> str:
     problem = situation.report(situation.primary).problem
     cause = f"node {situation.primary}: {problem}" if problem else f"node {situation.primary} is lost"
     why = arbiter.why_peer_cannot_take_over(situation)
-    if why and situation.mirror.is_formatted and not situation.mirror.is_converting:
-        peer = situation.mirror.peer
+    peer = situation.mirror.peer
+    # A peer that is in sync only has to come back.
+    is_peer_awaited = situation.mirror.is_in_sync and not situation.report(peer).serial
+    if why and situation.mirror.is_formatted and not situation.mirror.is_converting and not is_peer_awaited:
         why += f". If node {situation.primary} cannot be repaired, "
         if situation.report(peer).is_consistent:
             why += (
