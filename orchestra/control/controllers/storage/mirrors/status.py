@@ -11,12 +11,15 @@ from orchestra.pb.mirrors_v1_pb2 import MirrorReport
 
 # Two nodes that reach each other have connected by this time.
 _CONNECT_NS: Final = 20 * NS_PER_SECOND
+# A working agent has reported on a new record by this time.
+_REPORT_NS: Final = 20 * NS_PER_SECOND
 
 
 def why_degraded(situation: Situation, claim: core.ObjectReference) -> str | None:
     """Returns the explanation, "" if the volume is redundant, or None if that is unknown for a moment.
 
-    It is unknown while a connected node has not reported on the current record yet.
+    It is unknown while a connected node has not reported on the current record yet. The volume keeps its
+    previous status meanwhile.
     """
     mirror = situation.mirror
     primary = situation.report(situation.primary)
@@ -41,11 +44,16 @@ def why_degraded(situation: Situation, claim: core.ObjectReference) -> str | Non
             return None
         return "no second node is ready, schedulable and supports mirrored volumes"
     if not (primary.serial and peer.serial):
-        return None
+        if not mirror.is_in_sync or situation.unchanged_for_ns < _REPORT_NS:
+            return None
+        # An agent can be connected while its worker hangs, for example on a dead disk.
+        silent_node = mirror.peer if primary.serial else situation.primary
+        return f"{CONNECTING} {silent_node}, which has not reported on its copy"
     if mirror.is_in_sync:
         if primary.condition == MirrorReport.BROKEN:
             return None
-        return f"it cannot fail over: {situation.why_no_failover}" if situation.why_no_failover else ""
+        why = arbiter.why_peer_cannot_take_over(situation) or situation.why_no_failover
+        return f"it cannot fail over: {why}" if why else ""
     if primary.HasField("synced_percent"):
         return f"{RESYNCHRONIZING} {mirror.peer} ({primary.synced_percent}%)"
     is_overdue = mirror.state == LINKING and situation.unchanged_for_ns >= _CONNECT_NS

@@ -75,6 +75,11 @@ def test_the_next_state_link_primary_and_peer(given, expected):
         (situation(ALONE, b=report(used_link=2)), "orchestra volume restore -n default data replica --to b"),
         (situation(), "node b, which has the other copy, is not connected"),
         (situation(b=report(), why_no_failover="a reason"), "cannot fail over: a reason"),
+        (situation(a=report(Report.SYNCED), b=report(is_consistent=False)), "the copy on node b is unusable"),
+        (
+            situation(a=report(Report.SYNCED), b=report(serial=6), unchanged_for_ns=20 * NS_PER_SECOND),
+            "node b, which has not reported on its copy",
+        ),
         (situation(b=report(), restored_ns=5), "node a may have newer data"),
         (situation(ALONE, a=READY, candidates=["c"]), "node b, which has the second copy, is not connected"),
         (situation(LINKING, a=report(synced_percent=40), b=report()), "resynchronizing node b (40%)"),
