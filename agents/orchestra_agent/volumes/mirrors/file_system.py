@@ -4,7 +4,6 @@ Everything that touches the file system blocks while DRBD is suspended. So `moun
 in the background, and they never use it in the event loop. They raise VolumeFailure and OSError.
 """
 
-import asyncio
 import contextlib
 import errno
 import os
@@ -83,7 +82,8 @@ async def kill_users(device: str) -> None:
     from that system call, and so cannot tell anybody that the write has succeeded.
     """
     number = os.stat(device).st_rdev
-    await asyncio.to_thread(_kill_users, f"{os.major(number)}:{os.minor(number)}")
+    # All threads of the shared pool may be waiting for the blocked file system.
+    await in_daemon_thread(lambda: _kill_users(f"{os.major(number)}:{os.minor(number)}"))
 
 
 def _kill_users(device_number: str) -> None:

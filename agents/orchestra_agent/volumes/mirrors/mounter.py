@@ -47,7 +47,10 @@ class Mounter:
         self._start(self.unmount)
 
     def start_growth(self, device: Device, size: int) -> None:
-        """Begins the next step towards a volume of `size` bytes, if one is needed and possible."""
+        """Begins the next step towards a volume of `size` bytes, if one is needed and possible.
+
+        The worker calls this whenever the volume needs neither mounting nor unmounting.
+        """
         # DRBD grows a device only together with the peer's.
         can_resize = device.is_synced and device.connection == CONNECTED
         if self.image_size < size:
@@ -56,6 +59,9 @@ class Mounter:
             self.is_mounted and self.file_system_size < size and (can_resize or self._resource.size() >= size)
         ):
             self._start(lambda: self._grow_file_system(size))
+        elif self._task is None:
+            # The failed operation is not needed any more, as on a primary that has become the peer.
+            self.problem = ""
 
     async def wait(self, seconds: float | None = None) -> None:
         """Waits until no operation is running, but at most `seconds`."""

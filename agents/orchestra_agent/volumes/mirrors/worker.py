@@ -128,7 +128,9 @@ class MirrorWorker:
     async def _load(self) -> None:
         """Finds out what an earlier agent process has left."""
         await self.resource.find()
-        self._label = await asyncio.to_thread(self.files.read_label)
+        # An unreadable label must not keep the copy from being taken down and erased.
+        if not self._is_leaving:
+            self._label = await asyncio.to_thread(self.files.read_label)
         self.mounter.is_mounted = file_system.is_mounted(self.files.mount_point)
         device = self._device()
         if device is not None and device.disk == DISKLESS and not device.is_primary:

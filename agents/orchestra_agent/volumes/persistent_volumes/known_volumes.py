@@ -21,11 +21,13 @@ or its claim. A volume's "home" is its folder on the node, which has the data in
 import asyncio
 import os
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from google.protobuf.message import DecodeError
 
+from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.log import get_logger
 from orchestra.objects import volumes
 from orchestra.objects.volumes.versions import version_of
@@ -183,7 +185,9 @@ class KnownVolumes:
                 return True
             self._unsaved.remove(name)
             try:
-                await asyncio.to_thread(self._save, name, self._catalog.last_known.get(name))
+                # A mirrored volume's worker waits for this before it unblocks the volume's file system, on
+                # which all threads of the shared pool may be waiting.
+                await in_daemon_thread(partial(self._save, name, self._catalog.last_known.get(name)))
             except OSError as error:
                 log.warning("cannot save what this node knows of a volume", volume=name, why=error)
                 self._unsaved.add(name)
