@@ -101,7 +101,7 @@ def _check_mirror(catalog: VolumeCatalog, volume: storage.PersistentVolume, titl
         return
     why = volume.metadata.annotations.get(mirrors.DEGRADED, "")
     # Only a new volume needs its peer. Any other is mounted in a moment, even if it is not redundant.
-    is_about_peer = why.startswith((f"node {mirror.peer},", f"node {mirror.peer}:", "resynchronizing"))
+    is_about_peer = why.startswith((f"node {mirror.peer},", f"node {mirror.peer}:", mirrors.RESYNCHRONIZING))
     if why and not why.startswith(mirrors.CONNECTING) and not (is_about_peer and mirror.is_formatted):
         raise VolumeFailure(f"the mirrored volume of {title} is not available: {why}")
     raise NotKnownYet(f"the mirrored volume of {title} is being mounted")

@@ -7,17 +7,25 @@ from pathlib import Path
 import pytest
 
 from orchestra.objects import volumes
+from orchestra.objects.volumes import mirrors
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, storage
+from orchestra_agent.pod_model.spec.configs import NotKnownYet
 from orchestra_agent.volumes.directory import PodDirectory
+from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.files.ownership import apply_fs_group
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 from orchestra_agent.volumes.persistent_volumes.folders import DiskFolders
-from orchestra_agent.volumes.persistent_volumes.pod_claims import PersistentVolumes, VolumeAccess
+from orchestra_agent.volumes.persistent_volumes.pod_claims import (
+    PersistentVolumes,
+    VolumeAccess,
+    bound_volume,
+)
 from orchestra_agent.volumes.persistent_volumes.provisioner import VolumeProvisioner
 from orchestra_agent.volumes.persistent_volumes.system_mounts import format_if_blank, nfs_arguments
 from tests.conformance.claims import volume
 from tests.conformance.place import message
+from tests.mirrored_volumes import RESYNCING, mirrored_volume
 
 
 def _erasure(name: str) -> wire.Order:
@@ -102,3 +110,46 @@ def test_nfs_arguments() -> None:
         "--source",
         "[fd00::1]:/a b",
     ]
+
+
+_PEER_IS_AWAY = "node b, which has the second copy, is not connected"
+
+
+def _start_with_mirror(why_degraded: str, *, is_mounted: bool, **record) -> None:
+    made = mirrored_volume(why_degraded)
+    made.metadata.annotations[volumes.PROVIDED] = "1Gi"
+    mirrors.write_mirror(made, mirrors.Mirror(**{"peer": "b", "is_formatted": True} | record))
+    catalog = VolumeCatalog()
+    catalog.volumes["pvc-1"] = made
+    catalog.claims["default", "data"] = storage.PersistentVolumeClaim(
+        metadata={"namespace": "default", "name": "data"}, spec={"volumeName": "pvc-1"}
+    )
+    catalog.set_mirror_size("pvc-1", 1 << 30 if is_mounted else None)
+    assert bound_volume(catalog, "a", core.Pod(metadata={"namespace": "default"}), "data") is made
+
+
+def test_a_pod_starts_with_a_degraded_mirror_and_during_a_conversion() -> None:
+    _start_with_mirror(_PEER_IS_AWAY, is_mounted=True)
+    _start_with_mirror(_PEER_IS_AWAY, is_mounted=False, is_converting=True)
+
+
+@pytest.mark.parametrize(
+    ("why", "record", "error", "text"),
+    [
+        ("", {}, NotKnownYet, "is being mounted"),
+        (RESYNCING, {}, NotKnownYet, "is being mounted"),
+        (_PEER_IS_AWAY, {}, NotKnownYet, "is being mounted"),
+        ("connecting to node b", {"is_formatted": False}, NotKnownYet, "is being mounted"),
+        (_PEER_IS_AWAY, {"is_formatted": False}, VolumeFailure, _PEER_IS_AWAY),
+        ("node a: mount has failed", {}, VolumeFailure, "is not available: node a: mount has failed"),
+        ("", {"state": "nonsense"}, VolumeFailure, "damaged annotation"),
+    ],
+)
+def test_a_pod_waits_for_an_unmounted_mirror_and_is_told_of_lasting_problems(why, record, error, text):
+    with pytest.raises(error, match=text):
+        _start_with_mirror(why, is_mounted=False, **record)
+
+
+def test_no_pod_starts_during_a_handover() -> None:
+    with pytest.raises(NotKnownYet):
+        _start_with_mirror("", is_mounted=True, state=mirrors.HANDOVER)
