@@ -7,6 +7,7 @@ import asyncio
 import os
 import socket
 import subprocess
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -131,7 +132,9 @@ def test_a_pod_cannot_use_the_other_nodes_address(lan: Lan) -> None:
     )
     lan.sh("pod-a", f"ip address add {B}/32 dev lo; ip route add {A} via 10.244.0.1 src {B}")
     lan.sh("pod-a", "echo 2 >/proc/sys/net/ipv4/conf/eth0/arp_announce")
+    deadline = time.monotonic() + DEADLINE_SECONDS
     while "packets 0 " in lan.sh("a", "nft list chain ip count early"):
+        assert time.monotonic() < deadline, "the pod's packets do not reach the node"
         lan.connects("pod-a")
     assert "packets 0 " in lan.sh("a", "nft list chain ip count late")
 

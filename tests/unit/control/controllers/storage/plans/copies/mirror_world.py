@@ -106,11 +106,7 @@ class MirrorWorld:
             self.rows = self.volumes[0].data if self.rows is None else self.rows
         mirrored = [each for each in self.volumes if mirrors.uses_mirror(each.object)]
         is_blocked = any(each.mirror.is_in_sync and each.mirror.peer in self.lost for each in mirrored)
-        if (
-            self.rows is None
-            or is_blocked
-            or any(each.node not in self.pod.spec.nodeName for each in mirrored)
-        ):
+        if self.rows is None or is_blocked or any(each.node != self.pod.spec.nodeName for each in mirrored):
             return
         assert all(each.data == self.rows for each in self.volumes), "the pod misses rows"
         self.rows = (*self.rows, len(self.rows))
@@ -160,8 +156,16 @@ class MirrorWorld:
 
     def observe(self, volume):
         return VolumeObserved(
-            *(volume.object, [self.pod], lambda: self.nodes, self.lost.get, volume.parameters),
-            *(self.now, self.now // S, LEASE_NS, volume.failures, volume.replicated_ns),
+            volume.object,
+            [self.pod],
+            lambda: self.nodes,
+            self.lost.get,
+            volume.parameters,
+            self.now,
+            self.now // S,
+            LEASE_NS,
+            volume.failures,
+            volume.replicated_ns,
             replication_begun_ns=volume.replicated_ns,
             find_group=lambda: ColocationGroup(
                 [self.pod], [self.observe(each) for each in self.volumes if each is not volume]
@@ -191,7 +195,7 @@ class MirrorWorld:
             self.events += [change.event.reason] if change.event else []
 
     def obey(self, volume, commands):
-        """Raises: KeyError for a missing folder."""
+        """Carries out the copier's commands. Raises: KeyError for a missing folder."""
         assert {node for node, _ in commands} <= set(volumes.holders(volume.object)) - set(self.lost)
         node, command = commands[0]
         folders = volume.folders[node]
