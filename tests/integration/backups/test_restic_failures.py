@@ -13,10 +13,11 @@ import pytest
 from orchestra.base.errors import OrchestraError
 from orchestra.base.restic import locating
 from orchestra.base.restic.rest_server import serving
-from orchestra.master.backups.destinations import open_destination
+from orchestra.master.backups.destinations import LocalFolder, open_destination
 from orchestra.master.backups.job import BackupJob, ResticJob, Traffic
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.restic.gateway import Access, Gateway
+from orchestra.master.backups.restic.repository import Repository
 from orchestra.master.backups.worker import run_job
 from orchestra.pb.restic_v1_pb2 import RestRequest, RestResponse
 from tests.integration.access.secure_master import secure_master, typed
@@ -70,6 +71,11 @@ async def test_a_node_only_adds_to_its_own_repository(where):
             assert (await ask(gateway, "GET", f"/snapshots/{old}", offset=1, length=1)).body == b"l"
             await ask(gateway, "POST", f"/locks/{lock}", b"lock")
             await gateway.release_locks()
+        with pytest.raises(OrchestraError, match="not allowed to replace"):
+            await ask(node, "POST", f"/locks/{old}", b"old")
+        with pytest.raises(OrchestraError, match="too long"):
+            await ask(reader, "POST", f"/locks/{name_of(bytes(1 << 20))}", bytes(1 << 20))
+        await node.release_locks()
         with pytest.raises(OrchestraError, match="wrong content"):
             await ask(node, "POST", f"/snapshots/{old}", b"new")
         with pytest.raises(OrchestraError, match="not allowed"):
@@ -77,6 +83,21 @@ async def test_a_node_only_adds_to_its_own_repository(where):
         await ask(node, "POST", f"/data/{new}", b"new")
         assert await place.sizes_below("mine") == before | {f"data/{new[:2]}/{new}": 3}
         assert await place.folders("mine/data") == [new[:2]]
+
+
+async def test_a_repository_can_be_opened_until_its_data_and_snapshots_are_deleted(tmp_path):
+    deleted = []
+
+    class RecordingFolder(LocalFolder):
+        async def delete(self, name):
+            deleted.append(name.removeprefix("mine/"))
+            await super().delete(name)
+
+    place = RecordingFolder(tmp_path)
+    for name in ("config", "keys/a", "data/00/a", "snapshots/a", "index/a"):
+        await place.write(f"mine/{name}", b"")
+    await Repository(place, "mine", "restic", "password", Traffic()).delete()
+    assert (deleted[2:], os.listdir(tmp_path)) == (["snapshots/a", "keys/a", "config"], [])
 
 
 def test_other_users_of_the_machine_are_refused():

@@ -7,5 +7,5 @@ and only through the leading master. The backup's file names the restic snapshot
 - `layout.py`: where the repositories are, and how a backup's file refers to them.
 - `gateway.py`: serves one repository's files to restic, within the rights of the machine that runs it.
 - `repository.py`: runs restic on a repository, on this machine or on a node.
-- `saving.py`: the steps of a scheduled backup. `orchestra.cli.backups` restores.
+- `saving.py`: the steps of a scheduled backup. `orchestra.cli.verbs.restored_claims` restores.
 """

@@ -24,6 +24,8 @@ _PATH: Final = re.compile(r"/(?:config|(?P<type>data|index|keys|locks|snapshots)
 _RETRY_SECONDS: Final = (1, 4, 15)
 # restic holds one lock, and a second while it renews that.
 _LOCKS_MAX: Final = 16
+# The gateway keeps locks in memory. restic's have about 200 bytes.
+_LOCK_BYTES_MAX: Final = 16 << 10
 
 
 class Access(Enum):
@@ -161,6 +163,7 @@ class Gateway:
         if name and hashlib.sha256(content).hexdigest() != name:
             raise OrchestraError(f"restic has sent {path} with the wrong content")
         if file_type == "locks":
+            await self._check_new_lock(name, content)
             self._locks[name] = content
         if self._access is Access.READ:
             if file_type == "keys":
@@ -176,6 +179,15 @@ class Gateway:
             raise OrchestraError(f"{path} was damaged when it was read back, and is deleted")
         if file_type == "snapshots":
             self.new_snapshot = name
+
+    async def _check_new_lock(self, name: str, content: bytes) -> None:
+        path = self._file("locks", name)
+        if len(content) > _LOCK_BYTES_MAX:
+            raise OrchestraError(f"restic has sent {path} with {len(content)} bytes, which is too long")
+        # By writing another process's lock again, a node would get the right to delete it.
+        is_new_to_node = self._access is Access.APPEND and name not in self._locks
+        if is_new_to_node and await self._destination.size(path) is not None:
+            raise OrchestraError(f"restic is not allowed to replace {path}")
 
     async def _delete(self, file_type: str, name: str) -> None:
         if self._access is not Access.READ:

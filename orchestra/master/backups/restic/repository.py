@@ -64,8 +64,14 @@ class Repository:
         await self.run(["init"])
 
     async def delete(self) -> None:
-        """Deletes all files of the repository. `config` is last, so that an interruption can be repaired."""
-        for name in sorted(await self.destination.sizes_below(self.path), key="config".__eq__):
+        """Deletes all files of the repository.
+
+        After an interruption, the next backup finishes the deletion only if restic can still list the expired
+        snapshots. So the files that it needs for that are deleted last.
+        """
+        ranks = {"snapshots": 1, "keys": 2, "config": 3}
+        names = await self.destination.sizes_below(self.path)
+        for name in sorted(names, key=lambda each: ranks.get(each.partition("/")[0], 0)):
             await self.destination.delete(f"{self.path}/{name}")
 
     async def run(self, arguments: Sequence[str], stdin: bytes = b"") -> bytes:
