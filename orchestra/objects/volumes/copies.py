@@ -49,6 +49,8 @@ NO_ROOM: Final = "the copy does not fit"
 COPY_FOLDER: Final = "copy"
 RESTORED_FOLDER: Final = "restored"
 SNAPSHOTS_FOLDER: Final = "snapshots"
+# The subfolder with the point-in-time copy of the data that restic reads for backups.
+STAGING_FOLDER: Final = "backup"
 
 # The values of Task.verb. REMOVE deletes a snapshot. CONVERT makes the volume a mirrored one.
 MOVE = "move"

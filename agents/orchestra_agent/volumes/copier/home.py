@@ -33,7 +33,7 @@ from typing import Final
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.disk_space import DiskBudget
 from orchestra.objects.volumes import DATA_FOLDER
-from orchestra.objects.volumes.copies import COPY_FOLDER, RESTORED_FOLDER, SNAPSHOTS_FOLDER
+from orchestra.objects.volumes.copies import COPY_FOLDER, RESTORED_FOLDER, SNAPSHOTS_FOLDER, STAGING_FOLDER
 from orchestra.objects.volumes.mirrors import MIRROR_FOLDER, MOUNT_FOLDER
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
 from orchestra_agent.runtime.spawner.linux import mountinfo
@@ -42,7 +42,6 @@ from orchestra_agent.volumes.copier.tree import opened, sync_directory
 _VALID_FOLDER_NAME: Final = re.compile(
     rf"{DATA_FOLDER}|{COPY_FOLDER}|{RESTORED_FOLDER}|{SNAPSHOTS_FOLDER}/\w[\w.-]*"
 )
-STAGING_FOLDER: Final = "backup"
 _LOCK_TIMEOUT_S: Final = 10.0
 
 

@@ -30,11 +30,12 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.restic.locating import require_restic
 from orchestra.base.restic.running import Restic
 from orchestra.objects.volumes import DATA_FOLDER
+from orchestra.objects.volumes.copies import STAGING_FOLDER
 from orchestra.pb.copies_v1_pb2 import CopyResult
 from orchestra.pb.restic_v1_pb2 import ResticTask, RestRequest, RestResponse
 from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.volumes.copier.frames import FrameStream
-from orchestra_agent.volumes.copier.home import STAGING_FOLDER, VolumeHome
+from orchestra_agent.volumes.copier.home import VolumeHome
 from orchestra_agent.volumes.copier.receiver import receive_tree
 from orchestra_agent.volumes.copier.tree import NoSpaceForCopy, opened
 
@@ -69,7 +70,9 @@ def back_up(home: VolumeHome, path: Path, stream: FrameStream, copy_data: CopyDa
             raise OrchestraError(f"a backup first copies the volume on its node, and {error}") from error
         finally:
             disk = shutil.disk_usage(path.parent)
-            if disk.free < disk.total * _FREE_SHARE_MIN:
+            # A mirrored volume may have failed over to its other node while restic ran.
+            has_data = os.path.exists(path / DATA_FOLDER)
+            if not has_data or disk.free < disk.total * _FREE_SHARE_MIN:
                 remove_tree(staging)
     return result
 

@@ -20,9 +20,11 @@ from typing import Final
 
 from orchestra.base.system.disk_space import DiskBudget
 from orchestra.objects.volumes import DATA_FOLDER
+from orchestra.objects.volumes.copies import STAGING_FOLDER
 from orchestra.objects.volumes.mirrors import MIRROR_FOLDER, MOUNT_FOLDER, SIZE_MAX
 from orchestra.store.persistence.disk import SystemDisk, replace_file
 from orchestra_agent.node.pressure import EvictionSignal, disk_thresholds
+from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.mirrors.steps import CopyLabel
 
@@ -114,11 +116,29 @@ class CopyFiles:
         self.image.unlink(missing_ok=True)
         self.metadata.unlink(missing_ok=True)
 
+    def drop_staging_copy(self) -> None:
+        """Removes the copy of the files that restic backs up, unless restic is using it. It raises nothing.
+
+        Only the primary needs that copy. The lock is the one of `copier/restic.py`.
+        """
+        staging = self.home / STAGING_FOLDER
+        with contextlib.suppress(OSError):
+            lock = os.open(staging, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+            try:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                remove_tree(staging)
+            finally:
+                os.close(lock)
+
     def remove_empty_folders(self) -> None:
         """After `discard` on a node that has left the volume, removes what nothing else needs."""
         if (self.home / DATA_FOLDER).is_symlink():
             (self.home / DATA_FOLDER).unlink()
-        for folder in (self.mount_point, self._folder, self.home):
+        self.drop_staging_copy()
+        # These cached block hashes are those of the volume's files, which a copy or a backup has read.
+        for hashes in self.home.glob("hashes/mounted-*"):
+            hashes.unlink(missing_ok=True)
+        for folder in (self.mount_point, self._folder, self.home / "hashes", self.home):
             # The home folder may still have snapshots.
             with contextlib.suppress(OSError):
                 folder.rmdir()

@@ -37,6 +37,8 @@ class Mounter:
         # Why the last operation has failed, or "".
         self.problem = ""
         self._task: asyncio.Task[None] | None = None
+        # The removal of the staging copy of backups, or None if none has begun since the last mount.
+        self._staging_removal: asyncio.Task[None] | None = None
 
     def start_mount(self, *, may_format: bool) -> None:
         """Begins to mount the volume, unless an operation is running."""
@@ -62,6 +64,14 @@ class Mounter:
         elif self._task is None:
             # The failed operation is not needed any more, as on a primary that has become the peer.
             self.problem = ""
+
+    def start_staging_removal(self) -> None:
+        """On a node that is not the primary, begins to remove the staging copy of backups, once.
+
+        It runs beside the other operations, because it may take minutes, and a failover must not wait for it.
+        """
+        if self._staging_removal is None and not self.is_mounted:
+            self._staging_removal = asyncio.create_task(asyncio.to_thread(self._files.drop_staging_copy))
 
     async def wait(self, seconds: float | None = None) -> None:
         """Waits until no operation is running, but at most `seconds`."""
@@ -98,6 +108,7 @@ class Mounter:
         if not file_system.is_mounted(self._files.mount_point):
             await file_system.mount(self._resource.path, self._files.mount_point, may_format=may_format)
         self.is_mounted = True
+        self._staging_removal = None
 
     async def _grow_image(self, size: int) -> None:
         await asyncio.to_thread(self._files.grow, size)

@@ -359,6 +359,8 @@ class MirrorWorker:
     def _start_background_work(
         self, action: Action | None, volume: storage.PersistentVolume, view: NodeView
     ) -> None:
+        if self._node != view.primary:
+            self.mounter.start_staging_removal()
         if action is Action.MOUNT:
             self.mounter.start_mount(may_format=not view.mirror.is_formatted)
         elif action is Action.UNMOUNT:

@@ -1,0 +1,67 @@
+"""A node's part of backups with restic, on a node that lacks restic or has lost a mirrored volume."""
+
+import asyncio
+import fcntl
+import io
+import os
+
+import pytest
+
+from orchestra.base.errors import OrchestraError
+from orchestra.base.restic import locating
+from orchestra.objects.volumes.mirrors import MIRRORED_DATA_FOLDER, MOUNT_FOLDER
+from orchestra.pb.copies_v1_pb2 import CopyCommand
+from orchestra.pb.restic_v1_pb2 import ResticTask
+from orchestra_agent.volumes.copier.frames import FrameStream
+from orchestra_agent.volumes.copier.tree import opened
+from orchestra_agent.volumes.copier.verbs import run_command
+from orchestra_agent.volumes.mirrors.copy_files import CopyFiles
+from orchestra_agent.volumes.mirrors.drbd import Resource
+from orchestra_agent.volumes.mirrors.mounter import Mounter
+from tests.waiting import until
+
+
+@pytest.mark.parametrize(("verb", "target"), [("BACK_UP", "copy"), ("RECOVER", "snapshots/restored")])
+def test_a_node_without_restic_says_what_to_install_and_changes_nothing(verb, target, tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(locating, "SYSTEM_FOLDERS", ())
+    monkeypatch.setattr(locating, "FLEET_FOLDER", str(tmp_path))
+    (tmp_path / "data").mkdir()
+    received = io.BytesIO()
+    FrameStream(received, received).send_bytes(ResticTask(password="secret").SerializeToString())
+    received.seek(0)
+    sent = io.BytesIO()
+    command = CopyCommand(verb=verb, source="data", target=target)
+    with pytest.raises(OrchestraError, match=f"{locating.NO_RESTIC}: install restic"):
+        run_command(command, tmp_path, FrameStream(received, sent), lambda: pytest.fail("pods were paused"))
+    assert (os.listdir(tmp_path), sent.getvalue()) == (["data"], b"")
+
+
+@pytest.fixture
+def old_primary(tmp_path):
+    """The files of a node on which a mirrored volume was backed up, and is not mounted."""
+    home = tmp_path / "home"
+    for folder in (MOUNT_FOLDER, "backup/data", "hashes"):
+        (home / folder).mkdir(parents=True)
+    (home / "data").symlink_to(MIRRORED_DATA_FOLDER)
+    (home / "backup/data/rows").write_text("old")
+    (home / "hashes/mounted-12").touch()
+    return CopyFiles(home, {})
+
+
+async def test_the_old_primary_removes_its_staging_copy(old_primary):
+    Mounter(old_primary, Resource(old_primary), asyncio.Event().set).start_staging_removal()
+    await until(lambda: not (old_primary.home / "backup").exists())
+    assert old_primary.mount_point.is_dir()
+
+
+def test_a_staging_copy_stays_while_restic_uses_it(old_primary):
+    with opened(old_primary.home / "backup", os.O_RDONLY) as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        old_primary.drop_staging_copy()
+    assert (old_primary.home / "backup/data/rows").exists()
+
+
+def test_a_node_that_leaves_a_backed_up_volume_removes_its_home(old_primary):
+    old_primary.remove_empty_folders()
+    assert not old_primary.home.exists()
