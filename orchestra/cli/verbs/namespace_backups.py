@@ -20,11 +20,12 @@ from orchestra.cli.verbs.stored_backups import LocalBackup, volumes_of
 from orchestra.cli.verbs.volume_backups import stored_objects
 from orchestra.cli.verbs.volume_tasks import ClaimedVolume
 from orchestra.master.backups import namespace_plan as plan
-from orchestra.master.backups.namespace_plan import AWAITS_DATA, AWAITS_OWNERS, RESTORING, PlannedObject
+from orchestra.master.backups.namespace_plan import AWAITS_OWNERS, PlannedObject
 from orchestra.master.backups.stored_objects import SavedObject, StoredObjects
 from orchestra.objects import volumes
 from orchestra.objects.codec import to_json
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, NAMESPACE, PERSISTENT_VOLUME, SERVICE_ACCOUNT
+from orchestra.objects.volumes import AWAITS_DATA, RESTORING
 from orchestra.objects.volumes.backups import SavedVolume
 from orchestra.pb import core, storage
 from orchestra.store.replication.backups.backup import check_backup
@@ -213,23 +214,24 @@ class _NamespaceRestore:
     async def _restore_claim(self, planned: PlannedObject, saved: SavedVolume, node: str) -> None:
         session = self._session
         claim = ClaimedVolume(session, self._name, saved.claim)
-        live = self._live.get(planned.old_uid)
-        if live is None:
-            assert isinstance(planned.obj, storage.PersistentVolumeClaim)
-            planned.obj.metadata.annotations[RESTORING] = AWAITS_DATA
-            await restored_claims.create_claim(session, planned.obj)
-        is_unfinished = live is None or live.metadata.annotations.get(RESTORING) == AWAITS_DATA
+        assert isinstance(planned.obj, storage.PersistentVolumeClaim)
+        is_new = False
+        if planned.old_uid not in self._live:
+            is_new = await restored_claims.create_claim(session, planned.obj)
+        # Read the claim again: the claims before this one may have taken hours.
+        live = await self._get(planned)
+        is_unfinished = live.metadata.annotations.get(RESTORING) == AWAITS_DATA
         if not is_unfinished and not session.options.overwrite:
             self._keep(planned)
             return
         volume = await restored_claims.provision(claim, node)
         node = session.options.to or volumes.node_of(volume)
         data = self._volumes[saved]
-        await restored_claims.restore_data(claim, self._backup, saved, data, node, is_new=live is None)
-        if is_unfinished:
-            await self._patch_metadata(
-                planned, annotations={RESTORING: AWAITS_OWNERS if planned.owners else None}
-            )
+        next_state = AWAITS_OWNERS if planned.owners else None
+        await restored_claims.restore_data(
+            claim, self._backup, saved, data, node, is_new=is_new, next_state=next_state
+        )
+        await self._get(planned)
 
     async def _set_owners(self, planned: PlannedObject) -> None:
         """Gives a restored object its ownerReferences, with the owners' new uids, once all owners exist."""

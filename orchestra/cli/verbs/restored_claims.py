@@ -14,7 +14,7 @@ import asyncio
 import contextlib
 import secrets
 import time
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Final
 
 from orchestra.base.errors import AlreadyExists, NotFound, OrchestraError
@@ -78,8 +78,12 @@ async def nodes_for(
     return {each: session.options.to or new_by_old[volumes.node_of(volume)] for each, volume in old.items()}
 
 
-async def create_claim(session: Session, claim: storage.PersistentVolumeClaim) -> None:
-    """Creates a claim that is to receive data. `claim` is the result of `without_assigned_fields`."""
+async def create_claim(session: Session, claim: storage.PersistentVolumeClaim) -> bool:
+    """Creates a claim that is to receive data. `claim` is the result of `without_assigned_fields`.
+
+    No pod starts with the claim until `restore_data` has filled it. Returns False if it exists already.
+    """
+    claim.metadata.annotations[volumes.RESTORING] = volumes.AWAITS_DATA
     namespace_plan.unbind(claim, session.options.storage_class)
     name = volumes.storage_class_name_of(claim)
     try:
@@ -88,22 +92,33 @@ async def create_claim(session: Session, claim: storage.PersistentVolumeClaim) -
         raise OrchestraError(f'this cluster has no storageclass "{name}": set --storage-class') from None
     if provisioner != volumes.PROVISIONER:
         raise OrchestraError(f"set --storage-class to a class with the provisioner {volumes.PROVISIONER}")
-    # A StatefulSet may have just created the claim again.
-    with contextlib.suppress(AlreadyExists):
+    try:
         await session.client.create(claim)
+    except AlreadyExists:
+        # A StatefulSet or a user has created the claim since the command looked for it. It may have data.
+        return False
+    return True
 
 
 async def provision(claim: ClaimedVolume, node: str) -> storage.PersistentVolume:
-    """Returns a claim's volume. If the claim waits for its first pod, it gets a volume on `node` instead."""
+    """Returns a claim's volume. A claim that has none first gets an empty one on `node`.
+
+    No pod starts with such a new volume until `restore_data` has filled it.
+    """
     client = claim.session.client
     found = await client.get(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name)
     if found.spec.volumeName:
         return await claim.fetch()
+    classes = (await client.list(STORAGE_CLASS)).items
+    name = volumes.storage_class_name_of(found)
+    if any(each.metadata.name == name and each.provisioner != volumes.PROVISIONER for each in classes):
+        raise OrchestraError(f'its storageclass "{name}" does not have the provisioner {volumes.PROVISIONER}')
+    annotations = {volumes.RESTORING: volumes.AWAITS_DATA}
     if volumes.SELECTED_NODE not in found.metadata.annotations:
         await _check_node(claim.session, node)
         # The scheduler sets this annotation when it has chosen the node of the claim's first pod.
-        patch = {"metadata": {"annotations": {volumes.SELECTED_NODE: node}}}
-        await client.patch(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name, patch, "merge")
+        annotations[volumes.SELECTED_NODE] = node
+    await _annotate(claim, annotations)
     try:
         async with asyncio.timeout(claim.session.options.timeout or _PROVISIONING_SECONDS):
             await watch_object_until(
@@ -126,6 +141,12 @@ async def provision(claim: ClaimedVolume, node: str) -> storage.PersistentVolume
     return await claim.fetch()
 
 
+async def _annotate(claim: ClaimedVolume, annotations: Mapping[str, str | None]) -> None:
+    """Sets a claim's annotations, and removes those whose value is None."""
+    patch = {"metadata": {"annotations": annotations}}
+    await claim.session.client.patch(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name, patch, "merge")
+
+
 async def _check_node(session: Session, node: str) -> None:
     if not node:
         raise OrchestraError("no ready node can run its pods: name one with --to")
@@ -141,13 +162,18 @@ async def restore_data(
     node: str,
     *,
     is_new: bool,
+    next_state: str | None = None,
 ) -> None:
-    """Replaces the data of a claim's volume, on `node`. `is_new`: this command has created the claim."""
+    """Replaces the data of a claim's volume, on `node`, and lets the pods start that have waited for it.
+
+    `is_new` means that this command has created the claim. If the claim has waited for its data, its
+    annotation RESTORING gets the value `next_state`, or is removed if that is None.
+    """
     session = claim.session
     await _check_node(session, node)
     name = f"from-backup-{secrets.token_hex(4)}"
-    # The pods of a new claim may have started on its empty volume already.
-    was_unused = is_new and not await _has_pods(claim)
+    # Masters and agents before 0.6 ignore the annotation RESTORING, so a pod may have used a new volume.
+    was_unused = is_new and not await _has_scheduled_pods(claim)
 
     def add_snapshot(copies: Copies) -> None:
         # This path is relative to the volume's own folder on the node.
@@ -162,7 +188,7 @@ async def restore_data(
         else:
             async with open_repository(session, backup, data.reference.repository) as repository:
                 await repository.restore_on_node(session.client, volume_name, name, data.reference.snapshot)
-        was_unused = was_unused and not await _has_pods(claim)
+        was_unused = was_unused and not await _has_scheduled_pods(claim)
         volume_name, task = await claim.request_task(record.RESTORE, node, name)
         # `follow` waits until the task has ended. With `quietly`, it prints only problems, and no progress.
         ended = await claim.follow(volume_name, task, quietly=True)
@@ -170,6 +196,9 @@ async def restore_data(
             raise OrchestraError(ended.message)
     finally:
         await claim.update_record(lambda copies: copies.drop_snapshot(name))
+    restored = await session.client.get(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name)
+    if volumes.why_awaits_data(restored):
+        await _annotate(claim, {volumes.RESTORING: next_state})
     # The controller gives this name to the snapshot with the data that it has replaced.
     previous = f"before-restore-{task.id}"
     if was_unused:
@@ -179,9 +208,9 @@ async def restore_data(
     session.print_line(f"claim {claim.namespace}/{claim.name} is restored on node {node}{kept}")
 
 
-async def _has_pods(claim: ClaimedVolume) -> bool:
+async def _has_scheduled_pods(claim: ClaimedVolume) -> bool:
     pods = (await claim.session.client.list(POD, claim.namespace)).items
-    return any(claim.name in volumes.claim_names(pod) for pod in pods)
+    return any(pod.spec.nodeName and claim.name in volumes.claim_names(pod) for pod in pods)
 
 
 async def _chunks(backup: LocalBackup, saved: SavedVolume) -> AsyncIterator[bytes]:

@@ -134,10 +134,11 @@ async def _volume_for(
     if existing is not None and existing.spec.volumeName:
         return await claim.fetch(), False
     if data.reference:
-        # Fail for a wrong password before the claim gets an empty volume, on which waiting pods would start.
+        # Fail for a wrong password before anything is created.
         async with open_repository(session, backup, data.reference.repository) as repository:
             await repository.read(["cat", "config"])
     stored = await stored_objects(session, backup, with_secrets=False)
+    is_new = False
     if existing is None:
         old = stored.get(PERSISTENT_VOLUME_CLAIM, saved.namespace, saved.claim)
         if old is None:
@@ -145,9 +146,9 @@ async def _volume_for(
         await restored_claims.create_namespace(session, stored, saved.namespace, claim.namespace)
         new = without_assigned_fields(old, claim.namespace)
         assert isinstance(new, storage.PersistentVolumeClaim)
-        await restored_claims.create_claim(session, new)
+        is_new = await restored_claims.create_claim(session, new)
     nodes = await restored_claims.nodes_for(session, stored, [saved])
-    return await restored_claims.provision(claim, nodes[saved]), existing is None
+    return await restored_claims.provision(claim, nodes[saved]), is_new
 
 
 async def _lost_volume(session: Session, saved: SavedVolume) -> storage.PersistentVolume | None:

@@ -124,6 +124,8 @@ class PodClaims:
         # the pod does not own it.
         if volumes.is_foreign_ephemeral_claim(claim, pod):
             return "was not created for this pod"
+        if why := volumes.why_awaits_data(claim):
+            return why
         volume = self._caches.volume_of(claim)
         if volume is None:
             if claim.spec.volumeName:

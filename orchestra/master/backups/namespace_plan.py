@@ -16,10 +16,8 @@ from orchestra.objects.kinds.served import ParsedObject
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import batch, core, meta, rbac, storage
 
-# This annotation marks an object whose restore is unfinished, so that the same command can continue it.
-RESTORING: Final = "orchestra.dev/restoring"
-# Its values: a claim has yet to get its data, or an object its ownerReferences.
-AWAITS_DATA: Final = "data"
+# The value of the annotation `volumes.RESTORING` on an object that has yet to get its ownerReferences.
+# It lets the same command continue an interrupted restore.
 AWAITS_OWNERS: Final = "owners"
 
 # These kinds describe the running cluster.
@@ -132,7 +130,7 @@ def without_assigned_fields(saved: SavedObject, namespace: str) -> SavedObject:
     metadata = meta.ObjectMeta(
         name=old.name, namespace=namespace, labels=old.labels, annotations=old.annotations
     )
-    metadata.annotations.pop(RESTORING, None)
+    metadata.annotations.pop(volumes.RESTORING, None)
     if isinstance(saved, ParsedObject):
         content = {name: value for name, value in saved.content.items() if name != "status"}
         return ParsedObject(saved.custom_kind, metadata, content)

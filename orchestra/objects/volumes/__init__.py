@@ -73,6 +73,10 @@ SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
 # With this annotation set to "true", a claim's size is only a guess, and its volume gets no quota. The volume
 # inherits the annotation when it is provisioned.
 UNLIMITED_SIZE: Final = "orchestra.dev/unlimited-size"
+# This annotation marks an object whose restore from a backup is unfinished. While a claim has it with the
+# value AWAITS_DATA, its volume is still empty, and no pod is scheduled or started with it.
+RESTORING: Final = "orchestra.dev/restoring"
+AWAITS_DATA: Final = "data"
 
 # The constants from here to ERASED_ON are annotations of a volume.
 PROVISIONED_BY: Final = "pv.kubernetes.io/provisioned-by"
@@ -252,6 +256,16 @@ def why_held(volume: storage.PersistentVolume) -> str:
     if is_marked_for_erasure(volume):
         return f'persistentvolume "{name}" is being erased'
     return f'persistentvolume "{name}" is on hold: {annotations[HOLD]}' if HOLD in annotations else ""
+
+
+def why_awaits_data(claim: storage.PersistentVolumeClaim) -> str:
+    """Returns why no pod may start with a claim that is being restored, as in "waits for ...", or ""."""
+    if claim.metadata.annotations.get(RESTORING) != AWAITS_DATA:
+        return ""
+    return (
+        "waits for its data from a backup: if the restore has failed, run it again, or remove the claim's "
+        f"annotation {RESTORING} to use the empty volume"
+    )
 
 
 def are_bound(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVolume) -> bool:

@@ -2,8 +2,8 @@
 
 import pytest
 
-from orchestra.master.backups.namespace_plan import RESTORING
 from orchestra.objects.kinds import POD
+from orchestra.objects.volumes import RESTORING
 from tests.integration.access.secure_master import secure_master
 from tests.integration.backups.restic_clusters import DAYS, Backups, site_of
 from tests.integration.clusters import until_objects
