@@ -146,6 +146,16 @@ groups:
         The earlier backups stay. `orchestra get events --field-selector involvedObject.name=backups` shows the
         reason.
 
+  - alert: OrchestraVolumeNotRedundant
+    expr: max by (namespace, persistentvolumeclaim) (orchestra_volume_redundant{job="masters"}) == 0
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: >-
+        The mirrored volume of {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} would not survive the loss
+        of its node.
+      description: "`orchestra volume ls -A` says why."
+
   - alert: OrchestraBackupIncomplete
     expr: max(orchestra_backup_missing_items{job="masters"}) > 0
     for: 15m

@@ -217,7 +217,7 @@ class _NamespaceRestore:
         assert isinstance(planned.obj, storage.PersistentVolumeClaim)
         is_new = False
         if planned.old_uid not in self._live:
-            is_new = await restored_claims.create_claim(session, planned.obj)
+            is_new = await restored_claims.create_claim(session, self._stored, planned.obj)
         # Read the claim again: the claims before this one may have taken hours.
         live = await self._get(planned)
         is_unfinished = live.metadata.annotations.get(RESTORING) == AWAITS_DATA

@@ -78,25 +78,37 @@ async def nodes_for(
     return {each: session.options.to or new_by_old[volumes.node_of(volume)] for each, volume in old.items()}
 
 
-async def create_claim(session: Session, claim: storage.PersistentVolumeClaim) -> bool:
+async def create_claim(session: Session, stored: StoredObjects, claim: storage.PersistentVolumeClaim) -> bool:
     """Creates a claim that is to receive data. `claim` is the result of `without_assigned_fields`.
 
     No pod starts with the claim until `restore_data` has filled it. Returns False if it exists already.
     """
     claim.metadata.annotations[volumes.RESTORING] = volumes.AWAITS_DATA
+    old_volume = stored.get(PERSISTENT_VOLUME, "", claim.spec.volumeName) if claim.spec.volumeName else None
     namespace_plan.unbind(claim, session.options.storage_class)
     name = volumes.storage_class_name_of(claim)
     try:
-        provisioner = (await session.client.get(STORAGE_CLASS, "", name)).provisioner if name else ""
+        storage_class = await session.client.get(STORAGE_CLASS, "", name) if name else storage.StorageClass()
     except NotFound:
         raise OrchestraError(f'this cluster has no storageclass "{name}": set --storage-class') from None
-    if provisioner != volumes.PROVISIONER:
+    if storage_class.provisioner != volumes.PROVISIONER:
         raise OrchestraError(f"set --storage-class to a class with the provisioner {volumes.PROVISIONER}")
     try:
         await session.client.create(claim)
     except AlreadyExists:
         # A StatefulSet or a user has created the claim since the command looked for it. It may have data.
         return False
+    # A converted claim has kept the class with which it was created.
+    if (
+        old_volume is not None
+        and volumes.is_mirrored(old_volume)
+        and not volumes.is_mirrored_class(storage_class)
+    ):
+        metadata = claim.metadata
+        session.warn(
+            f"Warning: claim {metadata.namespace}/{metadata.name} was mirrored, but its class is not. "
+            f"After the restore, run: orchestra volume convert -n {metadata.namespace} {metadata.name}"
+        )
     return True
 
 

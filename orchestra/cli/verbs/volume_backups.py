@@ -146,7 +146,7 @@ async def _volume_for(
         await restored_claims.create_namespace(session, stored, saved.namespace, claim.namespace)
         new = without_assigned_fields(old, claim.namespace)
         assert isinstance(new, storage.PersistentVolumeClaim)
-        is_new = await restored_claims.create_claim(session, new)
+        is_new = await restored_claims.create_claim(session, stored, new)
     nodes = await restored_claims.nodes_for(session, stored, [saved])
     return await restored_claims.provision(claim, nodes[saved]), is_new
 

@@ -25,6 +25,7 @@ HOOK = f'{M1},configuration="checks",name="check.example.com"'
 NODE = 'kube_node_status_condition{%s,node="n1",condition="%s",status="%s"}'
 WEB = 'namespace="shop",deployment="web"'
 POD = 'namespace="shop",pod="web-1"'
+CLAIM = f'{M1},namespace="shop",persistentvolumeclaim="data"'
 DISK = 'job="cadvisor",instance="n1",id="/"'
 # The values of this series count from the start of their case.
 LAST_BACKUP = "orchestra_backup_last_success_timestamp_seconds"
@@ -52,6 +53,7 @@ HEALTHY = {
     f"orchestra_webhook_failing{{{HOOK}}}": "0x30 1 1 0",
     f"orchestra_webhook_seconds_total{{{HOOK}}}": "0+1x120",
     f"{LAST_BACKUP}{{{M1}}}": "-82800x60 3600",
+    f"orchestra_volume_redundant{{{CLAIM}}}": "1x30 0x5 1",
     f"orchestra_backup_missing_items{{{M1}}}": "0",
     f'orchestra_backups_total{{{M1},result="failure"}}': "0x58 1",
     f'orchestra_backups_total{{{M1},result="success"}}': "3x60 4",

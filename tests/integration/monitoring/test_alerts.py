@@ -1,7 +1,7 @@
 """Each alert of examples/alert-rules.yaml fires on its fault and on nothing else, in a real Prometheus.
 
-conda-forge's Prometheus comes without promtool. So the tests write each case's series into a server, at a time
-of its own, and ask for each rule's results over that time.
+conda-forge's Prometheus comes without promtool. So the tests write each case's series into a server, at a
+time of its own, and ask for each rule's results over that time.
 """
 
 import itertools
@@ -20,6 +20,7 @@ from orchestra.cli.flags import GLOBAL_FLAGS, parse
 from orchestra.cli.main import find_command
 from orchestra.hosts.local.cluster import free_port
 from tests.integration.monitoring.shipped import (
+    CLAIM,
     DISK,
     GRPC,
     HEALTHY,
@@ -71,6 +72,7 @@ FAULTS = {
     "REST errors": ("RestErrors", {REST % 500: "0+20x120"}),
     "gRPC errors": ("GrpcErrors", {GRPC % "UNAVAILABLE": "0+20x120"}),
     "a dead webhook": ("WebhookFailing", {f"orchestra_webhook_failing{{{HOOK}}}": "0x100 1"}),
+    "one copy": ("VolumeNotRedundant", {f"orchestra_volume_redundant{{{CLAIM}}}": "1x90 0"}),
     "no schedule": ("BackupsOff", {f"{LAST_BACKUP}{{{M1}}}": "_"}),
     "an old backup": ("BackupOld", {f"{LAST_BACKUP}{{{M1}}}": "-93600"}),
     "failing backups": (

@@ -4,10 +4,11 @@ It is separate from the controller of volume copies, whose workers may all be bu
 primary that has lost its peer blocks its pods' writes until this controller has answered.
 """
 
+from dataclasses import replace
 from typing import Final
 
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.base.errors import Conflict
+from orchestra.base.errors import BadRequest, Conflict
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
@@ -124,7 +125,7 @@ class MirrorsReconciler:
             for name, default in mirrors.DEFAULT_SECONDS.items()
         }
         is_overdue = abs(observed.wall_seconds - mirror.verified_at) >= seconds[mirrors.VERIFY_SECONDS]
-        return Situation(
+        situation = Situation(
             mirror=mirror,
             primary=observed.node,
             reports={name: report for name, report in reports.items() if report is not None},
@@ -141,14 +142,21 @@ class MirrorsReconciler:
             },
             unchanged_for_ns=observed.now_ns - seen_ns,
             candidates=() if mirror.is_in_sync else placement.candidates(observed, mirror),
-            wanted_peer=placement.wanted_peer(observed, mirror),
-            wants_handover=placement.wants_handover(observed, mirror),
-            why_no_failover=placement.why_no_failover(observed, mirror),
             replace_after_ns=seconds[mirrors.REPLACE_SECONDS] * NS_PER_SECOND,
             is_verification_due=is_overdue and not self._is_verifying(observed.node, mirror.peer),
             restored_ns=self._context.liveness.restored_ns or 0,
             wall_seconds=observed.wall_seconds,
         )
+        try:
+            return replace(
+                situation,
+                wanted_peer=placement.wanted_peer(observed, mirror),
+                wants_handover=placement.wants_handover(observed, mirror),
+                why_no_failover=placement.why_no_failover(observed, mirror),
+            )
+        except BadRequest as error:
+            # The record of the volume's tasks is damaged. A blocked primary must still get its new link.
+            return replace(situation, why_no_failover=error.message)
 
     def _is_verifying(self, *nodes: str) -> bool:
         return any(

@@ -18,6 +18,7 @@ from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
 from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.objects.pods.fencing import AT_MOST_ONE, PINNED
+from orchestra.objects.volumes.copies import COPIES
 from orchestra.objects.volumes.mirrors import IN_SYNC, Mirror, read_mirror, why_not_redundant, write_mirror
 from orchestra.pb import core, storage
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport, MirrorReports
@@ -211,3 +212,12 @@ async def test_the_peer_is_in_the_allowed_topologies_of_the_class(cluster, allow
     await cluster.add_volume("a", Mirror())
     await cluster.report("n1", "a")
     assert await cluster.nodes_of("a") == ("n1", allowed)
+
+
+async def test_a_blocked_primary_gets_a_new_link_although_the_record_of_its_tasks_is_damaged(cluster):
+    await cluster.add_volume("a", REDUNDANT)
+    await cluster.objects.mutate(
+        PERSISTENT_VOLUME, "", "a", lambda volume: volume.metadata.annotations.update({COPIES: "{"})
+    )
+    await cluster.report("n1", "a", MirrorReport.BROKEN)
+    assert read_mirror(await cluster.volume("a")).link == REDUNDANT.link + 1
