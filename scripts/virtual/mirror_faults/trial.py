@@ -18,8 +18,11 @@ from scripts.virtual.mirror_faults.observations import (
     running_apps,
 )
 
-# A primary that loses its power may have written this much that never reached the other node.
+# A node that loses its power may lack this much of what was written before the counters were read.
 _IN_FLIGHT_KIB = 2048
+# A former primary compares the areas that it was writing to in pieces of up to 1 MiB, and receives each piece
+# that differs as a whole. This allows for 12 such pieces, which is a fifth of the smaller volume.
+_PIECES_KIB = 12 * 1024
 
 
 class Failover(NamedTuple):
@@ -155,7 +158,8 @@ class Trial:
             changed = self._counters[name, survivor].written - counters_before[name, survivor].written
             counters = self._counters[name, returned]
             amount = f"{name} {counters.received} KiB of {changed} written"
-            expect(counters.received <= changed + _IN_FLIGHT_KIB, f"node {returned} has received {amount}")
+            margin = _PIECES_KIB if volume.primary == returned else _IN_FLIGHT_KIB
+            expect(counters.received <= changed + margin, f"node {returned} has received {amount}")
             # Equal blocks are compared but not sent. Only a former primary has to compare unchanged ones.
             is_frugal = volume.primary == returned or counters.read <= changed + _IN_FLIGHT_KIB
             expect(is_frugal, f"node {returned} has compared {counters.read} KiB for {amount}")
