@@ -249,6 +249,7 @@ def test_nothing_fails_while_the_authority_a_masters_address_and_a_nodes_clock_c
     until(lambda: laptop("cluster status"), lambda found: found.count("<none>") == 2)
 
 
+@pytest.mark.exhaustive
 def test_masters_that_begin_together_share_a_token_and_one_may_come_late(hosts):
     listed = ",".join(f"{name}={hosts.network.address(name)}:7071" for name in ("m1", "m2", "m3"))
 

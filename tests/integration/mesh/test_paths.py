@@ -63,6 +63,7 @@ def test_each_pair_takes_the_best_path_and_keeps_its_connections_when_an_address
         until(lambda: paths(cluster)["pc", "pi"]["endpoint"], lambda found: found.startswith(address + ":"))
 
 
+@pytest.mark.exhaustive
 def test_two_sites_may_have_the_same_addresses(tmp_path: Path):
     sites = [PublicMachine("vm"), Lan("home", ["pi"]), Lan("office", ["pc"])]
     with SitesCluster(tmp_path, sites) as cluster:
@@ -95,6 +96,7 @@ def test_two_sites_may_have_the_same_addresses(tmp_path: Path):
         wait_for_pods_to_connect(cluster, pods)
 
 
+@pytest.mark.exhaustive
 def test_blocked_udp_is_diagnosed_and_the_path_appears_once_it_is_open(tmp_path: Path):
     with SitesCluster(tmp_path, [CloudVm("vm"), Lan("home", ["pi"])]) as cluster:
         cluster.network.block_udp("vm")
