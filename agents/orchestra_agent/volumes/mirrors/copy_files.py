@@ -37,8 +37,12 @@ _METADATA_BYTES: Final = 128 * _MIB
 _IMAGE_BYTES_PER_METADATA_BYTE: Final = 8 * 4096
 # The label has a fixed size within one sector, so that overwriting it is atomic and needs no new space.
 _LABEL: Final = struct.Struct("<QQ")
-# The ioctl FS_IOC_SETFLAGS, whose number contains the size of a long, and its flag FS_NOCOW_FL.
+# The ioctls FS_IOC_GETFLAGS and FS_IOC_SETFLAGS, whose numbers contain the size of a long, their argument,
+# and the flags FS_SYNC_FL and FS_NOCOW_FL.
+_GET_FLAGS: Final = 0x80006601 | struct.calcsize("l") << 16
 _SET_FLAGS: Final = 0x40006602 | struct.calcsize("l") << 16
+_FLAGS: Final = struct.Struct("I4x")
+_SYNCHRONOUS: Final = 0x00000008
 _NO_COPY_ON_WRITE: Final = 0x00800000
 
 
@@ -86,11 +90,25 @@ class CopyFiles:
         try:
             for path in (self.image, self.metadata):
                 _create_file(path)
+            self.make_writes_durable()
             os.truncate(self.metadata, _METADATA_BYTES)
             self.grow(size)
         except (OSError, VolumeFailure):
             self.discard()
             raise
+
+    def make_writes_durable(self) -> None:
+        """Makes each write to the image wait until it has left the disk's volatile cache.
+
+        DRBD 8.4 does not wait for the peer's flush, and the peer confirms a flush before it has carried it
+        out. A peer that loses its power could thus lose writes that the primary has acknowledged, and that no
+        resynchronization would send again. Source: receive_Barrier in drivers/block/drbd/drbd_receiver.c.
+        """
+        if not _add_flag(self.image, _SYNCHRONOUS):
+            raise VolumeFailure(
+                f"the file system of {self.home.parent} cannot make a file synchronous (chattr +S): "
+                "use ext4, XFS or Btrfs"
+            )
 
     def grow(self, size: int) -> None:
         """Enlarges the image to `size` bytes, unless that would bring the disk close to evicting pods."""
@@ -153,13 +171,25 @@ class CopyFiles:
 
 def _create_file(path: Path) -> None:
     path.touch(0o600)
+    # Without this flag, Btrfs needs new space for each write, even in an allocated file.
+    _add_flag(path, _NO_COPY_ON_WRITE)
+
+
+def _add_flag(path: Path, flag: int) -> bool:
+    """Sets an attribute of a file as chattr does. Returns False if the file system does not support it."""
     with path.open("r+b") as file:
+
+        def read_flags() -> int:
+            return int(_FLAGS.unpack(fcntl.ioctl(file, _GET_FLAGS, bytes(_FLAGS.size)))[0])
+
         try:
-            # Without this flag, Btrfs needs new space for each write, even in an allocated file.
-            fcntl.ioctl(file, _SET_FLAGS, struct.pack("i4x", _NO_COPY_ON_WRITE))
+            if not read_flags() & flag:
+                fcntl.ioctl(file, _SET_FLAGS, _FLAGS.pack(read_flags() | flag))
+            return bool(read_flags() & flag)
         except OSError as error:
             if error.errno not in (errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL):
                 raise
+            return False
 
 
 def _allocate(path: Path, start: int, end: int) -> None:

@@ -85,9 +85,12 @@ async def _loop_devices(file: Path) -> list[str]:
 
 async def _attach_loop_device(file: Path) -> str:
     device = (await run("losetup", "--find", "--show", str(file))).strip()
-    # Direct I/O keeps the data out of a second page cache. Some file systems do not support it.
-    with contextlib.suppress(VolumeFailure):
-        await run("losetup", "--direct-io=on", device)
+    # Direct I/O keeps the data out of a second page cache, and lets writes overlap. Before Linux 6.0, it
+    # ignores the attribute that `CopyFiles.make_writes_durable` sets.
+    if int(os.uname().release.partition(".")[0]) >= 6:
+        # Some file systems do not support it.
+        with contextlib.suppress(VolumeFailure):
+            await run("losetup", "--direct-io=on", device)
     # Otherwise fstrim would punch holes into the file, and a full disk could then fail a write.
     Path("/sys/block", Path(device).name, "queue/discard_max_bytes").write_text("0")
     return device
@@ -148,6 +151,8 @@ class Resource:
         """Creates the resource, as a secondary without a connection."""
         await load_driver()
         await self._release_loop_devices()
+        # The attribute is lost if a user copies the file.
+        await asyncio.to_thread(self._files.make_writes_durable)
         async with _ALLOCATING:
             used = read_devices()
             minor = next((each for each in PORTS if each not in used), None)
