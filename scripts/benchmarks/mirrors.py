@@ -36,14 +36,16 @@ _FIO = (
 )
 _BLOCK_SIZES = ("4k", "1M")
 # As in DRBD's user guide. Each node's disk is a file beside the agent's, on a loop device with direct I/O.
-_RESOURCE_BY_HAND = """resource hand {{
+_RESOURCE_BY_HAND = """resource {name} {{
     net {{ protocol C; }}
-    device /dev/drbd0; disk /dev/loop100; meta-disk internal;
-    on a {{ address {a}:7789; }}
-    on b {{ address {b}:7789; }}
+    device /dev/drbd{number}; disk /dev/loop10{number}; meta-disk internal;
+    on a {{ address {a}:778{number}; }}
+    on b {{ address {b}:778{number}; }}
 }}
 """
-_DRBDADM = "drbdadm --config-file=/root/hand.conf"
+# The baselines, each with the command that prepares its file. Like a mirrored volume, the second loses no
+# acknowledged write when its peer loses power: see `CopyFiles.make_writes_durable`.
+_BY_HAND = {"by_hand": "true", "by_hand_durable": "chattr +S"}
 _VOLUMES = 10
 _SETTLE_SECONDS = 20
 # Prints the resident memory in KiB of the agent's main process.
@@ -112,42 +114,47 @@ def _run_pods(cluster: MirrorCluster, names: list[str], storage_class: str) -> N
     )
 
 
-def _configure_by_hand(cluster: MirrorCluster) -> None:
-    """Mounts a DRBD device with default settings at /mnt of _PRIMARY."""
-    resource = _RESOURCE_BY_HAND.format(a=cluster.address(_PRIMARY), b=cluster.address(_PEER))
+def _configure_by_hand(cluster: MirrorCluster, name: str, number: int) -> None:
+    """Mounts a DRBD device with default settings at /mnt/NAME of _PRIMARY."""
+    addresses = {"a": cluster.address(_PRIMARY), "b": cluster.address(_PEER)}
+    resource = _RESOURCE_BY_HAND.format(name=name, number=number, **addresses)
+    drbdadm = f"drbdadm --config-file=/root/{name}.conf"
+    file = f"{DATA_DIR}/{name}"
     for machine in cluster.machines.values():
         machine.run(
-            f"cat >/root/hand.conf && fallocate -l {_VOLUME_MIB}M {DATA_DIR}/hand && "
-            f"losetup --direct-io=on /dev/loop100 {DATA_DIR}/hand && "
-            f"{_DRBDADM} create-md --force hand && {_DRBDADM} up hand",
+            f"cat >/root/{name}.conf && fallocate -l {_VOLUME_MIB}M {file} && {_BY_HAND[name]} {file} && "
+            f"losetup --direct-io=on /dev/loop10{number} {file} && "
+            f"{drbdadm} create-md --force {name} && {drbdadm} up {name}",
             f"global {{ usage-count no; }}\n{resource}",
         )
+    device = f"/dev/drbd{number}"
     cluster.machines[_PRIMARY].run(
-        f"{_DRBDADM} wait-connect hand && {_DRBDADM} new-current-uuid --clear-bitmap hand/0 && "
-        f"{_DRBDADM} primary hand && mkfs.ext4 -q -b 4096 -E nodiscard,lazy_itable_init=0 /dev/drbd0 && "
-        "mount /dev/drbd0 /mnt"
+        f"{drbdadm} wait-connect {name} && {drbdadm} new-current-uuid --clear-bitmap {name}/0 && "
+        f"{drbdadm} primary {name} && mkfs.ext4 -q -b 4096 -E nodiscard,lazy_itable_init=0 {device} && "
+        f"mkdir /mnt/{name} && mount {device} /mnt/{name}"
     )
 
 
 def _measure_writes(cluster: MirrorCluster) -> list[Figure]:
     _run_pods(cluster, ["mirrored"], "mirrored")
     _run_pods(cluster, ["local"], "local")
-    _configure_by_hand(cluster)
+    for number, name in enumerate(_BY_HAND):
+        _configure_by_hand(cluster, name, number)
     machine = cluster.machines[_PRIMARY]
     link = read_volumes(cluster)["mirrored"].mirror.link
 
     def writes_per_second(block_size: str, target: str) -> float:
         command = [*_FIO.split(), f"--bs={block_size}"]
-        if target == "by_hand":
-            report = machine.run(shlex.join([*command, "--directory=/mnt"]))
+        if target in _BY_HAND:
+            report = machine.run(shlex.join([*command, f"--directory=/mnt/{target}"]))
         else:
             report = cluster.control.exec(target, *command, "--directory=/data")
         return float(json.loads(report[report.index("{") :])["jobs"][0]["write"]["iops"])
 
     figures = []
     for block_size in _BLOCK_SIZES:
-        rates = _alternate(partial(writes_per_second, block_size), ["mirrored", "by_hand", "local"])
-        for baseline in ("by_hand", "local"):
+        rates = _alternate(partial(writes_per_second, block_size), ["mirrored", *_BY_HAND, "local"])
+        for baseline in (*_BY_HAND, "local"):
             ratios = [ours / theirs for ours, theirs in zip(rates["mirrored"], rates[baseline], strict=True)]
             figure = Figure(
                 "mirror_write_ratio",
@@ -164,7 +171,7 @@ def _measure_writes(cluster: MirrorCluster) -> list[Figure]:
             figures.append(figure)
     # A device without its peer would have been faster.
     expect(read_volumes(cluster)["mirrored"].mirror.link == link, "the mirrored volume has lost its peer")
-    expect(machine.run("grep -c 'cs:Connected.*UpToDate/UpToDate' /proc/drbd") == "2", "DRBD is disconnected")
+    expect(machine.run("grep -c 'cs:Connected.*UpToDate/UpToDate' /proc/drbd") == "3", "DRBD is disconnected")
     return figures
 
 

@@ -16,6 +16,7 @@ from tests.integration.clusters import PATIENT, cluster_of
 from tests.integration.examples import EXAMPLES
 from tests.integration.kubernetes.kubectl import Kubectl
 from tests.integration.monitoring.shipped import DASHBOARD, HEALTHY, RULES, RULES_FILE, labels_of
+from tests.mirrored_volumes import mirrored_volume
 from tests.needs import needs, needs_pod_network
 from tests.waiting import until
 
@@ -92,7 +93,7 @@ def prometheus_pod(jobs: str) -> dict:
     ids="processes={}".format,
 )
 async def scraped(request, tmp_path_factory):
-    """The cluster takes backups, and has a pod that crashes, one that gets no node, and a dead webhook."""
+    """The cluster takes backups, and has a crashing pod, an unschedulable one, a dead webhook and a mirrored volume."""
     folder = tmp_path_factory.mktemp("scraped")
     flags = [PATIENT, f"--processes={request.param}", f"--backup-to={folder / 'backups'}"]
     manual = (EXAMPLES.parent / "docs/how-to/monitoring.md").read_text()
@@ -114,6 +115,7 @@ async def scraped(request, tmp_path_factory):
         ):
             manifest["metadata"]["namespace"] = "monitoring"
             await client.create(message(manifest))
+        await client.create(mirrored_volume())
         # The log says why, if Prometheus refuses the rules.
         await until(
             lambda: admin.run("-n monitoring logs prometheus"), lambda said: "Server is ready" in said.out

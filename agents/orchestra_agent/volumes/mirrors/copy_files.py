@@ -90,7 +90,6 @@ class CopyFiles:
         try:
             for path in (self.image, self.metadata):
                 _create_file(path)
-            self.make_writes_durable()
             os.truncate(self.metadata, _METADATA_BYTES)
             self.grow(size)
         except (OSError, VolumeFailure):

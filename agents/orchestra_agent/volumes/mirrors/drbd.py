@@ -151,7 +151,7 @@ class Resource:
         """Creates the resource, as a secondary without a connection."""
         await load_driver()
         await self._release_loop_devices()
-        # The attribute is lost if a user copies the file.
+        # This is repeated at each attach, because the attribute is lost if a user copies the file.
         await asyncio.to_thread(self._files.make_writes_durable)
         async with _ALLOCATING:
             used = read_devices()

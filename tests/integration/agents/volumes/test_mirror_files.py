@@ -21,6 +21,7 @@ from orchestra_agent.volumes.mirrors.copy_files import CopyFiles, image_bytes
 from orchestra_agent.volumes.mirrors.drbd import Resource
 from orchestra_agent.volumes.mirrors.drbd_status import Device
 from orchestra_agent.volumes.mirrors.mounter import Mounter
+from orchestra_agent.volumes.mirrors.programs import run
 from orchestra_agent.volumes.mirrors.steps import CopyLabel
 from orchestra_agent.volumes.mirrors.worker import MirrorWorker, WorkerServices
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
@@ -188,3 +189,15 @@ async def test_only_the_processes_that_could_write_to_the_volume_are_killed(file
     # Leaving the block has closed their input, which ends the survivors.
     codes = {name: process.returncode for name, process in processes.items()}
     assert codes == {"open": -signal.SIGKILL, "mapped": -signal.SIGKILL, "path only": 0, "unrelated": 0}
+
+
+@needs_root
+async def test_an_image_is_made_synchronous(files, device):
+    # The test's own folder may be on a tmpfs, which has no such attribute.
+    await file_system.mount(device, files.mount_point, may_format=True)
+    inner = CopyFiles(files.mount_point, NO_EVICTION)
+    inner.image.parent.mkdir()
+    inner.image.touch()
+    inner.make_writes_durable()
+    attributes = await run("lsattr", str(inner.image))
+    assert "S" in attributes.split()[0]
