@@ -148,16 +148,27 @@ class BackupsService:
             await asyncio.sleep(_RETRY_SECONDS)
 
     async def HasVolume(self, request: pb.HasVolumeRequest, context: Context) -> pb.HasVolumeResponse | bytes:
-        """Asks the volume's node whether it still has the volume's data. A deleted node has none."""
+        """Asks the volume's nodes whether they still have its data. A deleted node has none."""
         if (hub := self._agents.hub) is None:
             path = f"/{BACKUPS.full_name}/HasVolume"
             return await self._forwarding.unary(path, request.SerializeToString(), context)
         volume = await self._objects.get(PERSISTENT_VOLUME, "", request.volume)
         node = volumes.node_of(volume)
+        has_data = False
+        if await self._can_ask(hub, node):
+            # LOOK changes nothing. The `kept` of its result is True if the volume's DATA_FOLDER exists.
+            result = await run_commands(hub, [(node, _copy_command(volume, CopyCommand.LOOK))])
+            has_data = result.kept
+        if not has_data and volumes.is_mirrored(volume):
+            has_data = await self._peer_has_data(hub, volume)
+        return pb.HasVolumeResponse(has_data=has_data)
+
+    async def _can_ask(self, hub: "AgentHub", node: str) -> bool:
+        """Returns True for a connected node, and False for a deleted one. Raises: Unavailable otherwise."""
         try:
             await self._objects.get(NODE, "", node)
         except NotFound:
-            return pb.HasVolumeResponse()
+            return False
         if hub.session(node) is None:
             raise Unavailable(
                 f'its node "{node}" is not connected: if the node is permanently gone, '
@@ -165,9 +176,24 @@ class BackupsService:
                 # `not_done` marks the request as having had no effect, so that the client may retry it.
                 not_done=hub.is_awaiting_new_leader(node),
             )
-        result = await run_commands(hub, [(node, _copy_command(volume, CopyCommand.LOOK))])
-        # LOOK changes nothing. The `kept` of its result is True if the volume's DATA_FOLDER exists.
-        return pb.HasVolumeResponse(has_data=result.kept)
+        return True
+
+    async def _peer_has_data(self, hub: "AgentHub", volume: storage.PersistentVolume) -> bool:
+        """Whether the second copy of a mirrored volume has all acknowledged writes. Raises: Unavailable."""
+        from orchestra.objects.volumes.mirror_reports import decode_reports, is_copy_intact
+        from orchestra.objects.volumes.mirrors import read_mirror
+
+        mirror = read_mirror(volume)
+        if not mirror.peer or mirror.is_converting or not await self._can_ask(hub, mirror.peer):
+            return False
+        received = hub.liveness.mirror_reports.get(mirror.peer)
+        report = decode_reports(received.encoded if received else b"").volumes.get(volume.metadata.uid)
+        # A peer that a restored store calls out of date may know a newer record, so it must report too.
+        if report is None or report.serial != mirror.serial:
+            raise Unavailable(
+                f'node "{mirror.peer}" has not reported on its copy yet: try again', not_done=True
+            )
+        return mirror.is_in_sync and is_copy_intact(mirror, report)
 
     # The decorator delivers the requests as bytes, so that they can be forwarded without decoding.
     @with_encoded_requests

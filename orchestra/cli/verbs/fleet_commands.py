@@ -116,7 +116,7 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
             RollingChanges(fleet, options.settle),
             restore,
             hosts_in_file,
-            wants_mirrors=options.mirrored,
+            wants_mirrors=options.mirrored or (restore is not None and restore.has_mirrored_volumes),
         )
         # Check that the hosts are suitable. --fix also corrects the problems that can be corrected.
         await launch.check(masters, fix=options.fix and not options.dry_run)

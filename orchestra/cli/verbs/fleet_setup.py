@@ -144,7 +144,9 @@ async def backup_to_restore(session: Session, saved: SavedFleet) -> AsyncIterato
             if contents.has_restic_volumes:
                 check_restic(session)
                 restore_from_here = partial(_restore_volumes_from_here, session, saved, backup.address)
-            yield FleetRestore(file, key_file, contents.volumes.held > 0, restore_from_here)
+            yield FleetRestore(
+                file, key_file, contents.volumes.held > 0, restore_from_here, contents.has_mirrored_volumes
+            )
 
 
 async def _restore_volumes_from_here(

@@ -168,5 +168,6 @@ async def _lost_volume(session: Session, saved: SavedVolume) -> storage.Persiste
     # `has_volume` returns whether the volume's data still exists on its node.
     if not await session.client.has_volume(volume.metadata.name):
         return volume
-    session.print_line(f"{title} keeps the data that it has on node {volumes.node_of(volume)}")
+    place = "in its mirror" if volumes.is_mirrored(volume) else f"on node {volumes.node_of(volume)}"
+    session.print_line(f"{title} keeps the data that it has {place}")
     return None

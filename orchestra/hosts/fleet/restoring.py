@@ -54,6 +54,8 @@ class FleetRestore:
     # Restores the volumes from this computer, and returns the exit code and the output. It is set if their
     # data is not in `file` but in restic repositories, which only this computer can reach and open.
     restore_from_here: Callable[[FleetOperation], Awaitable[tuple[int, str]]] | None = None
+    # Whether the backup has mirrored volumes, so that the hosts are checked for what those need.
+    has_mirrored_volumes: bool = False
 
     @property
     def needs_restic(self) -> bool:

@@ -20,6 +20,7 @@ from orchestra.images.registry.backups import image_records_in
 from orchestra.master.backups.restic.layout import KEYS_ITEM, volumes_in
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, NODE, PERSISTENT_VOLUME, REGISTRY
 from orchestra.objects.network.sites import SITE_LABEL
+from orchestra.objects.volumes import is_mirrored
 from orchestra.objects.volumes.backups import backup_entry_for
 from orchestra.pb import core, storage
 from orchestra.store.image_records import BACKUP_ITEM_PREFIX, TAGS
@@ -58,6 +59,8 @@ class Contents(NamedTuple):
     # Whether the cluster's keys were saved in a restic repository, and whether any volume was.
     has_keys: bool = False
     has_restic_volumes: bool = False
+    # Whether any PersistentVolume is mirrored, so that the nodes of a restored cluster need DRBD.
+    has_mirrored_volumes: bool = False
 
 
 def contents_of(file: Path) -> Contents:
@@ -87,7 +90,10 @@ def contents_of(file: Path) -> Contents:
     for saved, data in saved_volumes.items():
         if data.problem:
             problems.append(f"the volume of claim {saved.namespace}/{saved.claim}: {data.problem}")
-    volume_names = _volume_item_names(store) | {saved.item for saved in saved_volumes}
+    stored_volumes = _stored_volumes(store)
+    # `backup_entry_for` returns None for a volume that backups leave out, such as one that the built-in
+    # provisioner did not create. Otherwise the result's `item` is the volume's name in the annex.
+    volume_names = {saved.item for saved in (*map(backup_entry_for, stored_volumes), *saved_volumes) if saved}
     volume_bytes = sum(each.size for each in saved_volumes.values())
     held_tags = sum(each.repository not in incomplete for each in tags)
     held_volumes = sum(not each.problem for each in saved_volumes.values())
@@ -99,6 +105,7 @@ def contents_of(file: Path) -> Contents:
         has_several_sites=len(_site_names(store)) > 1,
         has_keys=any(not each.problem for each in key_items),
         has_restic_volumes=any(each.reference for each in saved_volumes.values()),
+        has_mirrored_volumes=any(map(is_mirrored, stored_volumes)),
     )
 
 
@@ -128,15 +135,11 @@ def _custom_objects(store: KvStateMachine) -> dict[str, int]:
     return counts
 
 
-def _volume_item_names(store: KvStateMachine) -> set[str]:
-    """Returns the names that the store's PersistentVolumes would have in the annex."""
+def _stored_volumes(store: KvStateMachine) -> list[storage.PersistentVolume]:
     prefix = PERSISTENT_VOLUME.prefix.encode()
     stored = store.range(Range(prefix, prefix_end(prefix))).kvs
     # `encode_for_client` returns a stored object as protobuf bytes.
-    volumes = (storage.PersistentVolume.FromString(encode_for_client(PERSISTENT_VOLUME, kv)) for kv in stored)
-    # `backup_entry_for` returns None for a volume that backups leave out, such as one that the built-in
-    # provisioner did not create. Otherwise the result's `item` is the volume's name in the annex.
-    return {saved.item for saved in map(backup_entry_for, volumes) if saved}
+    return [storage.PersistentVolume.FromString(encode_for_client(PERSISTENT_VOLUME, kv)) for kv in stored]
 
 
 def _bytes(items: list[AnnexItem]) -> int:

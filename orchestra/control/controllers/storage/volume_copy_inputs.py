@@ -14,13 +14,10 @@ example, a pod that mounts two volumes ties both to one node, together with all 
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import field
-from functools import cache, lru_cache, partial
+from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
-from google.protobuf.message import DecodeError
-
 from orchestra.base.errors import BadRequest
-from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import ControllerContext
@@ -40,9 +37,7 @@ from orchestra.store.informer import BY_NODE
 from orchestra.store.volume_caches import VolumeCaches
 
 if TYPE_CHECKING:
-    from orchestra.pb.mirrors_v1_pb2 import MirrorReport, MirrorReports
-
-log = get_logger("controllers.copies")
+    from orchestra.pb.mirrors_v1_pb2 import MirrorReport
 
 # The most volumes that are copied to their replicas at the same time.
 CONCURRENT_REPLICATIONS_MAX: Final = 4
@@ -81,17 +76,6 @@ def _task_ids(volume: storage.PersistentVolume) -> list[str]:
     except BadRequest:
         return []
     return sorted({each.id for each in (copies.task, copies.ended) if each})
-
-
-@lru_cache(maxsize=64)
-def _decode_mirror_reports(encoded: bytes) -> "MirrorReports":
-    from orchestra.pb.mirrors_v1_pb2 import MirrorReports
-
-    try:
-        return MirrorReports.FromString(encoded)
-    except DecodeError as error:
-        log.warning("a node's report about its mirrored volumes is damaged", why=error)
-        return MirrorReports()
 
 
 class VolumeObserver:
@@ -146,7 +130,11 @@ class VolumeObserver:
 
     def _mirror_report(self, uid: str, node: str) -> "MirrorReport | None":
         received = self._context.liveness.mirror_reports.get(node)
-        return None if received is None else _decode_mirror_reports(received.encoded).volumes.get(uid)
+        if received is None:
+            return None
+        from orchestra.objects.volumes.mirror_reports import decode_reports
+
+        return decode_reports(received.encoded).volumes.get(uid)
 
     def observe(self, volume: storage.PersistentVolume | None) -> VolumeObserved | None:
         """Returns the input for a volume, or None if the controller has nothing to do with it.

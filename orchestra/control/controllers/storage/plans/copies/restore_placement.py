@@ -12,6 +12,7 @@ from orchestra.control.controllers.node.plans.lifecycle import tolerates
 from orchestra.objects import volumes
 from orchestra.objects.pods.placement import selects_node
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.volumes.mirror_support import why_unsupported
 from orchestra.pb import core, storage
 
 
@@ -29,6 +30,8 @@ def new_nodes(
     claims = defaultdict(set)
     for volume in lost:
         claims[volumes.node_of(volume)].add((volume.spec.claimRef.namespace, volume.spec.claimRef.name))
+    with_mirrors = {volumes.node_of(volume) for volume in lost if volumes.is_mirrored(volume)}
+    supporting = {node.metadata.name for node in nodes if not why_unsupported(node)}
     new_node_by_old = {name: name for name in claims if name in existing}
     for old in sorted(claims.keys() - existing):
         consumers = [
@@ -37,6 +40,9 @@ def new_nodes(
             if any((pod.metadata.namespace, name) in claims[old] for name in volumes.claim_names(pod))
         ]
         fitting = [node.metadata.name for node in nodes if _can_run(node, consumers)]
+        if old in with_mirrors:
+            # If no node supports mirrored volumes, the restore says what the chosen one lacks.
+            fitting = [name for name in fitting if name in supporting] or fitting
         times_chosen = Counter(new_node_by_old.values())
         new_node_by_old[old] = min(fitting, key=lambda name: (times_chosen[name], name), default="")
     return new_node_by_old

@@ -3,6 +3,7 @@
 from orchestra.control.controllers.storage.plans.copies.restore_placement import new_nodes
 from orchestra.objects import volumes
 from orchestra.pb import core, storage
+from tests.mirrored_volumes import mirrored_volume, supporting_node
 
 
 def volume(claim, node):
@@ -41,3 +42,8 @@ def test_volumes_go_only_where_their_pods_can_run():
     assert new_nodes(lost, nodes, [pod("a")]) == {"old": "n4"}
     assert new_nodes(lost, nodes, [pod("a", nodeSelector={"name": "n3"})]) == {"old": ""}
     assert new_nodes(lost, nodes, [pod("a", tolerations=[{"operator": "Exists"}])]) == {"old": "n3"}
+
+
+def test_a_mirrored_volume_goes_to_a_node_that_supports_it():
+    assert new_nodes([mirrored_volume()], [node("n1"), supporting_node("n2")], []) == {"a": "n2"}
+    assert new_nodes([mirrored_volume()], [node("n1")], []) == {"a": "n1"}
