@@ -168,6 +168,7 @@ def isolate_peer(trial: Trial) -> str:
 def cut_off_masters(trial: Trial) -> str:
     """Both nodes cut off from the masters"""
     began = time.monotonic()
+    links = {name: volume.mirror.link for name, volume in trial.volumes.items()}
     trial.cluster.partition(trial.roles(), trial.cluster.masters)
     time.sleep(_PARTITION_SECONDS)
     for client in trial.clients:
@@ -176,7 +177,9 @@ def cut_off_masters(trial: Trial) -> str:
     trial.cluster.heal()
     trial.cluster.wait_until_ready(*trial.roles())
     trial.settle()
-    return "the pair kept committing"
+    for name, volume in trial.volumes.items():
+        expect(volume.mirror.link == links[name], f"the return of the masters has interrupted {name}")
+    return "the pair kept committing, and did not fail over"
 
 
 def _fill_command(folder: str) -> str:

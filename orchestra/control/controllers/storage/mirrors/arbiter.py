@@ -23,6 +23,9 @@ from orchestra.pb.mirrors_v1_pb2 import MirrorReport
 
 # How long the primary's node must be lost before a failover. This outlasts a reconnection of its agent.
 FAILOVER_AFTER_NS: Final = 3 * NS_PER_SECOND
+# After an outage of the masters, agents reconnect at different times. A primary that is still linked to its
+# peer may take this much longer than the peer.
+RECONNECT_PATIENCE_NS: Final = 20 * NS_PER_SECOND
 # A peer is replaced after this many links in a row that did not bring its copy up to date.
 ATTEMPTS_MAX: Final = 8
 _BACKOFF_SECONDS_MAX: Final = 60
@@ -41,6 +44,8 @@ class Situation:
     reports: Mapping[str, MirrorReport]
     # For each of the record's nodes whose agent is not connected to this master: for how long.
     lost_for_ns: Mapping[str, int] = field(default_factory=dict)
+    # How long the peer's agent has been connected to this master. It means nothing while the peer is lost.
+    peer_connected_for_ns: int = RECONNECT_PATIENCE_NS
     # The record's nodes whose Node objects have been deleted.
     deleted_nodes: frozenset[str] = frozenset()
     # The IP addresses of the primary and the peer, by the node's name.
@@ -141,7 +146,16 @@ def needs_failover(situation: Situation) -> bool:
     """Whether the primary's node is lost, or its copy is unusable."""
     primary = situation.primary
     is_lost = situation.lost_for_ns.get(primary, -1) >= FAILOVER_AFTER_NS
-    return is_lost or situation.report(primary).condition == MirrorReport.FAILED
+    if is_lost and not _is_primary_expected(situation):
+        return True
+    return situation.report(primary).condition == MirrorReport.FAILED
+
+
+def _is_primary_expected(situation: Situation) -> bool:
+    """Whether the primary is still linked to its peer, and its agent may only be slower to reconnect."""
+    peer = situation.report(situation.mirror.peer)
+    is_linked = bool(peer.serial) and not peer.HasField("disconnected_ms")
+    return is_linked and situation.peer_connected_for_ns < RECONNECT_PATIENCE_NS
 
 
 def why_peer_cannot_take_over(situation: Situation) -> str:

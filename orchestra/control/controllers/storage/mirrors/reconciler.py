@@ -125,12 +125,14 @@ class MirrorsReconciler:
             for name, default in mirrors.DEFAULT_SECONDS.items()
         }
         is_overdue = abs(observed.wall_seconds - mirror.verified_at) >= seconds[mirrors.VERIFY_SECONDS]
+        peer_state = self._context.liveness.state(mirror.peer)
         situation = Situation(
             mirror=mirror,
             primary=observed.node,
             reports={name: report for name, report in reports.items() if report is not None},
             # The duration is negative while the master still waits for an agent that is restarting.
             lost_for_ns={name: observed.now_ns - ns for name, ns in lost_since_ns.items() if ns is not None},
+            peer_connected_for_ns=observed.now_ns - peer_state.since_ns if peer_state else 0,
             deleted_nodes=frozenset(name for name, node in nodes.items() if node is None),
             addresses={
                 name: each.address

@@ -117,6 +117,8 @@ async def cluster():
     leader = Supervisor("leader")
     leader.start("informers", informers.run)
     leader.start("mirrors", controller.run)
+    # By now, the agents no longer count as having just reconnected.
+    await asyncio.sleep(30)
     yield made
     await leader.stop()
 
@@ -221,3 +223,21 @@ async def test_a_blocked_primary_gets_a_new_link_although_the_record_of_its_task
     )
     await cluster.report("n1", "a", MirrorReport.BROKEN)
     assert read_mirror(await cluster.volume("a")).link == REDUNDANT.link + 1
+
+
+@pytest.mark.parametrize(("fields", "seconds"), [({}, 20), ({"disconnected_ms": 5000}, 0)])
+async def test_after_an_outage_of_the_masters_only_a_linked_primary_gets_time_to_reconnect(
+    cluster, fields, seconds
+):
+    await cluster.add_volume("a", REDUNDANT)
+    await cluster.add_pod("a", annotations={AT_MOST_ONE: PINNED})
+    cluster.lose("n1")
+    cluster.lose("n2")
+    await asyncio.sleep(600)
+    cluster.liveness.connected("n2", "", cluster.clock.monotonic_ns())
+    await cluster.report("n2", "a", **fields)
+    if seconds:
+        await asyncio.sleep(seconds - 1)
+        assert await cluster.nodes_of("a") == ("n1", "n2")
+        await asyncio.sleep(2)
+    assert await cluster.nodes_of("a") == ("n2", "n1")
