@@ -43,9 +43,10 @@ _RESOURCE_BY_HAND = """resource {name} {{
     on b {{ address {b}:778{number}; }}
 }}
 """
-# The baselines, each with the command that prepares its file. Like a mirrored volume, the second loses no
-# acknowledged write when its peer loses power: see `CopyFiles.make_writes_durable`.
-_BY_HAND = {"by_hand": "true", "by_hand_durable": "chattr +S"}
+# The baselines. The first has DRBD's defaults. The second has the settings with which a mirrored volume loses
+# no acknowledged write when its peer loses power: a synchronous file, and then no further flushes.
+_DURABLE = "by_hand_durable"
+_BY_HAND = ("by_hand", _DURABLE)
 _VOLUMES = 10
 _SETTLE_SECONDS = 20
 # Prints the resident memory in KiB of the agent's main process.
@@ -115,18 +116,23 @@ def _run_pods(cluster: MirrorCluster, names: list[str], storage_class: str) -> N
 
 
 def _configure_by_hand(cluster: MirrorCluster, name: str, number: int) -> None:
-    """Mounts a DRBD device with default settings at /mnt/NAME of _PRIMARY."""
+    """Mounts a baseline's DRBD device at /mnt/NAME of _PRIMARY."""
     addresses = {"a": cluster.address(_PRIMARY), "b": cluster.address(_PEER)}
     resource = _RESOURCE_BY_HAND.format(name=name, number=number, **addresses)
     drbdadm = f"drbdadm --config-file=/root/{name}.conf"
     file = f"{DATA_DIR}/{name}"
     for machine in cluster.machines.values():
         machine.run(
-            f"cat >/root/{name}.conf && fallocate -l {_VOLUME_MIB}M {file} && {_BY_HAND[name]} {file} && "
+            f"cat >/root/{name}.conf && fallocate -l {_VOLUME_MIB}M {file} && "
             f"losetup --direct-io=on /dev/loop10{number} {file} && "
             f"{drbdadm} create-md --force {name} && {drbdadm} up {name}",
             f"global {{ usage-count no; }}\n{resource}",
         )
+        if name == _DURABLE:
+            machine.run(
+                f"chattr +S {file} && drbdsetup disk-options {number} --disk-flushes=no && "
+                f"echo write through >/sys/block/drbd{number}/queue/write_cache"
+            )
     device = f"/dev/drbd{number}"
     cluster.machines[_PRIMARY].run(
         f"{drbdadm} wait-connect {name} && {drbdadm} new-current-uuid --clear-bitmap {name}/0 && "

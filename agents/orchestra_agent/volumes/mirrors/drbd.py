@@ -16,6 +16,7 @@ from typing import Final
 
 from orchestra.base.addresses import MIRROR_PORTS
 from orchestra.objects.volumes import mirrors
+from orchestra_agent.runtime.spawner.linux import mountinfo
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.mirrors.copy_files import CopyFiles
 from orchestra_agent.volumes.mirrors.drbd_status import STAND_ALONE, STATUS_FILE, Device, parse_devices
@@ -79,6 +80,22 @@ def read_devices() -> dict[int, Device]:
         return {}
 
 
+def _is_linux_6_or_newer() -> bool:
+    return int(os.uname().release.partition(".")[0]) >= 6
+
+
+def are_flushes_redundant(image: Path) -> bool:
+    """Whether everything that a loop device writes to a synchronous image is known to be durable at once.
+
+    Older kernels zero blocks with fallocate, which ignores the image's attribute. Another file system, such
+    as one in FUSE, may accept the attribute without honoring it.
+    """
+    number = image.stat().st_dev
+    device = f"{os.major(number)}:{os.minor(number)}"
+    types = {each.type for each in mountinfo.read(mountinfo.SELF_MOUNTINFO) if each.device == device}
+    return _is_linux_6_or_newer() and bool(types & {"ext4", "xfs"})
+
+
 async def _loop_devices(file: Path) -> list[str]:
     return (await run("losetup", "--noheadings", "--output=NAME", "--associated", str(file))).split()
 
@@ -87,7 +104,7 @@ async def _attach_loop_device(file: Path) -> str:
     device = (await run("losetup", "--find", "--show", str(file))).strip()
     # Direct I/O keeps the data out of a second page cache, and lets writes overlap. Before Linux 6.0, it
     # ignores the attribute that `CopyFiles.make_writes_durable` sets.
-    if int(os.uname().release.partition(".")[0]) >= 6:
+    if _is_linux_6_or_newer():
         # Some file systems do not support it.
         with contextlib.suppress(VolumeFailure):
             await run("losetup", "--direct-io=on", device)
@@ -166,7 +183,13 @@ class Resource:
             metadata = await _attach_loop_device(self._files.metadata)
             # After a crash of a primary, this marks the areas that it was writing to as out of sync.
             await self._edit_metadata(minor, metadata, "apply-al")
-            await self._setup("attach", image, metadata, "flexible", *DISK_OPTIONS)
+            options = list(DISK_OPTIONS)
+            if await asyncio.to_thread(are_flushes_redundant, self._files.image):
+                # Each fsync would flush both disks a second time. The first setting stops that on the
+                # primary, and the second on the peer. DRBD still flushes its metadata.
+                Path(f"/sys/block/drbd{minor}/queue/write_cache").write_text("write through")
+                options.append("--disk-flushes=no")
+            await self._setup("attach", image, metadata, "flexible", *options)
             self.detaches_on_error = False
         except (VolumeFailure, OSError):
             await self.remove()

@@ -8,6 +8,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from pathlib import Path
 
 import pytest
 
@@ -18,7 +19,7 @@ from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.mirrors import file_system
 from orchestra_agent.volumes.mirrors.copy_files import CopyFiles, image_bytes
-from orchestra_agent.volumes.mirrors.drbd import Resource
+from orchestra_agent.volumes.mirrors.drbd import Resource, are_flushes_redundant
 from orchestra_agent.volumes.mirrors.drbd_status import Device
 from orchestra_agent.volumes.mirrors.mounter import Mounter
 from orchestra_agent.volumes.mirrors.programs import run
@@ -201,3 +202,6 @@ async def test_an_image_is_made_synchronous(files, device):
     inner.make_writes_durable()
     attributes = await run("lsattr", str(inner.image))
     assert "S" in attributes.split()[0]
+    # The volume's file system is ext4, and /dev is a tmpfs or a devtmpfs.
+    assert are_flushes_redundant(inner.image) == (int(os.uname().release.split(".")[0]) >= 6)
+    assert not are_flushes_redundant(Path("/dev/null"))
