@@ -93,6 +93,7 @@ DEBIAN = {
         "nft": "nftables",
         "nbdkit": "nbdkit",
         "psql": "postgresql-client",
+        "/usr/bin/restic": "restic",
     },
     "vm-arm64": {
         "qemu-system-aarch64": "qemu-system-arm",

@@ -22,6 +22,8 @@ _FUZZ_SECONDS = 60
 _COST_FUZZ_SECONDS = 600
 # The areas of the conformance suite that get a step of their own. One more step has all other specs.
 _CONFORMANCE_AREAS = ("sig-api-machinery", "sig-apps", "sig-node", "sig-storage")
+# An emulated node that copies data answers pings late, and must not count as lost for that.
+_PATIENT_MASTERS = "--node-ping-timeout 15s"
 # pytest's last line, such as "3 passed, 1 skipped in 2.50s".
 _PYTEST_TOTALS = re.compile(r"^(?:=+ )?(\d+ \w+(?:, \d+ \w+)*) in [\d.]+s", re.MULTILINE)
 
@@ -67,8 +69,9 @@ def all_stages() -> list[Stage]:
         groups = ("network", "images", "edge", "mesh", "conformance-images")
         return Stage(name, steps, summarize_specs, needs_root=True, debian_groups=groups)
 
-    def vm_stage(name: str, command: str) -> Stage:
-        return Stage(name, [Step("all", command)], summarize_vm, needs_root=True, debian_groups=[name])
+    def vm_stage(name: str, command: str, debian_group: str = "") -> Stage:
+        groups = [debian_group or name]
+        return Stage(name, [Step("all", command)], summarize_vm, needs_root=True, debian_groups=groups)
 
     return [
         pytest_stage("tests", "./scripts/test"),
@@ -101,19 +104,14 @@ def all_stages() -> list[Stage]:
         vm_stage("vm-install", "./scripts/vm install"),
         vm_stage("vm-mesh", "./scripts/vm mesh"),
         vm_stage("vm-mirror", "./scripts/vm mirror-faults"),
+        vm_stage("vm-mirror-model", "./scripts/vm mirror-model", "vm"),
+        vm_stage("vm-mirror-operations", f"./scripts/vm mirror-operations {_PATIENT_MASTERS}", "vm-mirror"),
+        vm_stage("vm-mirror-recovery", f"./scripts/vm mirror-recovery {_PATIENT_MASTERS}", "vm-mirror"),
         Stage(
-            "vm-mirror-model",
-            [Step("all", "./scripts/vm mirror-model")],
-            summarize_vm,
+            "conformance-mirrored",
+            [Step("all", "./scripts/conformance --mirrored")],
             needs_root=True,
-            debian_groups=["vm"],
-        ),
-        Stage(
-            "vm-mirror-operations",
-            [Step("all", "./scripts/vm mirror-operations --node-ping-timeout 15s")],
-            summarize_vm,
-            needs_root=True,
-            debian_groups=["vm-mirror"],
+            debian_groups=("network", "images", "conformance-images", "vm"),
         ),
         vm_stage("vm-arm64", "./scripts/vm --arch arm64"),
     ]

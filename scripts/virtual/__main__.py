@@ -6,6 +6,7 @@ The scenario `mesh-throughput` runs the benchmark `mesh_throughput_ratio` inside
 The scenario `mirror-faults` kills machines while PostgreSQL and SQLite commit rows on mirrored volumes.
 The scenario `mirror-model` compares the simulation's model of DRBD with the kernel's driver.
 The scenario `mirror-operations` converts, moves, restores, clones and expands a mirrored volume.
+The scenario `mirror-recovery` takes one through reboots, a damaged copy, a restored store and a lost cluster.
 With --arch arm64 it runs an agent on Debian's kernel with 16K pages instead, against a master on this machine.
 """
 
@@ -19,6 +20,7 @@ import tempfile
 import time
 from collections.abc import Callable, Sequence
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -32,15 +34,15 @@ from scripts.virtual import (
     install_steps,
     mesh_steps,
     mirror_model,
-    mirror_operations,
     node_image,
     supplies,
 )
 from scripts.virtual.arm_node import ArmNode
 from scripts.virtual.image import image
 from scripts.virtual.machine import HOST, Machine, has_kvm
-from scripts.virtual.mirror_cluster import keep_logs, mirror_cluster
+from scripts.virtual.mirror_cluster import MirrorCluster, keep_logs, mirror_cluster
 from scripts.virtual.mirror_faults import scenario as mirror_faults
+from scripts.virtual.mirror_steps import operations, recovery
 from scripts.virtual.steps import STEPS
 
 T = TypeVar("T")
@@ -118,9 +120,15 @@ def _mirror_faults(folder: Path, options: argparse.Namespace) -> bool:
     return True
 
 
-def _mirror_operations(folder: Path, options: argparse.Namespace) -> bool:
+def _mirror_model(folder: Path, options: argparse.Namespace) -> bool:
+    return mirror_model.compare_with_drbd(folder, options.hold)
+
+
+def _mirror_steps(
+    steps: Sequence[Callable[[MirrorCluster], str]], folder: Path, options: argparse.Namespace
+) -> bool:
     with mirror_cluster(folder, spare_nodes=("c",), master_flags=_master_flags(options)) as cluster:
-        is_right = walk(cluster, mirror_operations.STEPS, "KVM" if has_kvm() else "emulated")
+        is_right = walk(cluster, steps, "KVM" if has_kvm() else "emulated")
         if not is_right:
             keep_logs(cluster)
     return is_right
@@ -148,8 +156,9 @@ _SCENARIOS = {
     ("mesh", "amd64"): (_mesh, "vm-mesh"),
     ("mesh-throughput", "amd64"): (_mesh_throughput, "vm"),
     ("mirror-faults", "amd64"): (_mirror_faults, "vm-mirror"),
-    ("mirror-operations", "amd64"): (_mirror_operations, "vm-mirror"),
-    ("mirror-model", "amd64"): (mirror_model.compare_with_drbd, "vm"),
+    ("mirror-operations", "amd64"): (partial(_mirror_steps, operations.STEPS), "vm-mirror"),
+    ("mirror-recovery", "amd64"): (partial(_mirror_steps, recovery.STEPS), "vm-mirror"),
+    ("mirror-model", "amd64"): (_mirror_model, "vm"),
 }
 
 
@@ -177,7 +186,12 @@ def main() -> int:
     options = parser.parse_args()
     if (options.scenario, options.arch) not in _SCENARIOS:
         parser.error(f"the scenario {options.scenario} does not run on {options.arch}")
-    if options.hold and options.scenario in ("mesh-throughput", "mirror-faults", "mirror-operations"):
+    if options.hold and options.scenario in (
+        "mesh-throughput",
+        "mirror-faults",
+        "mirror-operations",
+        "mirror-recovery",
+    ):
         parser.error(f"the scenario {options.scenario} does not support --hold")
     scenario, programs = _SCENARIOS[options.scenario, options.arch]
     if code := subprocess.call([ROOT / "scripts/install", programs]):

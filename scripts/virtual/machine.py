@@ -47,8 +47,12 @@ class Machine:
 
     def _make_files(self) -> None:
         """Creates the machine's disk and root's SSH key in its folder."""
-        subprocess.run(["cp", "--sparse=always", self._image / "disk", self.folder], check=True)
+        self.reinstall()
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.folder / "key"], check=True)
+
+    def reinstall(self) -> None:
+        """Gives a machine that is switched off a fresh copy of the image's disk."""
+        subprocess.run(["cp", "--sparse=always", self._image / "disk", self.folder], check=True)
 
     def _system_disk(self) -> str:
         """Returns qemu's options for the disk. It keeps each write that the guest has sent, flushed or not."""

@@ -58,7 +58,8 @@ class MirrorCluster:
         self.masters = tuple(masters)
         # The virtual machines, by the names of their nodes. `Machine.run` runs a script in one.
         self.machines: dict[str, Machine] = {}
-        self._master_flags = master_flags
+        # The flags with which a master starts from now on.
+        self.master_flags = list(master_flags)
 
     def address(self, node: str) -> str:
         """Returns a node's IP address."""
@@ -108,7 +109,7 @@ class MirrorCluster:
             if name in self.machines:
                 self.machines[name].start()
             else:
-                self.control.start_master(name, *self._master_flags, patient=False)
+                self.control.start_master(name, *self.master_flags, patient=False)
 
     def partition(self, one: Iterable[str], other: Iterable[str]) -> None:
         """Drops all packets between two groups of nodes and masters, until `heal`."""
