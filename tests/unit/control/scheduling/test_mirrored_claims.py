@@ -8,7 +8,7 @@ from orchestra.base.errors import Invalid
 from orchestra.control.agents.nodes.registration import update_conditions, update_node_status
 from orchestra.control.scheduling.volume_constraints import NO_SECOND_NODE, NO_SPACE
 from orchestra.objects import volumes
-from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, STORAGE_CLASS
+from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STORAGE_CLASS
 from orchestra.objects.strategies.storage_class import STRATEGY
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.volumes.mirror_support import why_unsupported
@@ -24,7 +24,9 @@ NO_UTILS = "drbd-utils is not installed"
 @pytest.fixture
 async def world():
     async with scheduled_world() as made:
-        await made.create(storage_class("mirrored", parameters={"replication": "synchronous"}))
+        await made.create(
+            storage_class("mirrored", parameters={"replication": "synchronous"}, allowVolumeExpansion=True)
+        )
         yield made
 
 
@@ -70,6 +72,8 @@ async def test_a_claim_waits_for_two_supporting_nodes_and_says_what_each_lacks(w
     await report(world, "n2")
     await asyncio.sleep(15)
     assert primaries(world) in (["n1"], ["n2"])
+    (volume,) = world.informers.of(PERSISTENT_VOLUME).list()
+    assert volume.spec.persistentVolumeSource.csi.volumeHandle == volume.metadata.name
 
 
 async def test_both_copies_need_their_full_size_and_the_nodes_reserve(world):
@@ -110,6 +114,26 @@ async def test_a_claim_above_the_limit_is_refused(world):
     await ask(world, "4Ti")
     for reason in ("FailedScheduling", "ProvisioningFailed"):
         assert world.said(reason)[-1].endswith("a mirrored volume can have at most 3900Gi")
+
+
+async def test_an_expansion_beyond_the_disk_is_refused_and_a_smaller_one_is_recorded(world):
+    async def request(size: str):
+        def change(live):
+            live.spec.resources.requests["storage"].string = size
+
+        await world.objects.mutate(PERSISTENT_VOLUME_CLAIM, "default", "a", change)
+        await asyncio.sleep(15)
+        return (await world.objects.get(PERSISTENT_VOLUME_CLAIM, "default", "a")).status
+
+    await join(world, "n1")
+    await join(world, "n2")
+    await ask(world)
+    status = await request("200Gi")
+    assert world.said("VolumeResizeFailed")[-1].endswith("holds only 102400Mi: request less")
+    assert (status.capacity["storage"].string, dict(status.allocatedResources)) == ("10Gi", {})
+    status = await request("20Gi")
+    assert status.capacity["storage"].string == status.allocatedResources["storage"].string == "20Gi"
+    assert not status.conditions
 
 
 def test_a_node_loses_its_support_when_an_older_agent_registers():

@@ -73,7 +73,7 @@ def plan_claim(claim: Claim, observed: ClaimObserved) -> BinderStep:
         return _plan_binding(claim, observed)
     volume = observed.named_volume
     if volume is not None and volumes.are_bound(claim, volume):
-        return _plan_bound(claim, volume, observed.storage_class)
+        return _plan_bound(claim, volume, observed)
     # Why the claim cannot be bound to this volume, or "" if it can.
     why = "does not exist" if volume is None else matching.mismatch(claim, volume)
     if volume is not None and not why:
@@ -236,7 +236,9 @@ def new_volume(claim: Claim, storage_class: storage.StorageClass, node: str) -> 
     if volumes.has_unlimited_size(claim):
         volume.metadata.annotations[volumes.UNLIMITED_SIZE] = "true"
     volume.metadata.finalizers.append(volumes.VOLUME_PROTECTION)
-    as_csi = storage_class.parameters.get(volumes.SOURCE_PARAMETER) == "csi"
+    # A mirrored volume changes its node, which tools do not expect of a `local` one.
+    default_source = "csi" if volumes.is_mirrored_class(storage_class) else "local"
+    as_csi = storage_class.parameters.get(volumes.SOURCE_PARAMETER, default_source) == "csi"
     volumes.set_home(volume, volumes.folder_of(storage_class), as_csi=as_csi)
     spec = volume.spec
     spec.capacity["storage"].CopyFrom(claim.spec.resources.requests["storage"])
@@ -272,19 +274,38 @@ def _reserve(claim: Claim, volume: Volume) -> BinderStep:
     return BinderStep("update", changed)
 
 
-def _plan_bound(claim: Claim, volume: Volume, storage_class: storage.StorageClass | None) -> BinderStep:
+def _why_mirror_cannot_grow(claim: Claim, volume: Volume, nodes: Sequence[core.Node]) -> str:
+    """Returns why a mirrored volume could never have the size that its claim requests, or "".
+
+    A volume's size is never lowered again, but a request that was refused here can be.
+    """
+    # A Node has the size only of the disk with the default folder.
+    if volumes.home_of(volume).rpartition("/")[0] == volumes.VOLUMES_FOLDER:
+        names = {volumes.node_of(volume), *volumes.listed_nodes(volume, volumes.MIRROR_NODES)}
+        for node in nodes:
+            allocatable = node.status.allocatable.get("ephemeral-storage")
+            if node.metadata.name not in names or allocatable is None:
+                continue
+            disk_bytes = volumes.storage_bytes({"storage": allocatable})
+            if disk_bytes < volumes.storage_bytes(claim.spec.resources.requests):
+                return f"the disk of node {node.metadata.name} holds only {disk_bytes >> 20}Mi: request less"
+    return matching.why_too_large_to_mirror(claim)
+
+
+def _plan_bound(claim: Claim, volume: Volume, observed: ClaimObserved) -> BinderStep:
     """Returns the step for a bound claim: grow its volume if requested, and keep its status current."""
     if volumes.CLAIM_PROTECTION not in claim.metadata.finalizers:
         return BinderStep("update", with_finalizer(claim, volumes.CLAIM_PROTECTION))
     if csi.is_csi(volume):
         return _plan_bound_to_csi(claim, volume)
     requests = claim.spec.resources.requests
+    storage_class = observed.storage_class
     # Only the volumes that the built-in provisioner has created are resized here.
     may_grow = (
         volumes.is_provisioned(volume) and storage_class is not None and storage_class.allowVolumeExpansion
     )
     if may_grow and volumes.storage_bytes(requests) > volumes.storage_bytes(volume.spec.capacity):
-        why = matching.why_too_large_to_mirror(claim) if volumes.is_mirrored(volume) else ""
+        why = _why_mirror_cannot_grow(claim, volume, observed.nodes()) if volumes.is_mirrored(volume) else ""
         if why:
             return BinderStep(event=("Warning", "VolumeResizeFailed", why))
         grown = copy_of(volume)
@@ -332,6 +353,9 @@ def _set_bound(claim: Claim, volume: Volume) -> None:
     size = volume.spec.capacity["storage"]
     status.phase = "Bound"
     status.accessModes[:] = volume.spec.accessModes
+    if 0 < volumes.storage_bytes(status.capacity) < volumes.storage_bytes(volume.spec.capacity):
+        # Like Kubernetes' external-resizer, record the size of the latest expansion, and keep it afterwards.
+        status.allocatedResources["storage"].CopyFrom(size)
     # The annotation PROVIDED has the size that the node last reported for a volume of the built-in
     # provisioner. A volume without it counts as having the size in its spec.
     applied_size = volume.metadata.annotations.get(volumes.PROVIDED, size.string)
