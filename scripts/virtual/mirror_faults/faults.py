@@ -11,14 +11,12 @@ from scripts.tour import expect
 from scripts.virtual.mirror_cluster import until
 from scripts.virtual.mirror_faults.client import PAYLOAD_BYTES
 from scripts.virtual.mirror_faults.observations import Console, read_volumes
-from scripts.virtual.mirror_faults.trial import Trial
+from scripts.virtual.mirror_faults.trial import STALL_SECONDS_MAX, Trial
 from scripts.virtual.node_machine import DATA_DIR
 
 SPARE_NODE = "c"
 # A partition outlasts all timeouts of a failover, and the lease of a pod.
 _PARTITION_SECONDS = 30
-# With healthy nodes, no commit may take this long, however slow the emulation is.
-_STALL_SECONDS_MAX = 10
 # So much data makes a resynchronization last for several seconds.
 _BALLAST_MIB = 24
 
@@ -173,7 +171,7 @@ def cut_off_masters(trial: Trial) -> str:
     time.sleep(_PARTITION_SECONDS)
     for client in trial.clients:
         pause = client.longest_pause_since(began)
-        expect(pause < _STALL_SECONDS_MAX, f"{client.database.name} has not committed for {pause:.0f} s")
+        expect(pause < STALL_SECONDS_MAX, f"{client.database.name} has not committed for {pause:.0f} s")
     trial.cluster.heal()
     trial.cluster.wait_until_ready(*trial.roles())
     trial.settle()

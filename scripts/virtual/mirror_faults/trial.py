@@ -18,6 +18,8 @@ from scripts.virtual.mirror_faults.observations import (
     running_apps,
 )
 
+# With healthy nodes, no commit may take this long, however slow the emulation is.
+STALL_SECONDS_MAX = 10
 # A node that loses its power may lack this much of what was written before the counters were read.
 _IN_FLIGHT_KIB = 2048
 # A former primary compares the areas that it was writing to in pieces of up to 1 MiB, and receives each piece
@@ -152,7 +154,10 @@ class Trial:
         """Like `settle`, and checks that a rebooted node has received no more than the other one has written."""
         counters_before = self._counters
         volumes_before = self.volumes
+        began = time.monotonic()
         self.settle()
+        pause = max(client.longest_pause_since(began) for client in self.clients)
+        expect(pause < STALL_SECONDS_MAX, f"the resynchronization has delayed a commit for {pause:.0f} s")
         amounts = []
         for name, volume in volumes_before.items():
             changed = self._counters[name, survivor].written - counters_before[name, survivor].written
@@ -164,7 +169,7 @@ class Trial:
             is_frugal = volume.primary == returned or counters.read <= changed + _IN_FLIGHT_KIB
             expect(is_frugal, f"node {returned} has compared {counters.read} KiB for {amount}")
             amounts.append(amount)
-        return f"{returned} received {', '.join(amounts)}"
+        return f"{returned} received {', '.join(amounts)}; commits paused for at most {pause:.1f} s"
 
     def check_integrity(self) -> None:
         """Has each database check itself."""
