@@ -180,14 +180,12 @@ class BackupsService:
 
     async def _peer_has_data(self, hub: "AgentHub", volume: storage.PersistentVolume) -> bool:
         """Whether the second copy of a mirrored volume has all acknowledged writes. Raises: Unavailable."""
-        from orchestra.objects.volumes.mirror_reports import decode_reports, is_copy_intact
-        from orchestra.objects.volumes.mirrors import read_mirror
+        from orchestra.objects.volumes.mirrors import is_copy_intact, read_mirror
 
         mirror = read_mirror(volume)
         if not mirror.peer or mirror.is_converting or not await self._can_ask(hub, mirror.peer):
             return False
-        received = hub.liveness.mirror_reports.get(mirror.peer)
-        report = decode_reports(received.encoded if received else b"").volumes.get(volume.metadata.uid)
+        report = hub.liveness.mirror_report(volume.metadata.uid, mirror.peer)
         # A peer that a restored store calls out of date may know a newer record, so it must report too.
         if report is None or report.serial != mirror.serial:
             raise Unavailable(

@@ -24,12 +24,15 @@ failure.
 import json
 from collections.abc import Mapping
 from dataclasses import asdict, field, fields
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.base.errors import BadRequest
 from orchestra.base.records import dataclass
 from orchestra.objects import volumes
 from orchestra.pb import storage
+
+if TYPE_CHECKING:
+    from orchestra.pb.mirrors_v1_pb2 import MirrorReport
 
 # This annotation of a volume says why it is not redundant right now. A redundant volume does not have it.
 DEGRADED: Final = "orchestra.dev/degraded"
@@ -158,6 +161,11 @@ def write_mirror(volume: storage.PersistentVolume, mirror: Mirror) -> None:
     annotations.pop(volumes.MIRROR_NODES, None)
     if mirror.other_nodes():
         annotations[volumes.MIRROR_NODES] = ",".join(mirror.other_nodes())
+
+
+def is_copy_intact(mirror: Mirror, report: "MirrorReport") -> bool:
+    """Whether the peer's report shows a readable copy that was connected in the record's current link."""
+    return report.is_consistent and report.used_link == mirror.link
 
 
 def uses_mirror(volume: storage.PersistentVolume) -> bool:

@@ -10,11 +10,18 @@ An *instance* is the id of one agent process; a restarted agent has a new one. A
 
 from collections.abc import Callable
 from dataclasses import replace
+from functools import lru_cache
+from typing import TYPE_CHECKING
+
+from google.protobuf.message import DecodeError
 
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
+
+if TYPE_CHECKING:
+    from orchestra.pb.mirrors_v1_pb2 import MirrorReport, MirrorReports
 
 _log = get_logger("liveness")
 
@@ -54,6 +61,17 @@ class ReceivedReports:
 
     encoded: bytes
     received_ns: int
+
+
+@lru_cache(maxsize=64)
+def _decode_mirror_reports(encoded: bytes) -> "MirrorReports":
+    from orchestra.pb.mirrors_v1_pb2 import MirrorReports
+
+    try:
+        return MirrorReports.FromString(encoded)
+    except DecodeError as error:
+        _log.warning("a node's report about its mirrored volumes is damaged", why=error)
+        return MirrorReports()
 
 
 class Liveness:
@@ -120,6 +138,11 @@ class Liveness:
         if state is not None and state.connected and state.instance == instance:
             self.mirror_reports[node] = ReceivedReports(encoded, now_ns)
             self.on_mirror_reports(node)
+
+    def mirror_report(self, uid: str, node: str) -> "MirrorReport | None":
+        """Returns a connected node's latest report on the mirrored volume with this uid, or None."""
+        received = self.mirror_reports.get(node)
+        return None if received is None else _decode_mirror_reports(received.encoded).volumes.get(uid)
 
     def disconnected(
         self, node: str, restarting_seconds: int | None, now_ns: int, instance: str | None = None

@@ -15,7 +15,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import field
 from functools import cache, partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from orchestra.base.errors import BadRequest
 from orchestra.base.records import dataclass
@@ -35,9 +35,6 @@ from orchestra.objects.volumes.matching import is_in_topology
 from orchestra.pb import core, storage
 from orchestra.store.informer import BY_NODE
 from orchestra.store.volume_caches import VolumeCaches
-
-if TYPE_CHECKING:
-    from orchestra.pb.mirrors_v1_pb2 import MirrorReport
 
 # The most volumes that are copied to their replicas at the same time.
 CONCURRENT_REPLICATIONS_MAX: Final = 4
@@ -128,14 +125,6 @@ class VolumeObserver:
         state = self._context.liveness.state(node)
         return state is not None and state.is_leaving
 
-    def _mirror_report(self, uid: str, node: str) -> "MirrorReport | None":
-        received = self._context.liveness.mirror_reports.get(node)
-        if received is None:
-            return None
-        from orchestra.objects.volumes.mirror_reports import decode_reports
-
-        return decode_reports(received.encoded).volumes.get(uid)
-
     def observe(self, volume: storage.PersistentVolume | None) -> VolumeObserved | None:
         """Returns the input for a volume, or None if the controller has nothing to do with it.
 
@@ -181,7 +170,7 @@ class VolumeObserver:
             is_in_topology=lambda node: (
                 storage_class is None or is_in_topology(storage_class, node.metadata.labels)
             ),
-            mirror_report=partial(self._mirror_report, volume.metadata.uid),
+            mirror_report=partial(self._context.liveness.mirror_report, volume.metadata.uid),
             find_group=cache(partial(self._group, volume)),
             why_unplaced=lambda pods, node: self._why_unplaced(
                 pods, node, self.caches.pods.by_index(BY_NODE, node.metadata.name)

@@ -15,7 +15,6 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.storage.plans.copies.model import VolumeEvent
 from orchestra.objects import volumes
 from orchestra.objects.volumes import mirrors
-from orchestra.objects.volumes.mirror_reports import is_copy_intact
 from orchestra.objects.volumes.mirrors import ALONE, HANDOVER, IN_SYNC, LINKING, Mirror
 from orchestra.objects.volumes.versions import advance, version_of
 from orchestra.pb import storage
@@ -168,7 +167,7 @@ def why_peer_cannot_take_over(situation: Situation) -> str:
         return f"the copy on node {mirror.peer} is out of date"
     if not report.serial:
         return f"node {mirror.peer}, which has the other copy, is not connected"
-    if not is_copy_intact(mirror, report):
+    if not mirrors.is_copy_intact(mirror, report):
         return f"the copy on node {mirror.peer} is unusable"
     return ""
 
