@@ -234,6 +234,8 @@ class Agent:
             is_mounted=view.is_mounted,
             port=7100,
         )
+        if not device.is_connected:
+            report.disconnected_ms = 0
         if device.is_resyncing:
             report.synced_percent = 0
         if view.has_begun_verification and device.connection == CONNECTED:

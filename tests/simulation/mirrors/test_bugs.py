@@ -7,13 +7,13 @@ from tests.simulation.mirrors.bugs import BUGS, first_seed_that_finds
 SEEDS_MAX = 400
 # Where the search begins, to save time. If that seed does not show the bug, the others follow.
 LIKELY_SEEDS = {
-    "resumes_in_a_used_link": 36,
-    "fails_over_to_an_outdated_peer": 5,
-    "connects_again_after_a_reboot": 7,
+    "resumes_in_a_used_link": 5,
+    "records_sync_on_the_peers_word": 4,
+    "connects_again_after_a_reboot": 2,
     "keeps_writing_after_a_disk_error": 3,
     "marks_errors_during_a_comparison": 10,
-    "lets_an_inconsistent_primary_thaw": 34,
-    "keeps_the_state_for_a_new_peer": 18,
+    "lets_an_inconsistent_primary_thaw": 35,
+    "keeps_the_state_for_a_new_peer": 5,
 }
 
 

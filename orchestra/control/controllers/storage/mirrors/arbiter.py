@@ -22,6 +22,9 @@ from orchestra.pb.mirrors_v1_pb2 import MirrorReport
 
 # How long the primary's node must be lost before a failover. This outlasts a reconnection of its agent.
 FAILOVER_AFTER_NS: Final = 3 * NS_PER_SECOND
+# The same for a primary that is still linked to its peer. Its machine runs, and may only be too busy to
+# answer the master's pings, for example during a resynchronization of another volume.
+LINKED_FAILOVER_AFTER_NS: Final = 10 * NS_PER_SECOND
 # After an outage of the masters, agents reconnect at different times. A primary that is still linked to its
 # peer may take this much longer than the peer.
 RECONNECT_PATIENCE_NS: Final = 20 * NS_PER_SECOND
@@ -151,10 +154,13 @@ def needs_failover(situation: Situation) -> bool:
 
 
 def _is_primary_expected(situation: Situation) -> bool:
-    """Whether the primary is still linked to its peer, and its agent may only be slower to reconnect."""
+    """Whether a lost primary is still linked to its peer, and its agent still has time to reconnect."""
     peer = situation.report(situation.mirror.peer)
     is_linked = bool(peer.serial) and not peer.HasField("disconnected_ms")
-    return is_linked and situation.peer_connected_for_ns < RECONNECT_PATIENCE_NS
+    return is_linked and (
+        situation.lost_for_ns[situation.primary] < LINKED_FAILOVER_AFTER_NS
+        or situation.peer_connected_for_ns < RECONNECT_PATIENCE_NS
+    )
 
 
 def why_peer_cannot_take_over(situation: Situation) -> str:

@@ -15,7 +15,7 @@ from orchestra.pb.mirrors_v1_pb2 import MirrorReport as Report
 
 MIRROR = Mirror(serial=7, state=IN_SYNC, link=3, peer="b", is_formatted=True)
 CLAIM = core.ObjectReference(namespace="default", name="data")
-LOST = 3 * NS_PER_SECOND
+LOST = 10 * NS_PER_SECOND
 
 
 def report(condition=Report.BUSY, **fields):
@@ -25,7 +25,7 @@ def report(condition=Report.BUSY, **fields):
 
 
 def situation(state=IN_SYNC, *, a=None, b=None, record=None, **fields):
-    """Node a is the primary and b the peer. A node without a report has been lost for 3 s."""
+    """Node a is the primary and b the peer. A node without a report has been lost for 10 s."""
     reports = {"a": a, "b": b}
     defaults = {"lost_for_ns": {node: LOST for node, each in reports.items() if each is None}}
     return Situation(
@@ -44,6 +44,7 @@ READY = report(Report.READY, used_link=2)
     ("given", "expected"),
     [
         (situation(b=report()), (ALONE, 4, "b", "a")),
+        (situation(b=report(disconnected_ms=0), lost_for_ns={"a": 3 * NS_PER_SECOND}), (ALONE, 4, "b", "a")),
         (situation(a=report(Report.FAILED), b=report()), (ALONE, 4, "b", "a")),
         (situation(a=report(Report.BROKEN)), (ALONE, 4, "a", "b")),
         (situation(ALONE, a=READY, b=READY), (LINKING, 3, "a", "b")),

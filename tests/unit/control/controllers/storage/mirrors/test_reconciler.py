@@ -127,7 +127,7 @@ async def test_both_volumes_of_a_pod_fail_over_and_the_pod_is_removed_after_17_s
     for name in "ab":
         await cluster.add_volume(name, REDUNDANT)
     await cluster.add_pod("ab", annotations={AT_MOST_ONE: PINNED})
-    await cluster.report("n2", "ab")
+    await cluster.report("n2", "ab", disconnected_ms=0)
     cluster.lose("n1")
     await asyncio.sleep(2.5)
     assert await cluster.nodes_of("a") == ("n1", "n2")
@@ -156,7 +156,7 @@ async def test_a_volume_stays_if_its_pod_could_not_follow(cluster, other, annota
     await cluster.add_volume("a", REDUNDANT)
     await cluster.add_volume("b", other)
     await cluster.add_pod("ab", annotations=annotations)
-    await cluster.report("n2", "ab")
+    await cluster.report("n2", "ab", disconnected_ms=0)
     cluster.lose("n1")
     await asyncio.sleep(60)
     assert await cluster.nodes_of("a") == ("n1", "n2")
