@@ -39,8 +39,8 @@ MIRRORS_SUPPORTED: Final = "MirrorsSupported"
 # This parameter of a StorageClass names an absolute path on the nodes, to use in place of VOLUMES_FOLDER.
 FOLDER_PARAMETER: Final = "folder"
 # With the value "csi", this parameter of a StorageClass makes its PersistentVolumes look like those of a CSI
-# driver named CSI_DRIVER, because Velero takes snapshots of no others. No such driver runs. It is the
-# default for mirrored classes.
+# driver named CSI_DRIVER, because Velero takes snapshots of no others. No such driver runs. For mirrored
+# classes, "csi" is the default.
 SOURCE_PARAMETER: Final = "volumeSource"
 SOURCE_TYPES: Final = ("local", "csi")
 CSI_DRIVER: Final = "local.orchestra.dev"

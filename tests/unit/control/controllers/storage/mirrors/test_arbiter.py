@@ -70,6 +70,10 @@ def test_the_next_state_link_primary_and_peer(given, expected):
     [
         (situation(a=report(Report.SYNCED), b=report()), ""),
         (situation(b=report(), lost_for_ns={"a": LOST - 1}), "node a is not connected"),
+        (
+            situation(b=report(disconnected_ms=0), lost_for_ns={"a": 3 * NS_PER_SECOND - 1}),
+            "node a is not connected",
+        ),
         (situation(LINKING, b=report()), "cannot fail over: the copy on node b is out of date"),
         (situation(b=report(is_consistent=False)), "cannot fail over: the copy on node b is unusable"),
         (situation(b=report(used_link=0)), "cannot fail over: the copy on node b is unusable"),
