@@ -30,7 +30,7 @@ _YOUNG_OBJECTS_MAX: Final = 5000
 _INTERVAL_SECONDS: Final = 0.25
 # The timer skips its collection until the process has used this much CPU time since the previous one.
 _MIN_CPU_SECONDS: Final = 0.01
-# The oldest generation is collected, and its survivors may be frozen, when it has more objects than this.
+# The oldest generation is collected, and its survivors may be frozen, when it may be larger than this.
 _OLD_OBJECTS_MAX: Final = 10_000
 # A threshold that is never reached.
 _NEVER: Final = 2**31 - 1
@@ -68,6 +68,9 @@ class CycleCollector:
         self._original_thresholds = gc.get_threshold()
         self._cpu_time_at_last_step = time.process_time()
         self._step_count = 0
+        # An upper bound on the size of the oldest generation: its last count, plus all objects that have
+        # moved there since. Counting it after every collection would cost more than the collections do.
+        self._old_objects_bound = 0
         self._connections = self._tasks = 0
         self._high_measurements = 0
         # The heap size after the last full pass (or at the first measurement; 0 before that), and the result
@@ -78,13 +81,13 @@ class CycleCollector:
         gc.freeze()
         # Python's automatic collections then cover the generations 0 and 1, but never the oldest, 2.
         gc.set_threshold(_YOUNG_OBJECTS_MAX, 0, _NEVER)
-        gc.callbacks.append(_freeze_burst)
+        gc.callbacks.append(self._on_collection)
         self._timer = self._loop.call_later(_INTERVAL_SECONDS, self._tick)
         return self
 
     def __exit__(self, *_: object) -> None:
         self._timer.cancel()
-        gc.callbacks.remove(_freeze_burst)
+        gc.callbacks.remove(self._on_collection)
         gc.set_threshold(*self._original_thresholds)
 
     def _tick(self) -> None:
@@ -96,13 +99,31 @@ class CycleCollector:
     def step(self) -> None:
         """Collects young objects, and freezes old ones if they are many. Every few calls, checks the heap."""
         gc.collect(1)
-        if _count_old() > _OLD_OBJECTS_MAX:
+        if self._old_objects_bound > _OLD_OBJECTS_MAX:
             gc.collect(2)
-            if _count_old() > _OLD_OBJECTS_MAX // 2:
-                gc.freeze()
+            self._freeze_if_above(_OLD_OBJECTS_MAX // 2)
         self._step_count += 1
         if self._step_count % _MEASURE_EVERY == 0:
             self._bound_leak()
+
+    def _on_collection(self, phase: str, info: dict[str, int]) -> None:
+        """A `gc` callback. It freezes the objects that a burst of work builds between two timer ticks."""
+        if info["generation"] != 1:
+            return
+        if phase == "start":
+            # This count is cheap, because the collection loads these objects into the CPU's cache anyway.
+            self._old_objects_bound += _count_objects(0, 1)
+            return
+        self._old_objects_bound -= info["collected"]
+        if self._old_objects_bound > 2 * _OLD_OBJECTS_MAX:
+            self._freeze_if_above(3 * _OLD_OBJECTS_MAX // 2)
+
+    def _freeze_if_above(self, objects_max: int) -> None:
+        """Counts the oldest generation, and freezes it if it is larger than `objects_max`."""
+        self._old_objects_bound = _count_objects(2)
+        if self._old_objects_bound > objects_max:
+            gc.freeze()
+            self._old_objects_bound = 0
 
     def _bound_leak(self) -> None:
         """Measures the heap, and runs a full pass if the heap has stayed above its allowed size."""
@@ -138,17 +159,11 @@ class CycleCollector:
         return max(expected * growth, expected + _GROWTH_BLOCKS_MIN)
 
 
-def _count_old() -> int:
-    """Counts the objects of the oldest generation, without letting another thread run meanwhile.
+def _count_objects(*generations: int) -> int:
+    """Counts the objects of these generations, without letting another thread run meanwhile.
 
     `gc.get_objects` returns a list of the objects, which may include a tuple that another thread is still
     building. CPython raises SystemError if that thread resizes the tuple while the list refers to it. The
     nested `map` calls create and free the list within one bytecode instruction, so the GIL is held meanwhile.
     """
-    return next(map(len, map(gc.get_objects, (2,))))
-
-
-def _freeze_burst(phase: str, info: dict[str, int]) -> None:
-    """A `gc` callback that freezes the objects which a burst of work has built between two timer ticks."""
-    if phase == "stop" and info["generation"] == 1 and _count_old() > 2 * _OLD_OBJECTS_MAX:
-        gc.freeze()
+    return sum(map(len, map(gc.get_objects, generations)))

@@ -30,9 +30,9 @@ SLICE_SECONDS: Final = 0.003
 # Until `use_timed_budgets` is called, each budget allows this many steps per iteration instead. Tests that
 # simulate a cluster never call it, so that their order of execution does not depend on the clock.
 SLICE_STEPS: Final = 64
-# How many waiting tasks are woken in one iteration. A task that finds the budget spent keeps its place in
-# line.
-_WAKE_AT_ONCE: Final = 32
+# The most waiting tasks that are woken in one iteration. A task that finds the budget spent keeps its place
+# in line, but waking it was wasted. So the number adapts to how many tasks have fitted into the budget.
+_WAKE_MAX: Final = 32
 # The caches count as behind once their budget has run out in this many consecutive iterations.
 BEHIND_ITERATIONS: Final = 20
 
@@ -54,6 +54,10 @@ class _Budget:
         # Tasks that were woken in this iteration but found the budget spent. `_renew` puts them back at the
         # front of `waiting`.
         self.woken_too_late: list[asyncio.Future[None]] = []
+        # How many waiting tasks `_renew` has last woken.
+        self._woken = 0
+        # How many it may wake next.
+        self._wake_limit = _WAKE_MAX
         # The steps that were requested in this iteration.
         self._steps = 0
         # The `time.monotonic()` at which this iteration's timed budget is spent.
@@ -81,10 +85,16 @@ class _Budget:
     def _renew(self) -> None:
         self._steps = 0
         self._is_renewal_due = False
+        if self.woken_too_late:
+            fitted = self._woken - len(self.woken_too_late)
+            self._wake_limit = fitted + 1
+        else:
+            self._wake_limit = min(2 * self._wake_limit, _WAKE_MAX)
         self.waiting.extendleft(reversed(self.woken_too_late))
         self.woken_too_late.clear()
         self.exhausted_iterations = self.exhausted_iterations + 1 if self.waiting else 0
-        for _ in range(min(_WAKE_AT_ONCE, len(self.waiting))):
+        self._woken = min(self._wake_limit, len(self.waiting))
+        for _ in range(self._woken):
             waiter = self.waiting.popleft()
             if not waiter.done():
                 waiter.set_result(None)

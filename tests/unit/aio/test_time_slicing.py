@@ -42,6 +42,14 @@ async def test_a_long_task_does_not_starve_another():
     assert any("short" in turn for turn in turns[:4])
 
 
+async def test_few_tasks_are_woken_in_vain_when_each_uses_a_whole_turn(monkeypatch):
+    loop, waits = asyncio.get_running_loop(), []
+    monkeypatch.setattr(loop, "create_future", lambda: waits.append(1) or asyncio.Future())
+    turns = await steps_by_turn(lambda step: [count(step, at, 10 * SLICE_STEPS) for at in range(50)])
+    assert len(turns) == 500
+    assert len(waits) < 3 * len(turns)
+
+
 async def test_cancelled_tasks_hold_up_no_other():
     tasks = [asyncio.ensure_future(yield_if_due()) for _ in range(5 * SLICE_STEPS)]
     await asyncio.sleep(0)
