@@ -61,11 +61,19 @@ class Keepalive(NamedTuple):
     allows_pauses: bool = False
     # If not 0, the upper limit of `probe_timeout_ms`.
     probe_timeout_ms_max: int = 0
+    # If not 0, pings are sent only at this longer interval, to detect a frozen process. The kernel's TCP
+    # keep-alives then detect a dead machine, within `interval_ms + timeout_ms`. Linux only.
+    slow_ping_interval_ms: int = 0
+
+    @property
+    def ping_interval_ms(self) -> int:
+        """How long the peer may send no data before it is pinged."""
+        return self.slow_ping_interval_ms or self.interval_ms
 
     @property
     def probe_interval_ms(self) -> int:
         """How often an agent that knows several masters pings its current master, to decide on a failover."""
-        return self.interval_ms * 9 // 10
+        return self.ping_interval_ms * 9 // 10
 
     @property
     def probe_timeout_ms(self) -> int:

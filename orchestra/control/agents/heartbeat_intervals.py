@@ -48,21 +48,42 @@ class Pace:
         """
         return _failure_detection_ms(self.keepalive) - _failure_detection_ms(SESSION_KEEPALIVE)
 
-    def message(self) -> agent.Pace | None:
+    @property
+    def frozen_slack_ms(self) -> int:
+        """Like `slack_ms`, for a peer whose process is frozen while its kernel answers TCP keep-alives."""
+        return self.slack_ms + self.keepalive.ping_interval_ms - self.keepalive.interval_ms
+
+    def keepalive_for(self, has_sites: bool) -> Keepalive:
+        """Returns the keep-alive settings of a session.
+
+        A cluster of several sites keeps the frequent pings, because its leader changes their timeout
+        while a node is silent, and expects that to take effect at once.
+        """
+        return self.keepalive._replace(slow_ping_interval_ms=0) if has_sites else self.keepalive
+
+    def message(self, has_sites: bool = False) -> agent.Pace | None:
         """Returns the ping settings for the Welcome message, or None for a small cluster."""
         if not self.is_large:
             return None
+        keepalive = self.keepalive_for(has_sites)
         return agent.Pace(
-            ping_interval_ms=self.keepalive.interval_ms, ping_timeout_ms=self.keepalive.timeout_ms
+            ping_interval_ms=keepalive.interval_ms,
+            ping_timeout_ms=keepalive.timeout_ms,
+            slow_ping_interval_ms=keepalive.slow_ping_interval_ms,
         )
 
 
 LEASE_EXTENSION_MS_MAX: Final = 90_000
 SMALL_CLUSTER_PACE: Final = Pace(5000, SESSION_KEEPALIVE, is_large=False)
+# The two largest paces leave dead machines to the kernel's TCP keep-alives. An agent then needs longer to
+# notice a frozen master, which only their extended leases allow. The slow ping interval is a little above the
+# heartbeat interval, so that a master pings only an agent whose heartbeat is overdue.
+_LARGEST_KEEPALIVE: Final = LARGE_CLUSTER_KEEPALIVE._replace(slow_ping_interval_ms=22_000)
+_SECOND_LARGEST_KEEPALIVE: Final = Keepalive(3000, 4000, without_calls=True, slow_ping_interval_ms=16_000)
 # The paces of large clusters, largest first. Each applies above the given multiple of LARGE_NODES.
 _LARGE_PACES: Final = (
-    (25, Pace(20_000, LARGE_CLUSTER_KEEPALIVE, lease_extension_ms=LEASE_EXTENSION_MS_MAX)),
-    (10, Pace(15_000, Keepalive(3000, timeout_ms=4000, without_calls=True), lease_extension_ms=30_000)),
+    (25, Pace(20_000, _LARGEST_KEEPALIVE, lease_extension_ms=LEASE_EXTENSION_MS_MAX)),
+    (10, Pace(15_000, _SECOND_LARGEST_KEEPALIVE, lease_extension_ms=30_000)),
     (3, Pace(10_000, Keepalive(interval_ms=2000, timeout_ms=3000, without_calls=True))),
     # Keep this `timeout_ms` above a small cluster's. Agents lengthen their connect timeout in proportion to
     # the difference, and need that time while the master is busy with other agents' TLS handshakes.
@@ -92,7 +113,12 @@ def keepalive_of(pace: agent.Pace) -> Keepalive | None:
     """Returns the keep-alive settings in a Pace message, or None if the message is empty."""
     if pace.ping_interval_ms <= 0 or pace.ping_timeout_ms <= 0:
         return None
-    return Keepalive(pace.ping_interval_ms, pace.ping_timeout_ms, without_calls=True)
+    return Keepalive(
+        pace.ping_interval_ms,
+        pace.ping_timeout_ms,
+        without_calls=True,
+        slow_ping_interval_ms=pace.slow_ping_interval_ms,
+    )
 
 
 def _failure_detection_ms(keepalive: Keepalive) -> int:

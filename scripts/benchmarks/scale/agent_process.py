@@ -1,14 +1,18 @@
 """Runs simulated agents: `python -m scripts.benchmarks.scale.agent_process MASTERS FIRST COUNT FILE`.
 
 It answers each line of standard input with its Counts, and ends with that input. After the line `save`, FILE has
-the agents' certificates and pods. If FILE exists at the start, the agents go on from there.
+the agents' certificates and pods. If FILE exists at the start, the agents go on from there. After the line
+`power-off`, the process freezes, and its connections drop all packets.
 """
 
 import asyncio
+import contextlib
 import gc
 import json
 import os
 import pickle
+import signal
+import socket
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -21,6 +25,7 @@ from orchestra.base import log as logging
 from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra_agent.masters.session.registration import Registration
 from orchestra_agent.simulation.agents import SimulatedAgent, address_of, run_agents
+from scripts.packet_loss import drop_all_packets
 
 # Hundreds of handshakes in one turn would make all agents of this process miss their pings, as no real ones do.
 _HANDSHAKES_AT_ONCE = 32
@@ -73,10 +78,24 @@ def _counts(agents: Sequence[SimulatedAgent], leases: _Leases, since_ns: int) ->
     )
 
 
+def _power_off() -> None:
+    for descriptor in Path("/proc/self/fd").iterdir():
+        # The descriptor that has listed the folder is closed by now.
+        with contextlib.suppress(FileNotFoundError):
+            if os.readlink(descriptor).startswith("socket:"):
+                with socket.socket(fileno=os.dup(int(descriptor.name))) as connected:
+                    if connected.proto == socket.IPPROTO_TCP:
+                        drop_all_packets(connected)
+    os.kill(os.getpid(), signal.SIGSTOP)
+
+
 async def _answer(agents: Sequence[SimulatedAgent], leases: _Leases, file: Path) -> None:
     lines = asyncio.StreamReader()
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
     async for line in lines:
+        if line == b"power-off\n":
+            _power_off()
+            return
         if is_save := line == b"save\n":
             with file.open("wb") as saved:
                 for agent in agents:

@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import json
 import math
-import signal
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Sequence
@@ -57,9 +56,10 @@ class Agents:
         await self._ask("save")
 
     def cut_power(self) -> int:
-        """Freezes a tenth of the agents, whose connections stay open and silent. Returns their number."""
+        """Freezes a tenth of the agents, and drops their packets. Returns their number."""
         tenth = self._processes.pop(0)
-        tenth.process.send_signal(signal.SIGSTOP)
+        assert tenth.process.stdin is not None
+        tenth.process.stdin.write(b"power-off\n")
         return tenth.agents
 
 

@@ -155,7 +155,9 @@ class MasterChooser:
         self._keepalive = AGENT_KEEPALIVE
         if self.is_large_cluster:
             self._keepalive = AGENT_KEEPALIVE._replace(
-                interval_ms=pace.ping_interval_ms, timeout_ms=pace.ping_timeout_ms
+                interval_ms=pace.ping_interval_ms,
+                timeout_ms=pace.ping_timeout_ms,
+                slow_ping_interval_ms=pace.slow_ping_interval_ms,
             )
 
     def choose_at_random(self, addresses: Sequence[str], current: str) -> str:

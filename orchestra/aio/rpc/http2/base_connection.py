@@ -11,6 +11,7 @@ pings and settings. The module `causes` has the standard texts for why a connect
 """
 
 import asyncio
+import socket
 from collections import deque
 from contextvars import Context
 from time import perf_counter
@@ -20,6 +21,7 @@ from orchestra.aio.http2.connection import CLOSED, Event, Http2Connection
 from orchestra.aio.http2.limits import Http2Limits, MemoryBudget
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import RequestOrigin
+from orchestra.aio.rpc.http2 import tcp_keepalive
 from orchestra.aio.rpc.http2.sockets import has_unread, is_acknowledged
 from orchestra.aio.rpc.limits import Keepalive
 
@@ -87,6 +89,8 @@ class BaseConnection(asyncio.Protocol):
         # An empty context for scheduling `flush`, or the event loop would copy the current one each time.
         self._context = Context()
         self._keepalive = keepalive
+        # The socket's current TCP keep-alive settings, or None while they are off.
+        self._tcp_keepalive: tcp_keepalive.TcpKeepalive | None = None
         # The loop time at which data last arrived, and the loop time at which `_timer` is due.
         self._last_received_at = self._check_at = 0.0
         # When the keep-alive ping was sent after which no data has arrived yet, or None.
@@ -184,8 +188,14 @@ class BaseConnection(asyncio.Protocol):
         self.flush_soon()
 
     def connection_lost(self, error: Exception | None) -> None:
-        if self.transport is not None:
-            self._disconnected(str(error) if isinstance(error, ExplainedConnectionError) else causes.CLOSED)
+        if self.transport is None:
+            return
+        if isinstance(error, ExplainedConnectionError):
+            self._disconnected(str(error))
+        else:
+            self._disconnected(
+                causes.STOPPED_RESPONDING if isinstance(error, TimeoutError) else causes.CLOSED
+            )
 
     # The code that sends data calls these methods.
 
@@ -236,8 +246,9 @@ class BaseConnection(asyncio.Protocol):
         if self.transport is None:
             return
         keepalive = self.keepalive
-        interval = keepalive.interval_ms / 1000
-        timeout = max(keepalive.timeout_ms, self.origin.ping_timeout_ms_min) / 1000
+        self._update_tcp_keepalive()
+        interval = keepalive.ping_interval_ms / 1000
+        timeout = self._ping_timeout_ms / 1000
         # Whether a peer that does not answer pings stays connected while its kernel acknowledges TCP
         # segments. This side allows that with `allows_pauses`, or the peer asks for it with `may_stall`.
         tolerates_stall = keepalive.allows_pauses or self.http2.control.peer_may_stall
@@ -248,7 +259,7 @@ class BaseConnection(asyncio.Protocol):
         if wait > 0 or not (keepalive.without_calls or self.http2.streams):
             # No ping is due.
             self._pinged_at = None
-            wait = max(wait, interval / 4)
+            wait = max(wait, keepalive.interval_ms / 4000)
         elif self._pinged_at is None:
             self._pinged_at = now
             self._overdue = False
@@ -269,6 +280,26 @@ class BaseConnection(asyncio.Protocol):
             self.abort(causes.STOPPED_RESPONDING)
             return
         self._check_later(wait)
+
+    @property
+    def _ping_timeout_ms(self) -> int:
+        return max(self.keepalive.timeout_ms, self.origin.ping_timeout_ms_min)
+
+    def _update_tcp_keepalive(self) -> None:
+        """Turns the kernel's keep-alives on or off, if the keep-alive settings have changed."""
+        wanted = None
+        if self.keepalive.slow_ping_interval_ms:
+            wanted = tcp_keepalive.equivalent_to_pings(self.keepalive.interval_ms, self._ping_timeout_ms)
+        if wanted != self._tcp_keepalive and (connected := self._open_tcp_socket()) is not None:
+            tcp_keepalive.configure(connected, wanted)
+            self._tcp_keepalive = wanted
+
+    def _open_tcp_socket(self) -> socket.socket | None:
+        """Returns the connection's socket, unless it is closed or a Unix socket."""
+        if self.transport is None or self.transport.is_closing():
+            return None
+        connected: socket.socket | None = self.transport.get_extra_info("socket")
+        return None if connected is None or connected.family == socket.AF_UNIX else connected
 
     def _change_keepalive(self, keepalive: Keepalive) -> None:
         """Replaces the keep-alive. The next check follows the new interval, which may be shorter."""

@@ -15,6 +15,7 @@ is an error whose message is meant for users.
 """
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import Callable
 from typing import Final
@@ -26,6 +27,7 @@ from orchestra.aio.http2.errors import StreamFailure
 from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.http2.limits import Http2Limits
 from orchestra.aio.rpc import causes
+from orchestra.aio.rpc.http2 import tcp_keepalive
 from orchestra.aio.rpc.http2.base_connection import BaseConnection, ExplainedConnectionError
 from orchestra.aio.rpc.http2.sockets import has_unread, is_uploading
 from orchestra.aio.rpc.limits import METADATA_BYTES_MAX, Keepalive
@@ -35,6 +37,8 @@ _LIMITS: Final = Http2Limits(
 )
 # The payload of the pings that `wait_until_unresponsive` sends, which may be any 8 bytes.
 _PROBE_PAYLOAD: Final = b"anybody?"
+# A timer of the event loop may fire this much too early.
+_TIMER_RESOLUTION_SECONDS: Final = 0.002
 
 
 class ClientConnection(BaseConnection):
@@ -71,23 +75,42 @@ class ClientConnection(BaseConnection):
         A client that knows several servers uses this to decide when to try another one. It pings even while
         data arrives, because the network may work in only one direction. It waits `probe_timeout_ms` for the
         answer. That is less than the keep-alive's `timeout_ms`, after which the base class disconnects.
+        While the kernel sends TCP keep-alives, the same timeout applies to those.
         """
+        next_ping_at = 0.0
         while self.transport is not None:
             now = self.loop.time()
             keepalive = self.keepalive
-            if self._probe_sent_at is None:
+            timeout_seconds = keepalive.probe_timeout_ms / 1000
+            tcp_seconds_left = self._seconds_until_tcp_probe() + timeout_seconds
+            if tcp_seconds_left <= 0:
+                return
+            if self._probe_sent_at is not None:
+                seconds_left = max(self._probe_sent_at, self._last_received_at) + timeout_seconds - now
+                # Keep waiting if the ping may be stuck behind a large upload that is making progress, or if
+                # the answer may be among the unread data in the socket.
+                if seconds_left <= 0 and not is_uploading(self.transport) and not has_unread(self.transport):
+                    return
+                wait = max(seconds_left, timeout_seconds / 4)
+            elif now >= next_ping_at - _TIMER_RESOLUTION_SECONDS:
                 self._probe_sent_at = now
                 self.http2.control.ping(_PROBE_PAYLOAD)
                 self.flush()
-                await asyncio.sleep(keepalive.probe_interval_ms / 1000)
-                continue
-            timeout_seconds = keepalive.probe_timeout_ms / 1000
-            seconds_left = max(self._probe_sent_at, self._last_received_at) + timeout_seconds - now
-            # Keep waiting if the ping may be stuck behind a large upload that is making progress, or if the
-            # answer may be among the unread data in the socket.
-            if seconds_left <= 0 and not is_uploading(self.transport) and not has_unread(self.transport):
-                return
-            await asyncio.sleep(max(seconds_left, timeout_seconds / 4))
+                wait = keepalive.probe_interval_ms / 1000
+                next_ping_at = now + wait
+            else:
+                wait = next_ping_at - now
+            await asyncio.sleep(min(wait, tcp_seconds_left + _TIMER_RESOLUTION_SECONDS))
+
+    def _seconds_until_tcp_probe(self) -> float:
+        """Returns how soon the kernel sends a TCP keep-alive, which is infinity while they are off.
+
+        A negative result is the time for which the server has not answered them.
+        """
+        self._update_tcp_keepalive()
+        if self._tcp_keepalive is None or (connected := self._open_tcp_socket()) is None:
+            return math.inf
+        return self._tcp_keepalive.idle_seconds - tcp_keepalive.silent_seconds(connected)
 
     def close_when_idle(self) -> None:
         """Refuses new calls, and closes the connection once no call is open."""

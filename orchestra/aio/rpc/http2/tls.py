@@ -256,7 +256,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     def is_closing(self) -> bool:
         """Whether nothing can be sent any more."""
-        return not self._is_open
+        return not self._is_open or self._raw.is_closing()
 
     def pause_reading(self) -> None:
         """Receives nothing until resume_reading()."""

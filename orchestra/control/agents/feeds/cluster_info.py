@@ -67,9 +67,10 @@ class WelcomeSender:
             # `slack_ms` is how much later than in a small cluster an agent notices that its master is gone.
             # Agents get that much more time to reconnect before their nodes count as down.
             self._liveness.slack_ns = pace.slack_ms * NS_PER_MS
+            self._liveness.frozen_slack_ns = pace.frozen_slack_ms * NS_PER_MS
             log.info(
                 "the cluster's size sets the pace of agents", nodes=nodes, heartbeat_ms=pace.heartbeat_ms,
-                ping_ms=pace.keepalive.interval_ms, is_large=pace.is_large,
+                ping_ms=pace.keepalive.ping_interval_ms, is_large=pace.is_large,
             )  # fmt: skip
         return pace
 
@@ -134,7 +135,7 @@ class WelcomeSender:
         # `origin` is the agent's connection, or None if another master relays the session.
         if session.origin is None:
             return
-        keepalive = session.pace.keepalive
+        keepalive = session.pace.keepalive_for(has_sites=session.site_ping_timeout_ms > 0)
         # If a neighbor does not reach the node either, the link between the sites is not the cause.
         is_patient = session.site_ping_timeout_ms > keepalive.timeout_ms
         if is_patient and not self._sites.is_reported_silent(session.node):
@@ -149,6 +150,10 @@ class WelcomeSender:
         session.pace = pace
         session.site_ping_timeout_ms = self._site_ping_timeout_ms()
         self.set_keepalive(session)
-        welcome = agent.Welcome(masters=masters, heartbeat_interval_ms=pace.heartbeat_ms, pace=pace.message())
+        welcome = agent.Welcome(
+            masters=masters,
+            heartbeat_interval_ms=pace.heartbeat_ms,
+            pace=pace.message(has_sites=session.site_ping_timeout_ms > 0),
+        )
         welcome.site_ping_timeout_ms = session.site_ping_timeout_ms
         return agent.MasterMessage(welcome=welcome)

@@ -87,6 +87,8 @@ class Liveness:
         # In a large cluster, heartbeats are sent less often, so an agent notices later that its master is
         # gone. This is that additional delay, which timeouts for an agent's return have to allow for.
         self.slack_ns = 0
+        # The same for a master whose process is frozen. It is at least `slack_ns`.
+        self.frozen_slack_ns = 0
         # An agent that reaches no master for `ControllerSettings.node_lease_ms` kills its StatefulSet pods,
         # so that they can safely be replaced on other nodes. In a large cluster, the leader lengthens that
         # timeout. This is an upper bound on the added time. Controllers add it to their wait for those kills.

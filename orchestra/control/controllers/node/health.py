@@ -150,9 +150,9 @@ class NodeHealth:
         begins_ns = min(
             max(since_ns, self._liveness.last_new_node_ns), since_ns + extensions * self._grace_ns
         )
-        # `slack_ns` is an extra allowance in large clusters. Heartbeats are less frequent there, so an agent
-        # needs longer to notice that the previous leader is gone.
-        return begins_ns + self._grace_ns + self._liveness.slack_ns
+        # Pings are less frequent in large clusters, so an agent needs longer to notice that the previous
+        # leader is dead or frozen.
+        return begins_ns + self._grace_ns + self._liveness.frozen_slack_ns
 
     def _track(self, name: str, now_ns: int) -> None:
         """Updates the set of lost nodes, so that counting them needs no pass over all nodes."""

@@ -4,12 +4,14 @@ import asyncio
 
 import pytest
 
+from orchestra.aio.rpc.http2.tcp_keepalive import equivalent_to_pings
 from orchestra.base.errors import Unavailable
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.health.crash_detection import (
     LULL_SECONDS,
     RETURN_SECONDS,
     RETURN_SECONDS_MAX,
+    RETURN_SLACKS,
     CrashDetector,
 )
 from orchestra.control.agents.health.leases import LeaseRenewer
@@ -33,9 +35,28 @@ def test_the_pace_follows_the_size(nodes: int, is_large: bool, heartbeat_ms: int
     keepalive = keepalive_of(pace.message() or agent.Pace()) or SMALL_CLUSTER_PACE.keepalive
     assert (pace.is_large, pace.heartbeat_ms) == (is_large, heartbeat_ms)
     assert keepalive.interval_ms + keepalive.timeout_ms == silence_ms
-    assert keepalive.probe_interval_ms + keepalive.probe_timeout_ms < silence_ms - 1000, (
+    ping_silence_ms = keepalive.ping_interval_ms + keepalive.timeout_ms
+    assert keepalive.probe_interval_ms + keepalive.probe_timeout_ms < ping_silence_ms - 1000, (
         "an agent has time to take another way"
     )
+
+
+@pytest.mark.parametrize("nodes", [1001, 5000])
+def test_with_tcp_keepalives_an_agent_leaves_a_failed_master_in_time(nodes: int) -> None:
+    pace = pace_of(nodes)
+    keepalive = keepalive_of(pace.message())
+    assert keepalive.slow_ping_interval_ms > pace.heartbeat_ms
+    tcp = equivalent_to_pings(keepalive.interval_ms, keepalive.timeout_ms)
+    notices_cut_ms = tcp.idle_seconds * 1000 + keepalive.probe_timeout_ms
+    earliest_close_ms = tcp.timeout_ms - tcp.idle_seconds * 1000
+    assert notices_cut_ms < earliest_close_ms - 1000
+    notices_freeze_ms = keepalive.probe_interval_ms + notices_cut_ms
+    assert notices_freeze_ms < RETURN_SECONDS * 1000 + RETURN_SLACKS * pace.slack_ms
+    assert notices_freeze_ms < 3000 + pace.frozen_slack_ms < pace.lease_extension_ms
+
+
+def test_a_cluster_of_several_sites_keeps_its_frequent_pings() -> None:
+    assert keepalive_of(pace_of(5000).message(has_sites=True)).ping_interval_ms == 4000
 
 
 def test_a_cluster_at_a_threshold_does_not_change_its_pace_with_each_node() -> None:
