@@ -45,7 +45,7 @@ from scripts.benchmarks import (
     waking,
 )
 from scripts.benchmarks.figures import Figure, Incomplete
-from scripts.benchmarks.scale import rate
+from scripts.benchmarks.scale import rate, real_agent
 from scripts.benchmarks.scale import run as scale
 from scripts.own_network import own_network
 
@@ -75,6 +75,7 @@ BENCHMARKS: dict[str, Benchmark] = {
     "pod_overhead_mb": node.pod_overhead_mb,
     "pods_per_s": rate.pods_per_s,
     "scale": scale.scale,
+    "large_cluster_agent_mb": real_agent.large_cluster_agent_mb,
     "schedule_per_s": placement.schedule_per_s,
     "scale_up_ms": autoscaling.scale_up_ms,
     "agent_measuring_cpu_pct": autoscaling.agent_measuring_cpu_pct,

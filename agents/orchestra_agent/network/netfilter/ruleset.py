@@ -32,6 +32,7 @@ import hashlib
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import field
+from typing import Final
 
 from orchestra.base.addresses import host_port
 from orchestra.base.records import dataclass
@@ -52,6 +53,8 @@ from orchestra_agent.network.services.frontends import PROTOCOL_NUMBERS, NatFron
 # Identifies the source of some frontends: a Service by its namespace and name, and anything else by "" and a
 # name, such as the UID of a pod that has hostPorts.
 FrontendOwner = tuple[str, str]
+# This many elements of an endpoint map fit into one netlink attribute (64 KiB), even with IPv6.
+_ELEMENTS_PER_COMMAND: Final = 256
 
 
 @dataclass(slots=True)
@@ -216,11 +219,17 @@ class Ruleset:
         for (name, key), value in before.items():
             if after.get((name, key)) != value:
                 self._emit("delete element", version, f"{name} {{ {key} }}")
+        # The new elements of each set or map. One command for all of them saves memory and nft's time.
+        added: dict[str, list[str]] = {}
         for (name, key), value in after.items():
             # An element of USED_SET may have expired in the kernel although it is in `before`, so it is added
             # in any case. Adding one that still exists does not reset its timeout.
             if before.get((name, key)) != value or name == USED_SET:
-                self._emit("add element", version, f"{name} {{ {key}{value} }}")
+                added.setdefault(name, []).append(f"{key}{value}")
+        for name, elements in added.items():
+            for first in range(0, len(elements), _ELEMENTS_PER_COMMAND):
+                listed = ", ".join(elements[first : first + _ELEMENTS_PER_COMMAND])
+                self._emit("add element", version, f"{name} {{ {listed} }}")
         if _needs_dedicated_chain(old) and not _needs_dedicated_chain(new):
             self._emit("flush chain", version, _hashed_name("service", frontend))
             self._emit("delete chain", version, _hashed_name("service", frontend))

@@ -24,7 +24,11 @@ class ServiceCatalog:
         # The Services, by namespace and then by name.
         self._services: dict[str, dict[str, core.Service]] = {}
         # The slices, by the key of their Service and then by their own name. The Service need not exist.
-        self._slices: dict[ServiceKey, dict[str, discovery.EndpointSlice]] = {}
+        # They are kept encoded, because a decoded slice takes about eight times the memory.
+        self._slices: dict[ServiceKey, dict[str, bytes]] = {}
+        # The decoded slices of the Service that was read last, by their encoding. After a change, several
+        # subscribers read the same Service.
+        self._last_decoded: dict[bytes, discovery.EndpointSlice] = {}
         # The reverse index of `_slices`: from a slice's namespace and name to the key of its Service.
         self._service_of_slice: dict[ServiceKey, ServiceKey] = {}
         self._subscribers: list[Callable[[ServiceKey], object]] = []
@@ -66,7 +70,13 @@ class ServiceCatalog:
 
     def received_slices(self, key: ServiceKey) -> Collection[discovery.EndpointSlice]:
         """Returns the EndpointSlices of a Service, as a master has sent them."""
-        return self._slices.get(key, {}).values()
+        known = self._last_decoded
+        decoded = {
+            encoded: known[encoded] if encoded in known else discovery.EndpointSlice.FromString(encoded)
+            for encoded in self._slices.get(key, {}).values()
+        }
+        self._last_decoded = decoded
+        return decoded.values()
 
     def scales_to_zero(self, key: ServiceKey) -> bool:
         """Whether Orchestra scales a Service's workload to zero replicas whenever it is idle."""
@@ -80,7 +90,9 @@ class ServiceCatalog:
     def set_service(self, service: core.Service) -> None:
         """Adds or replaces a Service, and notifies the subscribers."""
         meta = service.metadata
-        self._services.setdefault(meta.namespace, {})[meta.name] = service
+        # A copy, because a reference to a part of a batch of updates keeps the whole batch in memory.
+        copy = core.Service.FromString(service.SerializeToString())
+        self._services.setdefault(meta.namespace, {})[meta.name] = copy
         self.notify((meta.namespace, meta.name))
 
     def remove_service(self, namespace: str, name: str) -> None:
@@ -100,7 +112,7 @@ class ServiceCatalog:
         if self._service_of_slice.get(slice_key, service_key) != service_key:
             self.remove_slice(*slice_key)
         self._service_of_slice[slice_key] = service_key
-        self._slices.setdefault(service_key, {})[meta.name] = slice_
+        self._slices.setdefault(service_key, {})[meta.name] = slice_.SerializeToString()
         self.notify(service_key)
 
     def remove_slice(self, namespace: str, name: str) -> None:
@@ -127,7 +139,7 @@ class ServiceCatalog:
     def dump(self) -> bytes:
         """Encodes the Services and their slices, so that the agent can `load` them after a restart."""
         keys = sorted(self.service_keys())
-        slices = [slice_ for key in keys for slice_ in self.received_slices(key)]
+        slices = (slice_ for key in keys for slice_ in self.received_slices(key))
         return encode_services([self._services[namespace][name] for namespace, name in keys], slices)
 
     def load(self, content: bytes) -> None:

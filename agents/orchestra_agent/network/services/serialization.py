@@ -26,15 +26,19 @@ def encode_services(services: Iterable[core.Service], slices: Iterable[discovery
 
     That avoids writes, because the file is written only when the bytes differ.
     """
+    # Protobuf reads concatenated messages as one. So only one object at a time has to be decoded.
+    return b"".join([*map(_encode_update, services), *map(_encode_update, slices)])
+
+
+def _encode_update(obj: core.Service | discovery.EndpointSlice) -> bytes:
     batch = wire.Orders()
-    for service in services:
-        saved_service = batch.orders.add().object.service
-        saved_service.CopyFrom(service)
-        _strip_metadata(saved_service)
-    for slice_ in slices:
-        saved_slice = batch.orders.add().object.endpoint_slice
-        saved_slice.CopyFrom(slice_)
-        _strip_metadata(saved_slice)
+    saved = batch.orders.add().object
+    if isinstance(obj, core.Service):
+        saved.service.CopyFrom(obj)
+        _strip_metadata(saved.service)
+    else:
+        saved.endpoint_slice.CopyFrom(obj)
+        _strip_metadata(saved.endpoint_slice)
     return batch.SerializeToString(deterministic=True)
 
 
