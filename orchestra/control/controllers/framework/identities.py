@@ -25,8 +25,9 @@ _AUTHORS: Final[Mapping[str, Author]] = {
     "endpoints": EXEMPT,
     # Maintains the Service default/kubernetes. It is unrelated to APIService objects.
     "api-service": EXEMPT,
-    # Only in Orchestra: when the node with a volume's data fails, this switches to a copy on another node.
+    # Only in Orchestra: when the node with a volume's data fails, these switch to a copy on another node.
     "volume-copies": EXEMPT,
+    "volume-mirrors": EXEMPT,
     # In Kubernetes, the API server or the cluster's installer makes these writes.
     "cluster-ip": API_SERVER,
     "component-endpoints": API_SERVER,

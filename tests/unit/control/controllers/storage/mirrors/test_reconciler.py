@@ -28,6 +28,7 @@ from orchestra.store.objects import ObjectStore
 from tests.conformance import claims
 from tests.conformance.place import message
 from tests.unit.control.controllers.cluster import RecordedEvents
+from tests.unit.store.objects.admission.test_policies import enforce, policy, rule
 
 NODES = ("n1", "n2", "n3")
 REDUNDANT = Mirror(state=IN_SYNC, peer="n2", is_formatted=True)
@@ -113,7 +114,7 @@ async def cluster():
         ControllerSettings(),
         PodLoads(made.clock),
     )
-    controller = Controller("mirrors", MirrorsReconciler(context, why_unplaced), 4)
+    controller = Controller("volume-mirrors", MirrorsReconciler(context, why_unplaced), 4)
     leader = Supervisor("leader")
     leader.start("informers", informers.run)
     leader.start("mirrors", controller.run)
@@ -121,6 +122,15 @@ async def cluster():
     await asyncio.sleep(30)
     yield made
     await leader.stop()
+
+
+async def test_admission_policies_and_webhooks_cannot_block_a_failover(cluster):
+    await cluster.add_volume("a", REDUNDANT)
+    await cluster.report("n2", "a", disconnected_ms=0)
+    await enforce(cluster.objects, policy("false", match={"resourceRules": [rule("persistentvolumes")]}))
+    cluster.lose("n1")
+    await asyncio.sleep(5)
+    assert await cluster.nodes_of("a") == ("n2", "n1")
 
 
 async def test_both_volumes_of_a_pod_fail_over_and_the_pod_is_removed_after_17_seconds(cluster):
