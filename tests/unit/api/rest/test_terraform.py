@@ -1,17 +1,12 @@
 """What Orchestra adds to a user's object is no drift to Terraform's provider."""
 
 import pytest
+import yaml
 
 from orchestra.api.rest.terraform import ADDED_ANNOTATIONS
-from orchestra.control.controllers.aggregation.apis import NAMESPACED_RESOURCES_ANNOTATION
-from orchestra.control.controllers.storage.plans.volumes import CLAIM_DELETED
-from orchestra.control.edge.certificates import certificate_secrets
 from orchestra.objects import volumes
-from orchestra.objects.network.https import STATUS_ANNOTATION
 from orchestra.objects.pods import isolation
-from orchestra.objects.pods.admission import default_tolerations
-from orchestra.objects.volumes import copies, failover_readiness, versions
-from orchestra.objects.workloads.scale_to_zero import ASLEEP
+from scripts.programs import ROOT
 
 PROVIDER = "HashiCorp/1.0 Terraform/1.10.0"
 JSON_PATCH = "application/json-patch+json"
@@ -19,29 +14,22 @@ PODS = "/api/v1/namespaces/shop/pods"
 
 
 def test_the_list_has_the_annotations_that_controllers_and_admission_write():
+    # Another test ensures that this file describes every annotation in the source.
+    sections = yaml.safe_load((ROOT / "scripts/reference_pages/annotations.yaml").read_text())["sections"]
     written = {
-        NAMESPACED_RESOURCES_ANNOTATION,
-        STATUS_ANNOTATION,
-        ASLEEP,
-        isolation.CONFINED,
-        default_tolerations.EXPLICIT_TOLERATION,
-        certificate_secrets.ISSUER_ANNOTATION,
-        certificate_secrets.HASH_ANNOTATION,
-        CLAIM_DELETED,
-        volumes.PROVIDED,
-        volumes.QUOTA,
-        volumes.HOLD,
-        volumes.COPY_NODES,
-        volumes.ERASE,
-        volumes.ERASED_ON,
-        copies.COPIES,
-        failover_readiness.REPLICA_STATE,
-        failover_readiness.NO_FAILOVER,
-        versions.VERSION,
-        versions.FOUND,
-        versions.FAILURE,
+        (kind, key)
+        for section in sections
+        if section["title"].startswith("Annotations that Orchestra writes")
+        for key, entry in section["names"].items()
+        for kind in entry["where"].split(", ")
+        if kind in ADDED_ANNOTATIONS
     }
-    assert written <= {key for keys in ADDED_ANNOTATIONS.values() for key in keys}
+    hidden = {(kind, key) for kind, keys in ADDED_ANNOTATIONS.items() for key in keys}
+    # Only the pods of controllers get these, and Terraform does not manage such pods.
+    assert written - hidden == {
+        ("Pod", "orchestra.dev/stands-in-for"),
+        ("Pod", "orchestra.dev/stopped-by-job"),
+    }
 
 
 async def test_the_provider_sees_its_own_annotations_and_others_see_all(rest):
