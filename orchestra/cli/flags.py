@@ -369,9 +369,9 @@ METRICS_LISTEN = Flag(
 # Despite its name, --node-lease is only a timeout, and not a Lease object.
 NODE_LEASE = Flag(
     "node-lease",
-    "How long a node may have no contact with any master before it stops its StatefulSet pods. They are "
-    "replaced only after that, so that none runs on two nodes at once. In a cluster of more than 1,000 "
-    "nodes, this time is automatically extended by up to 90 seconds.",
+    "How long the masters wait before they replace the StatefulSet pods of an unreachable node. The node "
+    "stops these pods before then, by default after 20 seconds, so that none runs on two nodes at once. "
+    "In a cluster of more than 1,000 nodes, this time is automatically extended by up to 90 seconds.",
     type="duration",
     default=30.0,
 )

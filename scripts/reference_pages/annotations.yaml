@@ -150,31 +150,12 @@ sections:
         in the label `orchestra.dev/config-hash`, or have a different owning controller. You must also give
         the pod the scheduling gate `orchestra.dev/start-order`.
       see: concepts/scheduling.md#start-order
-    orchestra.dev/endpoint-weight:
-      where: EndpointSlice
-      by: the Gateway controller
-      means: >-
-        How many shares of a UDPRoute's flows each endpoint of the slice gets. The traffic policy `Local` does not apply to such a slice.
-      see: how-to/gateways.md#tls-tcp-and-udp-routes
     orchestra.dev/host-ip:
       where: Service
       by: you, or `orchestra compose`
       means: >-
         The only IP address at which a Service with `loadBalancerClass: orchestra.dev/host-ports` answers.
       see: how-to/load-balancers.md#publish-ports-on-every-node
-    orchestra.dev/site:
-      where: Node
-      by: the masters, or you
-      means: >-
-        The node's *site*: a group of machines that reach each other without NAT over a private network. The
-        traffic between sites is encrypted. Unless the encryption is `off`, the masters set this label when a
-        node registers. They keep a value that you have set.
-    orchestra.dev/uplink:
-      where: Node
-      by: the masters
-      means: >-
-        The evidence from which the masters have chosen the node's site: its address, its router's MAC address
-        and its public address.
     orchestra.dev/encryption:
       where: ServiceCIDR `kubernetes`
       by: the first master, and `orchestra mesh encrypt`
@@ -277,6 +258,13 @@ sections:
       by: you, with the agent's `--labels`
       means: The name of the node's shape (its machine type) for the node autoscaler.
       see: how-to/nodes-by-demand.md
+    orchestra.dev/site:
+      where: Node
+      by: the masters, or you
+      means: >-
+        The node's *site*: a group of machines that reach each other without NAT over a private network. The
+        traffic between sites is encrypted. Unless the encryption is `off`, the masters set this label when a
+        node registers. They keep a value that you have set.
 - title: Labels that describe a node
   introduction: Use them in node selectors and node affinity.
   names:
@@ -421,6 +409,18 @@ sections:
       by: the leader
       means: A JSON list with the state of each requested certificate.
       see: how-to/https.md
+    orchestra.dev/control-plane-label-added:
+      where: Node
+      by: the leader
+      means: >-
+        Orchestra has given the node the label `node-role.kubernetes.io/control-plane`, and does not add it
+        again after you remove it.
+    orchestra.dev/endpoint-weight:
+      where: EndpointSlice
+      by: the Gateway controller
+      means: >-
+        How many shares of a UDPRoute's flows each endpoint of the slice gets. The traffic policy `Local` does not apply to such a slice.
+      see: how-to/gateways.md#tls-tcp-and-udp-routes
     orchestra.dev/fleet-labels:
       where: Node
       by: "`orchestra fleet`"
@@ -507,6 +507,12 @@ sections:
         The Job controller has deleted the pod, for example because the Job was suspended. The pod counts
         neither as a success nor as a failure.
       see: how-to/jobs.md
+    orchestra.dev/uplink:
+      where: Node
+      by: the masters
+      means: >-
+        The evidence from which the masters have chosen the node's site: its address, its router's MAC address
+        and its public address.
     orchestra.dev/wakes:
       where: EndpointSlice
       by: the leader
@@ -519,12 +525,6 @@ sections:
     These volumes are folders on a node's disk. A volume of the StorageClass `replicated` also has a *replica*: a
     periodic copy on a second node. Do not edit the annotations, except to remove `orchestra.dev/found`.
   names:
-    orchestra.dev/control-plane-label-added:
-      where: Node
-      by: the leader
-      means: >-
-        Orchestra has given the node the label `node-role.kubernetes.io/control-plane`, and does not add it
-        again after you remove it.
     orchestra.dev/attached-volume:
       where: VolumeAttachment
       by: the leader
@@ -584,7 +584,7 @@ sections:
     orchestra.dev/copy-problem:
       where: PersistentVolume
       by: the leader
-      means: Why that copy keeps failing.
+      means: Why copying from `orchestra.dev/copy-source` keeps failing.
       see: how-to/volume-snapshots.md
     orchestra.dev/hold:
       where: PersistentVolume
