@@ -10,15 +10,15 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 
 from scripts.official import images
 
-_LAN = "192.168.77"
-_REGISTRY = f"{_LAN}.1:5000"
+LAN = "192.168.77"
+REGISTRY = f"{LAN}.1:5000"
 # Addresses for load balancers. Only a suite that needs them gets them.
-POOL = f"{_LAN}.128/26"
+POOL = f"{LAN}.128/26"
 NODES = 2
 _ZONES = 3
 _START_SECONDS = 120
@@ -93,25 +93,26 @@ def cluster(
     node_flags: Sequence[str] = (),
     nodes: int = NODES,
     storage: Path | None = None,
+    run_program: Callable[..., AbstractContextManager[None]] = running,
 ) -> Iterator[Path]:
     """Runs the cluster, and yields an administrator's kubeconfig. Raises: NotStarted.
 
     `provide` pushes the suite's images to the registry at an address. `storage` is the registry's folder,
     if it is not the usual one. The masters get `flags`, and the agents `node_flags`. The nodes are spread
-    over up to three zones.
+    over up to three zones. `run_program` replaces `running` for a caller that restarts the programs.
     """
     with ExitStack() as stack:
 
         def start(name: str, *words: object) -> None:
-            stack.enter_context(running(logs / f"{name}.log", *words))
+            stack.enter_context(run_program(logs / f"{name}.log", *words))
 
         _make_network(work, masters)
-        start_registry(work, storage or images.STORAGE, start, _REGISTRY)
-        provide(_REGISTRY)
-        hosts = [f"{_LAN}.{number}" for number in range(1, masters + 1)]
+        start_registry(work, storage or images.STORAGE, start, REGISTRY)
+        provide(REGISTRY)
+        hosts = [f"{LAN}.{number}" for number in range(1, masters + 1)]
         join = start_masters(work, hosts, start, flags)
         for number in range(1, nodes + 1):
-            _start_node(work, number, join, start, node_flags)
+            start_agent(work, number, connect_node(number), join, start, node_flags)
         wait_for_nodes(nodes)
         yield write_kubeconfig(work, hosts[0])
 
@@ -130,7 +131,7 @@ def hide_machine_network(work: Path) -> None:
 
 def _make_network(work: Path, masters: int) -> None:
     hide_machine_network(work)
-    addresses = (f"address add {_LAN}.{number}/24 dev lan" for number in range(1, masters + 1))
+    addresses = (f"address add {LAN}.{number}/24 dev lan" for number in range(1, masters + 1))
     _ip("link set lo up", "link add lan address 02:00:00:00:77:01 up type bridge", *addresses)
 
 
@@ -162,18 +163,17 @@ def start_masters(
     return str(_until("no master answers", lambda: _said(_ORCHESTRA, "token", "create")))
 
 
-def _start_node(
-    work: Path, number: int, join: str, start: Callable[..., None], further: Sequence[str]
-) -> None:
+def connect_node(number: int) -> str:
+    """Creates a node's network namespace with a link to the others, and returns the namespace's path."""
     name = f"n{number}"
     _ip(f"netns add {name}", f"link add {name} up master lan type veth peer eth0 netns {name}")
     cable = (
-        "link set eth0 up",
-        f"address add {_LAN}.{10 + number}/24 dev eth0",
-        f"route add default via {_LAN}.1",
+        f"link set eth0 address 02:00:00:00:77:{10 + number:02x} up",
+        f"address add {LAN}.{10 + number}/24 dev eth0",
+        f"route add default via {LAN}.1",
     )
     _ip("link set lo up", *cable, inside=name)
-    start_agent(work, number, f"/run/netns/{name}", join, start, further)
+    return f"/run/netns/{name}"
 
 
 def start_agent(
