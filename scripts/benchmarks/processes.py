@@ -13,8 +13,17 @@ def resident_mb(pid: int, part: str = "VmRSS") -> float:
     return next(int(line.split()[1]) for line in lines if line.startswith(part)) / 1024
 
 
+def proportional_mb(pid: int) -> float:
+    """Resident memory, with each shared page divided among the processes that map it (PSS). Units: MB."""
+    lines = Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()
+    return next(int(line.split()[1]) for line in lines if line.startswith("Pss:")) / 1024
+
+
 def disk_bytes(pid: int) -> int:
-    """Bytes that the process has written to disks since its start."""
+    """Bytes that the process has written to disks since its start.
+
+    The count jumps when the process reaps a child, because Linux then adds all that the child has written.
+    """
     lines = Path(f"/proc/{pid}/io").read_text().splitlines()
     return next(int(line.split()[1]) for line in lines if line.startswith("write_bytes"))
 

@@ -1,7 +1,7 @@
-"""One node that runs an image, beside real Kubernetes with containerd: a pod's start, 100 starts, and `exec`.
+"""One node that runs an image, beside real Kubernetes with containerd: a pod's start, and `exec`.
 
 The two clusters run one after the other, so that neither takes processor time from the other. The same client
-creates and watches pods through the REST API of each.
+creates and watches pods through the REST API of each. `one_node.py` and `csi_volumes.py` use that client too.
 """
 
 import asyncio
@@ -12,7 +12,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
@@ -30,28 +30,27 @@ from tests.integration.kubernetes.kubectl import Kubectl
 from tests.integration.kubernetes.real_kubernetes import PAUSE, has_cgroup_v1, real_kubernetes
 
 STARTS = 30
-AT_ONCE = 100
-ROUNDS = 3
 COMMANDS = 30
 IMAGE = "library/sleeper:1"
+# The image's command. It differs from the sandbox image's, so that the pods' processes can be told apart.
+COMMAND = ["sleep", "1d"]
 _PODS = "/api/v1/namespaces/default/pods"
-_REPLICA_SETS = "/apis/apps/v1/namespaces/default/replicasets"
-_POD = {"containers": [{"name": "c", "image": IMAGE}], "terminationGracePeriodSeconds": 1}
+POD_SPEC = {"containers": [{"name": "c", "image": IMAGE}], "terminationGracePeriodSeconds": 1}
 # Each measurement begins on a node that has finished the work of the one before.
 _PAUSE_SECONDS = 0.2
-_LONG_PAUSE_SECONDS = 3.0
-_WAIT_SECONDS = 300.0
+WAIT_SECONDS = 300.0
 # A server closes a connection that is idle for much longer.
 _KEEP_SECONDS = 10.0
 
 
-class _Pods:
+class Pods:
     """Creates and deletes pods in the namespace `default`, and notes when a watch shows them Running."""
 
     def __init__(self, session: aiohttp.ClientSession) -> None:
-        self._session = session
+        self.session = session
         # The time at which each pod that exists was first seen Running, by its name.
         self._running: dict[str, float] = {}
+        self._existing: set[str] = set()
         self._changed = asyncio.Event()
         self.watching = asyncio.create_task(self._watch())
         self.watching.add_done_callback(lambda _: self._changed.set())
@@ -60,7 +59,7 @@ class _Pods:
         """Follows the pods until it is cancelled. kube-apiserver ends a watch that falls behind."""
         query = {"watch": "true"}
         while True:
-            async with self._session.get(_PODS, params=query) as answer:
+            async with self.session.get(_PODS, params=query) as answer:
                 async for line in answer.content:
                     now = time.perf_counter()
                     event = json.loads(line)
@@ -68,41 +67,40 @@ class _Pods:
                         raise RuntimeError(f"the watch of pods has failed: {event['object']['message']}")
                     metadata = event["object"]["metadata"]
                     query["resourceVersion"] = metadata["resourceVersion"]
+                    self._existing.add(metadata["name"])
                     if event["type"] == "DELETED":
+                        self._existing.remove(metadata["name"])
                         self._running.pop(metadata["name"], None)
                     elif event["object"]["status"]["phase"] == "Running":
                         self._running.setdefault(metadata["name"], now)
                     self._changed.set()
 
-    async def start(self, name: str, spec: Mapping[str, object] = _POD) -> float:
+    async def start(self, name: str, spec: Mapping[str, object] = POD_SPEC) -> float:
         """Creates a pod. Returns the seconds until it is seen Running."""
-        return await self._create(_PODS, {"metadata": {"name": name}, "spec": spec}, 1)
-
-    async def start_many(self, count: int) -> float:
-        """Creates a ReplicaSet. Returns the seconds until all its pods are seen Running."""
-        labels = {"app": "many"}
-        template = {"metadata": {"labels": labels}, "spec": _POD}
-        spec = {"replicas": count, "selector": {"matchLabels": labels}, "template": template}
-        return await self._create(_REPLICA_SETS, {"metadata": {"name": "many"}, "spec": spec}, count)
+        return await self.create(_PODS, {"metadata": {"name": name}, "spec": spec}, 1)
 
     async def remove_all(self) -> None:
         """Deletes all pods, and waits until their node has ended them."""
-        for path in (_REPLICA_SETS, _PODS):
-            async with self._session.delete(path) as answer:
-                await answer.read()
-        await self._until_running(0)
+        async with self.session.delete(_PODS) as answer:
+            await answer.read()
+        await self.until_exactly(0)
 
-    async def _create(self, path: str, body: object, pods: int) -> float:
+    async def until_exactly(self, count: int) -> None:
+        """Waits until this many pods exist, in any phase."""
+        await self._until(lambda: len(self._existing) == count)
+
+    async def create(self, path: str, body: object, pods: int) -> float:
+        """Creates an object. Returns the seconds until `pods` more pods are seen Running."""
         began = time.perf_counter()
         before = len(self._running)
-        async with self._session.post(path, json=body) as answer:
+        async with self.session.post(path, json=body) as answer:
             await answer.read()
-        await self._until_running(before + pods)
+        await self._until(lambda: len(self._running) == before + pods)
         return max(self._running.values()) - began
 
-    async def _until_running(self, count: int) -> None:
-        async with asyncio.timeout(_WAIT_SECONDS):
-            while len(self._running) != count:
+    async def _until(self, condition: Callable[[], bool]) -> None:
+        async with asyncio.timeout(WAIT_SECONDS):
+            while not condition():
                 if self.watching.done():
                     self.watching.result()
                 self._changed.clear()
@@ -110,7 +108,7 @@ class _Pods:
 
 
 @contextlib.asynccontextmanager
-async def pods_of(user: Kubectl) -> AsyncIterator[_Pods]:
+async def pods_of(user: Kubectl) -> AsyncIterator[Pods]:
     """Connects to a cluster's REST API, and watches its pods."""
     async with aiohttp.ClientSession(
         user.url,
@@ -119,7 +117,7 @@ async def pods_of(user: Kubectl) -> AsyncIterator[_Pods]:
         timeout=aiohttp.ClientTimeout(),
         raise_for_status=True,
     ) as session:
-        pods = _Pods(session)
+        pods = Pods(session)
         try:
             yield pods
         finally:
@@ -129,16 +127,15 @@ async def pods_of(user: Kubectl) -> AsyncIterator[_Pods]:
 
 @dataclass(frozen=True, slots=True)
 class _Times:
-    """What one cluster took: milliseconds of single starts and of commands, and seconds of many starts."""
+    """What one cluster took: milliseconds of single starts and of commands."""
 
     starts: list[float]
     commands: list[float]
-    many: list[float]
 
 
-async def _measure(user: Kubectl, program: str, environment: Mapping[str, str], rounds: int) -> _Times:
-    """Runs all three measurements. `program` is the cluster's command line."""
-    times = _Times([], [], [])
+async def _measure(user: Kubectl, program: str, environment: Mapping[str, str]) -> _Times:
+    """Runs both measurements. `program` is the cluster's command line."""
+    times = _Times([], [])
     async with pods_of(user) as pods:
         # This pod pulls the image.
         await pods.start("box")
@@ -148,10 +145,6 @@ async def _measure(user: Kubectl, program: str, environment: Mapping[str, str], 
         for number in range(STARTS):
             await asyncio.sleep(_PAUSE_SECONDS)
             times.starts.append(await pods.start(f"one-{number}") * 1000)
-        for _ in range(rounds):
-            await pods.remove_all()
-            await asyncio.sleep(_LONG_PAUSE_SECONDS)
-            times.many.append(await pods.start_many(AT_ONCE))
     return times
 
 
@@ -165,8 +158,8 @@ def _command_ms(words: Sequence[str], environment: Mapping[str, str]) -> float:
 def images(folder: Path) -> Iterator[Registry]:
     """Runs a registry with the image of the pods, and with the one of Kubernetes' sandboxes."""
     with registry(folder) as served:
-        for name in (IMAGE, PAUSE):
-            served.push(name, [busybox()], {"Cmd": ["sleep", "1d"]})
+        served.push(IMAGE, [busybox()], {"Cmd": COMMAND})
+        served.push(PAUSE, [busybox()], {"Cmd": ["sleep", "2d"]})
         yield served
 
 
@@ -179,12 +172,12 @@ async def ours(folder: Path, served: Registry) -> _Times:
         config = Config(str(folder / "config.yaml"), "bench", {"bench": context})
         save_config(config)
         program = str(Path(sys.executable).with_name("orchestra"))
-        return await _measure(user, program, user.environment | {"ORCHESTRA_CONFIG": config.path}, ROUNDS)
+        return await _measure(user, program, user.environment | {"ORCHESTRA_CONFIG": config.path})
 
 
 async def _theirs(folder: Path, served: Registry) -> _Times:
     async with real_kubernetes(folder, served.address) as user:
-        return await _measure(user, "kubectl", user.environment, 1)
+        return await _measure(user, "kubectl", user.environment)
 
 
 def install_kubernetes() -> None:
@@ -197,28 +190,12 @@ def install_kubernetes() -> None:
 
 
 async def real_node() -> list[Figure]:
-    """A pod from its creation until a watcher sees Running, 100 at once, and the whole command `exec`."""
+    """A pod from its creation until a watcher sees Running, and the whole command `exec`."""
     install_kubernetes()
     with tempfile.TemporaryDirectory(prefix="orchestra-bench-") as name, images(Path(name)) as served:
         own = await ours(Path(name, "ours"), served)
         real = await _theirs(Path(name, "real"), served)
-    seconds = median(own.many)
-    real_seconds = median(real.many)
-    notes: dict[str, float | int | str] = {
-        "pods": AT_ONCE,
-        "seconds": round(seconds, 2),
-        "kubernetes_seconds": round(real_seconds, 2),
-    }
     return [
         latency("image_pod_start_ms", own.starts, anchor="kubernetes_ms", anchor_value=median(real.starts)),
-        Figure(
-            "pods_per_s_one_node",
-            AT_ONCE / seconds,
-            "pods/s",
-            None,
-            "kubernetes",
-            AT_ONCE / real_seconds,
-            notes,
-        ),
         latency("exec_command_ms", own.commands, anchor="kubectl_ms", anchor_value=median(real.commands)),
     ]

@@ -29,6 +29,8 @@ PAUSE = "library/pause:1"
 _ADDRESS = "10.200.0.1"
 _PODS = "10.201.0.0/24"
 _CGROUPS = Path("/sys/fs/cgroup")
+# GOGC. Four times Go's default saves processor time, and costs memory.
+_GC_PERCENT = 400
 
 # It runs as process 1 of the node, whose containers end with it. Its arguments are a further command to run.
 _BOOT = f"""
@@ -131,14 +133,15 @@ def _cgroups() -> Iterator[list[Path]]:
 class Programs(contextlib.ExitStack):
     """Programs of Kubernetes that run in one folder, with their logs there, until the block ends."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, gc_percent: int = _GC_PERCENT) -> None:
         super().__init__()
+        self._gc_percent = gc_percent
         self.folder = folder
         self._running: dict[str, subprocess.Popen] = {}
         folder.mkdir(parents=True, exist_ok=True)
 
     def start(self, name: str, *command: str) -> None:
-        environment = {"PATH": os.environ["PATH"], "GOGC": "400"}
+        environment = {"PATH": os.environ["PATH"], "GOGC": str(self._gc_percent)}
         with (self.folder / f"{name}.log").open("wb") as log:
             process = subprocess.Popen(command, cwd=self.folder, env=environment, stdout=log, stderr=log)
         self._running[name] = process
@@ -190,11 +193,12 @@ async def real_kubernetes(
     registry: str,
     kubelet_settings: Mapping[str, object] | None = None,
     node_program: Sequence[str] = (),
+    gc_percent: int = _GC_PERCENT,
 ) -> AsyncIterator[Kubectl]:
     """Yields the shell of the user `admin` once the node is ready. `registry` stands in for docker.io.
 
     `kubelet_settings` replace fields of the kubelet's configuration. `node_program` is a command that runs
-    beside the kubelet, in the node's namespaces.
+    beside the kubelet, in the node's namespaces. `gc_percent` is the programs' GOGC.
     """
     (folder / "networks").mkdir(parents=True)
     for name, text in {
@@ -204,7 +208,7 @@ async def real_kubernetes(
     }.items():
         (folder / name).write_text(text)
 
-    with _cgroups() as cgroups, Programs(folder) as programs:
+    with _cgroups() as cgroups, Programs(folder, gc_percent) as programs:
         links = f"link add lan up type bridge\naddress add {_ADDRESS}/32 dev lan\n"
         await asyncio.to_thread(subprocess.run, ["ip", "-batch", "-"], input=links.encode(), check=True)
         admin = await programs.start_api(_ADDRESS, 6443, "--kubelet-preferred-address-types=InternalIP")
