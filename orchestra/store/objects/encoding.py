@@ -14,7 +14,7 @@ the re-exported `with_expanded_fields` does the same for a decoded object.
 """
 
 from collections import OrderedDict
-from typing import Any
+from typing import Any, Generic, TypeVar
 
 from google.protobuf.message import DecodeError
 
@@ -22,6 +22,7 @@ from orchestra.base.errors import InternalError
 from orchestra.base.varint import read_varint, varint
 from orchestra.objects.kinds import (
     CUSTOM_RESOURCE_DEFINITION,
+    EVENT,
     SECRET,
     ApiObject,
     Kind,
@@ -42,11 +43,12 @@ __all__ = [
 
 # The cache's limit, in bytes of the objects' encoded form. Decoded, they take about seven times as much.
 CACHE_BYTES = 2 << 20
+# The additional limit for revisions that were replaced or deleted. Only watches read these, and only briefly.
+OUTDATED_BYTES = 64 << 10
 # The overhead of a cache entry in addition to its encoded size: dict entry, key tuple and message object.
 _ENTRY_BYTES = 400
-# CustomResourceDefinitions are not cached. They are large and seldom read twice, and even after a deletion
-# their revisions would stay in memory until other objects evict them.
-_UNCACHED_PREFIX = CUSTOM_RESOURCE_DEFINITION.prefix.encode()
+# These kinds are not cached, because they are seldom read twice. Definitions are large, and Events are many.
+_UNCACHED_PREFIXES = (CUSTOM_RESOURCE_DEFINITION.prefix.encode(), EVENT.prefix.encode())
 
 # `metadata` is field 1 of every kind and `resourceVersion` field 6 of it, both length-delimited.
 _METADATA_TAG = 0x0A
@@ -137,6 +139,29 @@ def encode_for_storage(obj: ApiObject) -> bytes:
     return obj.SerializeToString(deterministic=True)
 
 
+K = TypeVar("K")
+# A decoded object, its revision, and its weight in a cache in bytes.
+_Entry = tuple[Any, int, int]
+
+
+class _Cache(Generic[K]):
+    """Entries from the oldest to the newest. Above `bytes_max` it evicts the oldest, but always keeps one."""
+
+    def __init__(self, bytes_max: int) -> None:
+        self.entries: OrderedDict[K, _Entry] = OrderedDict()
+        self._free_bytes = bytes_max
+
+    def add(self, key: K, entry: _Entry) -> None:
+        """Adds an entry, unless the key has one."""
+        if self.entries.setdefault(key, entry) is entry:
+            self._free_bytes -= entry[2]
+            while self._free_bytes < 0 and len(self.entries) > 1:
+                self._free_bytes += self.entries.popitem(last=False)[1][2]
+
+    def remove(self, key: K) -> None:
+        self._free_bytes += self.entries.pop(key)[2]
+
+
 class ObjectDecoder:
     """Decodes stored objects, with a cache by key and revision.
 
@@ -145,9 +170,10 @@ class ObjectDecoder:
     """
 
     def __init__(self) -> None:
-        # Maps (key, revision) to (object, encoded size), from the least to the most recently used.
-        self._objects: OrderedDict[tuple[bytes, int], tuple[Any, int]] = OrderedDict()
-        self._bytes = 0
+        # The newest known revision of each key. Informers hold most of these objects anyway.
+        self._newest: _Cache[bytes] = _Cache(CACHE_BYTES)
+        # Older revisions, by key and revision. In one cache, they would fill it even in the smallest cluster.
+        self._outdated: _Cache[tuple[bytes, int]] = _Cache(OUTDATED_BYTES)
         # The number of cache misses so far.
         self.decode_count = 0
 
@@ -169,29 +195,41 @@ class ObjectDecoder:
 
         Raises: UnreadableObject if the bytes are not an object of the kind.
         """
-        found: tuple[ObjectT, int] | None = self._objects.get((key, revision))
+        found: tuple[ObjectT, int, int] | None = self._newest.entries.get(key)
+        if found is not None and found[1] == revision:
+            self._newest.entries.move_to_end(key)
+            return found[0]
+        found = self._outdated.entries.get((key, revision))
         if found is not None:
-            self._objects.move_to_end((key, revision))
             return found[0]
         try:
             obj = kind.message.FromString(with_revision(kind, key, value, revision, packed=True))
         except DecodeError as error:
             raise _unreadable_error(kind, key) from error
         self.decode_count += 1
-        self._add_to_cache((key, revision), obj, len(value))
+        self._add_to_cache(key, revision, obj, len(value))
         return obj
 
     def remember(self, obj: ObjectT, key: bytes, size: int, revision: int) -> ObjectT:
         """Caches a just-written object of `size` encoded bytes, so that watches need not decode it."""
         obj.metadata.resourceVersion = str(revision)
-        self._add_to_cache((key, revision), obj, size)
+        self._add_to_cache(key, revision, obj, size)
         return obj
 
-    def _add_to_cache(self, cache_key: tuple[bytes, int], obj: ApiObject, size: int) -> None:
-        if cache_key in self._objects or cache_key[0].startswith(_UNCACHED_PREFIX):
+    def mark_outdated(self, key: bytes, revision: int) -> None:
+        """Notes that a key was changed or deleted at `revision`, so that its older object is evicted soon."""
+        entry = self._newest.entries.get(key)
+        if entry is not None and entry[1] < revision:
+            self._newest.remove(key)
+            self._outdated.add((key, entry[1]), entry)
+
+    def _add_to_cache(self, key: bytes, revision: int, obj: ApiObject, size: int) -> None:
+        if key.startswith(_UNCACHED_PREFIXES):
             return
-        self._objects[cache_key] = (obj, size)
-        self._bytes += size + _ENTRY_BYTES
-        while self._bytes > CACHE_BYTES and len(self._objects) > 1:
-            _, (_, dropped) = self._objects.popitem(last=False)
-            self._bytes -= dropped + _ENTRY_BYTES
+        self.mark_outdated(key, revision)
+        entry = (obj, revision, size + _ENTRY_BYTES)
+        newest = self._newest.entries.get(key)
+        if newest is None:
+            self._newest.add(key, entry)
+        elif newest[1] > revision:
+            self._outdated.add((key, revision), entry)

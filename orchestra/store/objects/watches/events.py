@@ -156,7 +156,9 @@ class EventFactory:
         matched_before = (
             lacks_previous_state(change) if before is None else object_filter.selects(before, self.decoder)
         )
-        if change.type == EventType.PUT and object_filter.selects(kv, self.decoder):
+        if change.type == EventType.DELETE:
+            self.decoder.mark_outdated(kv.key, kv.mod_revision)
+        elif object_filter.selects(kv, self.decoder):
             return self._event("MODIFIED" if matched_before else "ADDED", kind, kv, kv.value, before)
         if not matched_before:
             return None

@@ -5,11 +5,12 @@ import asyncio
 import pytest
 
 from orchestra.base.errors import Unavailable
-from orchestra.objects.kinds import POD, Kind
+from orchestra.objects.kinds import CONFIG_MAP, POD, Kind
 from orchestra.objects.selectors import parse_field_selector, parse_label_selector
+from orchestra.pb import core
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.encoding import with_expanded_fields
+from orchestra.store.objects.encoding import OUTDATED_BYTES, with_expanded_fields
 from orchestra.store.objects.lists.lister import CHUNK_KEYS
 from tests.contract.apis.steps import EVERY_KIND, place
 from tests.unit.store.samples import node, pod, sample
@@ -106,3 +107,28 @@ async def test_objects_are_decoded_once_or_never(objects: ObjectStore, store: Me
             assert event.obj.metadata.name
     assert reader.decoder.decode_count == 20
     assert objects.decoder.decode_count == 0, "what this process wrote it need not decode"
+
+
+async def test_replaced_and_deleted_objects_leave_the_cache(objects: ObjectStore) -> None:
+    config = core.ConfigMap(metadata={"namespace": "default"}, data={"text": "x" * OUTDATED_BYTES})
+    events = []
+    with objects.watch(CONFIG_MAP, initial=False) as watch:
+        for name in ("deleted", "replaced"):
+            config.metadata.name = name
+            await objects.create(config)
+        await objects.delete(CONFIG_MAP, "default", "deleted")
+        for count in (3, 4, 5):
+            while len(events) < count:
+                events += (await _next(watch)).events
+            await objects.mutate(
+                CONFIG_MAP,
+                "default",
+                "replaced",
+                lambda each: each.metadata.finalizers.append(f"a.b/c{len(each.metadata.finalizers)}"),
+            )
+    before = objects.decoder.decode_count
+    assert [each.obj.metadata.name for each in events[:2]] == ["deleted", "replaced"]
+    assert not events[1].obj.metadata.finalizers
+    # Reading an old revision does not displace the newest.
+    assert len((await objects.get(CONFIG_MAP, "default", "replaced")).metadata.finalizers) == 3
+    assert objects.decoder.decode_count == before + 2
