@@ -983,6 +983,7 @@ MOVED = {
     "orchestra_agent.persistence": "orchestra_agent.daemon.persistence",
     "orchestra_agent.pods.allocatable": "orchestra_agent.pods.managers.allocatable",
     "orchestra_agent.pods.attachment": "orchestra_agent.pods.sandboxes.network_attachment",
+    "orchestra_agent.pods.event_correlator": "orchestra_agent.pods.event_builder",
     "orchestra_agent.pods.evictions": "orchestra_agent.pods.managers.evictions",
     "orchestra_agent.pods.handlers": "orchestra_agent.pods.probing.handlers",
     "orchestra_agent.pods.http_get": "orchestra_agent.pods.probing.http_get",

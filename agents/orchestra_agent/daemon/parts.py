@@ -47,7 +47,6 @@ from orchestra_agent.plugins.loader import NodePlugins
 from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan
 from orchestra_agent.pod_model.spec.environment import NodeFacts
 from orchestra_agent.pods.context import WorkerContext
-from orchestra_agent.pods.event_correlator import EventCorrelator
 from orchestra_agent.pods.managers.address_change import AddressChangeHandler
 from orchestra_agent.pods.managers.allocatable import Allocatable
 from orchestra_agent.pods.managers.evictions import EvictionManager
@@ -137,7 +136,6 @@ class AgentParts:
             self.registry.get, self.images, lambda: self.context, self.kubelet_api.relay
         )
         # Builds the agent's Kubernetes Events, and counts their repetitions.
-        self.events = EventCorrelator(settings.name, self.clock)
         # The on-disk copy of the node's pods, Services and so on. With it, the agent can start the pods even
         # if no master is reachable.
         self.store = NodeStateStore(settings.data_dir / "kept")

@@ -2,8 +2,7 @@
 
 Each pod has a "worker", which starts and stops its containers. The workers and the node agent's other
 components call `NodeReporter`. The "session" is the agent's gRPC stream to a master (a control plane server),
-and its `outbox` queues the reports until they are sent. An `EventCorrelator` builds Kubernetes Events, and
-counts repetitions.
+and its `outbox` queues the reports until they are sent.
 """
 
 from typing import Protocol
@@ -16,7 +15,7 @@ from orchestra_agent.daemon.node_status import NodeStatus
 from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.network.services.port_events import port_event
 from orchestra_agent.pod_model.lifecycle import instructions
-from orchestra_agent.pods.event_correlator import EventCorrelator
+from orchestra_agent.pods.event_builder import build_event
 from orchestra_agent.pods.managers.address_change import AddressChangeHandler
 from orchestra_agent.pods.managers.allocatable import Allocatable
 from orchestra_agent.pods.managers.static_pods import StaticPodManager
@@ -29,7 +28,6 @@ class ReporterDependencies(Protocol):
 
     address_change: AddressChangeHandler
     allocatable: Allocatable
-    events: EventCorrelator
     registry: PodRegistry
     session: MasterSession
     settings: AgentSettings
@@ -75,7 +73,7 @@ class NodeReporter:
     def record(self, about: core.Pod | core.Service | None, event: instructions.RecordEvent) -> None:
         """Sends an Event about a pod or a Service. If `about` is None, the Event is about the node."""
         if not self.is_stopping:
-            self._parts.session.outbox.record(self._parts.events.event(about, event))
+            self._parts.session.outbox.record(build_event(about, event, self._parts.settings.name))
 
     def record_about(
         self, about: core.Pod | storage.PersistentVolumeClaim, event_type: str, reason: str, message: str
@@ -83,7 +81,7 @@ class NodeReporter:
         """Sends an Event about a whole pod, or about a claim. `event_type` is Normal or Warning."""
         if not self.is_stopping:
             event = instructions.RecordEvent(event_type, reason, message, container="")
-            self._parts.session.outbox.record(self._parts.events.event(about, event))
+            self._parts.session.outbox.record(build_event(about, event, self._parts.settings.name))
 
     def record_port(self, service: core.Service, port: int, why: str) -> None:
         """Sends an Event about a Service's nodePort: a warning with `why` it fails on this node.
@@ -92,7 +90,7 @@ class NodeReporter:
         """
         parts = self._parts
         event = port_event(parts.settings.name, port, why)
-        parts.session.outbox.record(parts.events.event(service, event))
+        parts.session.outbox.record(build_event(service, event, parts.settings.name))
 
     def node_changed(self) -> None:
         """Sends the node's new status."""

@@ -94,7 +94,7 @@ class SimulatedAgent:
         )
         # The node's credentials, once it has joined a cluster that uses TLS.
         self.tls: Tls | None = None
-        self.pods = pods or SimulatedPods(name, address)
+        self.pods = pods or SimulatedPods(address)
         # For benchmarks: how many connections the agent has opened, and when it last received a complete
         # snapshot, by the monotonic clock.
         self.connections = self.synced_ns = 0

@@ -10,13 +10,11 @@ capital means a Kubernetes Event. A PodReport is the message in which an agent s
 master.
 """
 
-import os
 from collections.abc import Iterator
 from functools import lru_cache
 from ipaddress import ip_network
 from typing import NamedTuple
 
-from orchestra.base.clock import SystemClock
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.readiness import AGENT_CONDITIONS
 from orchestra.objects.times import ns_of
@@ -27,7 +25,7 @@ from orchestra_agent.pod_model.lifecycle.machine import PodMachine
 from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan, plan_of
 from orchestra_agent.pod_model.lifecycle.status import StatusFacts, container_id, status_of
 from orchestra_agent.pod_model.spec.container_ports import listening_ports
-from orchestra_agent.pods.event_correlator import EventCorrelator
+from orchestra_agent.pods.event_builder import build_event
 from orchestra_agent.server.autoscaling.simulated import SimulatedContainer
 
 # The offset of the first pod address in a pod CIDR. Offset 0 is the network address, and 1 is the gateway.
@@ -39,8 +37,7 @@ _FIRST_RUN = 1
 class SimulatedPods:
     """The pods of one node. They are kept serialized, which takes a third of the memory of parsed ones."""
 
-    def __init__(self, node: str, address: str) -> None:
-        self._node = node
+    def __init__(self, address: str) -> None:
         self._address = address
         # The node's range of pod addresses. Until it has one, pods get the node's address.
         self.cidr = ""
@@ -78,7 +75,7 @@ class SimulatedPods:
             _fill_container_status(container, uid, address, seconds)
         self.started += 1
         self.running[uid] = report.SerializeToString()
-        return report, [self._event(each, report, seconds) for each in prototype.events]
+        return report, [self._event(each, report) for each in prototype.events]
 
     def remove(self, uid: str) -> wire.PodReport | None:
         """Forgets a pod. Returns its last report, if it ran."""
@@ -112,19 +109,14 @@ class SimulatedPods:
                     return address
         return self._address
 
-    def _event(self, prototype: core.Event, about: wire.PodReport, seconds: int) -> core.Event:
+    def _event(self, prototype: core.Event, about: wire.PodReport) -> core.Event:
         """Returns a copy of a prototype's Event that is about one particular pod."""
         event = core.Event()
         event.CopyFrom(prototype)
-        metadata = event.metadata
         pod = event.involvedObject
-        metadata.namespace = about.namespace
-        metadata.name = f"{about.name}.{os.urandom(8).hex()}"
         pod.namespace = about.namespace
         pod.name = about.name
         pod.uid = about.uid
-        event.source.host = event.reportingInstance = self._node
-        event.firstTimestamp.seconds = event.lastTimestamp.seconds = seconds
         return event
 
 
@@ -168,8 +160,6 @@ def _build_prototype(spec: bytes, generation: int) -> _Prototype:
     # An arbitrary time, for both the monotonic and the wall clock. `start` fills in the real timestamps.
     now_ns = NS_PER_SECOND
     now = events.Moment(now_ns, now_ns)
-    # Builds Kubernetes Events from RecordEvent instructions. `_event` fills in the node and the times later.
-    correlator = EventCorrelator(node="", clock=SystemClock())
     recorded = []
     # `plan_of` parses the spec for the state machine. BackoffPlan() is the default crash-loop back-off.
     machine = PodMachine(plan_of(pod, BackoffPlan()))
@@ -202,7 +192,7 @@ def _build_prototype(spec: bytes, generation: int) -> _Prototype:
             case instructions.RunHook() as hook:
                 pending += machine.step(events.PostStartDone(hook.container, hook.run), now)
             case instructions.RecordEvent() as event:
-                recorded.append(correlator.event(pod, event))
+                recorded.append(build_event(pod, event, node=""))
             case _:
                 pass
     # `status_of` also needs the node's address, and the ports on which each container listens. The addresses
