@@ -453,10 +453,11 @@ class Runtime(Protocol):
         """
         ...
 
-    async def stats(self, pod: str = "") -> Mapping[str, ResourceUsage]:
+    async def stats(self, pod: str = "", *, pods_only: bool = False) -> Mapping[str, ResourceUsage]:
         """Returns the usage by container name, and with cgroups also by pod uid.
 
-        With `pod`, only that pod and its containers are measured.
+        With `pod`, only that pod and its containers are measured. With `pods_only`, the containers may be
+        missing if the result has their pod.
         """
         ...
 

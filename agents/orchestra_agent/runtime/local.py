@@ -352,8 +352,8 @@ class LocalRuntime:
         """Changes the limits of the container or pod `name`, or of all pods together if `name` is ""."""
         await self._client.call("limit", name=name, limits=_limit_values(limits))
 
-    async def stats(self, pod: str = "") -> Mapping[str, ResourceUsage]:
-        reply = await self._client.call("stats", pod=pod)
+    async def stats(self, pod: str = "", *, pods_only: bool = False) -> Mapping[str, ResourceUsage]:
+        reply = await self._client.call("stats", pod=pod, pods_only=pods_only)
         return {name: ResourceUsage(*values) for name, values in reply["usage"].items()}
 
     async def cgroup_folders(self) -> Mapping[str, str]:
@@ -364,7 +364,7 @@ class LocalRuntime:
 
     async def _spawner_details(self) -> replies.StatsReply:
         # No pod has the name "-", so nothing is measured.
-        reply = await self._client.call("stats", pod="-")
+        reply = await self._client.call("stats", pod="-", pods_only=True)
         return {**_STATS_DEFAULTS, **reply}
 
     # -- commands and streams --------------------------------------------------------------------

@@ -152,6 +152,14 @@ class NetworkAttachment:
         return self._state.addresses or (self._context.node.address,)
 
     @property
+    def device(self) -> str:
+        """The name of the node's end of the pod's veth pair, or "" if the pod gets none."""
+        layout = self._pod_network.layout
+        if layout is None or not self.has_own_namespace:
+            return ""
+        return layout.names.pod_device(pod_number_of(layout, self.addresses[0]))
+
+    @property
     def can_have_own_namespace(self) -> bool:
         """Whether the pod gets a network namespace if it starts at this moment."""
         return (

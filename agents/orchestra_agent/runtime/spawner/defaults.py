@@ -40,7 +40,7 @@ _START: requests.StartOptions = {
 # of the command's standard streams the agent gets.
 _EXECUTE: requests.ExecuteOptions = {"streams": None, "overrides": None}
 # `stats` asks for the resource usage of the pod with this uid, or with "" of all pods.
-_STATS: requests.StatsOptions = {"pod": ""}
+_STATS: requests.StatsOptions = {"pod": "", "pods_only": False}
 # `remember` stores a checkpoint of a pod's state, for the agent's next start. `settled` lists the containers
 # whose exits the checkpoint includes, so that the spawner can forget these exits.
 _REMEMBER: requests.RememberOptions = {"settled": ()}

@@ -6,21 +6,20 @@ request, and the current memory. In place of a pod's uid, "" stands for the node
 for each pod on this node, like the kubelet's pod workers. docs/concepts/history.md describes the feature.
 """
 
-from collections.abc import Awaitable, Callable
-from functools import partial
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.pb import core
 from orchestra.pb import metrics_v1_pb2 as metrics
+from orchestra_agent.network.kernel import netns
 from orchestra_agent.pods.registry import PodRegistry
-from orchestra_agent.runtime.contract import RuntimeFailure
 from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read
-from orchestra_agent.server.monitoring.interfaces import NET_DEV_PATH, interface_counters
+from orchestra_agent.server.monitoring.interfaces import NET_DEV_PATH, interface_bytes
 from orchestra_agent.server.monitoring.rates import UsageSnapshot, rates
 
 # The name prefix of the devices that Orchestra creates for the pod network. They are not counted as the
-# node's interfaces, since each pod's traffic is read in its own network namespace.
+# node's interfaces, since they carry the pods' traffic.
 _POD_NETWORK_DEVICE_PREFIX: Final = "orch"
 
 
@@ -55,7 +54,11 @@ class HistoryMeter:
         used = {each.uid: each.usage for each in rates(before, self._last)}
         readings = {"": metrics.Reading()}
         # `read` returns a file's text, or "" if it cannot be read. The file is /proc/net/dev.
-        traffic = {"": _traffic(read(NET_DEV_PATH))}
+        devices = interface_bytes(read(NET_DEV_PATH))
+        traffic = {"": _node_traffic(devices)}
+        if netns.pod_network.is_rootless:
+            # The pods' devices are in a separate network namespace.
+            devices = interface_bytes(netns.in_pod_network(read)(NET_DEV_PATH))
         restarts = {}
         unread = set()
         for worker in list(self._pods):
@@ -68,13 +71,12 @@ class HistoryMeter:
                 reading.memory_bytes = used[uid].memory_bytes
                 if seconds:
                     reading.cores = used[uid].cpu_millis / 1000
-                try:
-                    if worker.network.has_own_namespace:
-                        traffic[uid] = _traffic(
-                            await worker.network.call_in_namespace(partial(read, NET_DEV_PATH))
-                        )
-                except (RuntimeFailure, OSError):
-                    # The pod may have ended meanwhile.
+                device = worker.network.device
+                if device in devices:
+                    # The node's end of the veth pair receives what the pod sends.
+                    sent, received = devices[device]
+                    traffic[uid] = (received, sent)
+                else:
                     unread.add(uid)
             if uid in used or reading.restarts:
                 readings[uid] = reading
@@ -103,15 +105,10 @@ def named_reading(pod: core.Pod) -> metrics.Reading:
     return reading
 
 
-def _traffic(table: str) -> tuple[int, int]:
-    """Returns the bytes received and sent by the busiest interface in the text of /proc/net/dev.
+def _node_traffic(devices: Mapping[str, tuple[int, int]]) -> tuple[int, int]:
+    """Returns the bytes received and sent by the node's busiest interface.
 
     A sum over all interfaces would count the traffic of a bond or a bridge twice.
     """
-    # `interface_counters` only copies `uid` into its results, so any value will do.
-    found = (
-        each.values
-        for each in interface_counters(uid="", text=table)
-        if not each.interface.startswith(_POD_NETWORK_DEVICE_PREFIX)
-    )
-    return max(((values["rx_bytes"], values["tx_bytes"]) for values in found), key=sum, default=(0, 0))
+    own = (totals for name, totals in devices.items() if not name.startswith(_POD_NETWORK_DEVICE_PREFIX))
+    return max(own, key=sum, default=(0, 0))

@@ -26,13 +26,21 @@ def interface_counters(uid: str, text: str) -> Iterator[Counters]:
 
     `uid` is that of the pod, or "" for the node.
     """
+    for name, columns in _interfaces(text):
+        values = {key: int(columns[at]) for key, at in _NET_DEV_COLUMNS.items()}
+        yield Counters(uid=uid, interface=name, values=values)
+
+
+def interface_bytes(text: str) -> dict[str, tuple[int, int]]:
+    """Parses /proc/net/dev. Returns the bytes received and sent by each interface except the loopback."""
+    received = _NET_DEV_COLUMNS["rx_bytes"]
+    sent = _NET_DEV_COLUMNS["tx_bytes"]
+    return {name: (int(columns[received]), int(columns[sent])) for name, columns in _interfaces(text)}
+
+
+def _interfaces(text: str) -> Iterator[tuple[str, list[str]]]:
     # Not splitlines(), which also splits at characters that a pod could put into an interface's name.
     for line in text.split("\n")[2:]:
         name, _, numbers = line.strip(" ").rpartition(":")
         if name not in ("", "lo"):
-            columns = numbers.split()
-            yield Counters(
-                uid=uid,
-                interface=name,
-                values={key: int(columns[at]) for key, at in _NET_DEV_COLUMNS.items()},
-            )
+            yield name, numbers.split()

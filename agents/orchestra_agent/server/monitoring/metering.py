@@ -16,7 +16,7 @@ the node's ingress proxy has served.
 """
 
 import asyncio
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Protocol
 
 from orchestra.aio.rpc.contract import CallError
@@ -78,9 +78,9 @@ class PodMeter:
         # needs no limit, because a master merges concurrent identical requests into one.
         self._tasks: set[asyncio.Task[None]] = set()
 
-    async def read(self) -> UsageSnapshot:
-        """Reads the cumulative usage of all pods and containers. Raises: RuntimeFailure."""
-        return UsageSnapshot(self._clock.monotonic_ns(), await self.runtime.stats())
+    async def read(self, *, pods_only: bool = False) -> UsageSnapshot:
+        """Reads the cumulative usage of pods and containers, as `Runtime.stats`. Raises: RuntimeFailure."""
+        return UsageSnapshot(self._clock.monotonic_ns(), await self.runtime.stats(pods_only=pods_only))
 
     async def measure(self) -> list[metrics.PodUsage]:
         """Returns each pod's usage since the last measurement.
@@ -168,7 +168,8 @@ class PodMeter:
             elif request.detail == metrics.READINGS:
                 from orchestra_agent.server.monitoring.history_readings import HistoryMeter
 
-                self._history_meter = self._history_meter or HistoryMeter(self.read, parts.registry)
+                read_pods = partial(self.read, pods_only=True)
+                self._history_meter = self._history_meter or HistoryMeter(read_pods, parts.registry)
                 report.readings.extend(await self._history_meter.take())
             else:
                 stats = await self.node_stats(request.detail)

@@ -28,14 +28,22 @@ _OPTIONAL_CONTROLLERS = ("cpuset", "io")
 # How long to wait for a cgroup to empty: a killed process leaves it a moment after it has been reaped.
 REMOVE_TIMEOUT_S = 0.5
 _REMOVE_PAUSE_S = 0.001
+_READ_BYTES = 1 << 16
 
 
 def _read_bytes(path: str) -> bytes:
+    # The built-in `open` would make three more system calls, and each measurement reads hundreds of files.
+    content = b""
     try:
-        with open(path, "rb", buffering=0) as file:
-            return file.read()
+        fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            while chunk := os.read(fd, _READ_BYTES):
+                content += chunk
+        finally:
+            os.close(fd)
     except OSError:
         return b""
+    return content
 
 
 def read(path: str) -> str:
@@ -51,11 +59,8 @@ def read_number(path: str) -> int:
 
 def read_field(path: str, name: str) -> int:
     """Returns the number after a name in a file of `name number` lines, or 0 if the name is not there."""
-    for line in read(path).splitlines():
-        word, _, rest = line.partition(" ")
-        if word == name:
-            return int(rest)
-    return 0
+    _, found, rest = f"\n{read(path)}".partition(f"\n{name} ")
+    return int(rest.partition("\n")[0]) if found else 0
 
 
 def write(path: str, text: str) -> None:

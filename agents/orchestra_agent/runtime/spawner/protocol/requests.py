@@ -211,6 +211,8 @@ class StatsOptions(TypedDict):
 
     # The uid of the pod to measure, or "" for all pods.
     pod: str
+    # Whether to leave out the containers of pods that can be measured as a whole. Older spawners ignore it.
+    pods_only: bool
 
 
 class RememberOptions(TypedDict):

@@ -357,7 +357,7 @@ class Spawner(state.Serializable):
         pod = request["pod"]
         processes = [each for each in self._supervisor.processes.values() if not pod or each.pod == pod]
         cgroups = self._forker.cgroups
-        usage = usage_of(processes, cgroups)
+        usage = usage_of(processes, cgroups, pods_only=request["pods_only"])
         # "folders" has the directories of the node's cgroup.
         return {"ok": True, "usage": usage, "folders": cgroups.folders, "pid": os.getpid()}
 

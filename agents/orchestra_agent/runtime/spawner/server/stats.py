@@ -15,19 +15,20 @@ from orchestra_agent.runtime.spawner.linux import process_tags
 Usage = list[int]
 
 
-def usage_of(processes: Iterable[SpawnedProcess], cgroups: Cgroups) -> dict[str, Usage]:
+def usage_of(processes: Iterable[SpawnedProcess], cgroups: Cgroups, *, pods_only: bool) -> dict[str, Usage]:
     """Returns the usage by container id.
 
     With cgroups, the result also has each pod's usage by its uid, which includes its volumes on tmpfs.
+    `pods_only` then leaves out the containers.
     """
     running = [process for process in processes if not process.parent_container and not process.ended]
     if cgroups.measures_usage:
         # `process.group` is the name of the container's cgroup. `process.pod` is its pod's uid, which also
         # names the pod's cgroup.
-        by_id = {process.id: list(cgroups.usage(process.group)) for process in running}
-        for pod in {process.pod for process in running}:
-            by_id[pod] = list(cgroups.usage(pod))
-        return by_id
+        groups = {process.pod: process.pod for process in running}
+        if not pods_only:
+            groups |= {process.id: process.group for process in running}
+        return {name: list(cgroups.usage(group)) for name, group in groups.items()}
     # Without cgroups, the spawner identifies a container's processes by a "mark", a number that they all
     # inherit in the otherwise unused resource limit RLIMIT_LOCKS. The mark is derived from `process.tag`, the
     # container's unique number, which may itself be too large for a resource limit.
