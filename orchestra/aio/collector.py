@@ -19,7 +19,7 @@ import time
 from collections.abc import Callable
 from typing import Final, Self
 
-from orchestra.aio.memory import collect_all
+from orchestra.aio.memory import collect_all, release_memory_soon
 from orchestra.base.log import get_logger
 
 log = get_logger("collector")
@@ -30,6 +30,10 @@ _YOUNG_OBJECTS_MAX: Final = 5000
 _INTERVAL_SECONDS: Final = 0.25
 # The timer skips its collection until the process has used this much CPU time since the previous one.
 _MIN_CPU_SECONDS: Final = 0.01
+# The timer's interval after it has skipped a collection, which means that the process is idle.
+_IDLE_INTERVAL_SECONDS: Final = 1.0
+# An idle process returns its free memory to the system, if it has used this much CPU time since it last did.
+_RELEASE_CPU_SECONDS: Final = 0.5
 # The oldest generation is collected, and its survivors may be frozen, when it may be larger than this.
 _OLD_OBJECTS_MAX: Final = 10_000
 # A threshold that is never reached.
@@ -67,6 +71,7 @@ class CycleCollector:
         self._loop = asyncio.get_running_loop()
         self._original_thresholds = gc.get_threshold()
         self._cpu_time_at_last_step = time.process_time()
+        self._cpu_time_at_last_release = 0.0
         self._step_count = 0
         # An upper bound on the size of the oldest generation: its last count, plus all objects that have
         # moved there since. Counting it after every collection would cost more than the collections do.
@@ -91,10 +96,17 @@ class CycleCollector:
         gc.set_threshold(*self._original_thresholds)
 
     def _tick(self) -> None:
-        self._timer = self._loop.call_later(_INTERVAL_SECONDS, self._tick)
-        if time.process_time() - self._cpu_time_at_last_step >= _MIN_CPU_SECONDS:
+        cpu_time = time.process_time()
+        is_idle = cpu_time - self._cpu_time_at_last_step < _MIN_CPU_SECONDS
+        self._timer = self._loop.call_later(
+            _IDLE_INTERVAL_SECONDS if is_idle else _INTERVAL_SECONDS, self._tick
+        )
+        if not is_idle:
             self.step()
             self._cpu_time_at_last_step = time.process_time()
+        elif cpu_time - self._cpu_time_at_last_release >= _RELEASE_CPU_SECONDS:
+            self._cpu_time_at_last_release = cpu_time
+            release_memory_soon()
 
     def step(self) -> None:
         """Collects young objects, and freezes old ones if they are many. Every few calls, checks the heap."""

@@ -33,7 +33,9 @@ BUCKET_BOUNDS_SECONDS: Final = (0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.
 _DEFAULT_THRESHOLD_MS: Final = 250
 # The timer's interval on a busy loop, and on an idle loop.
 _BUSY_INTERVAL_SECONDS: Final = 0.002
-_IDLE_INTERVAL_SECONDS: Final = 0.1
+_IDLE_INTERVAL_SECONDS: Final = 1.0
+# After this much CPU time, SIGPROF makes the timer of an idle loop fire early.
+_IDLE_WORK_SECONDS: Final = 0.005
 # A lull is a short pause of a busy loop: it has used less than _LULL_WORK_SECONDS of CPU time since the timer
 # last fired. The timer then slows to this interval. Otherwise, on a slow machine, the timer's callback alone
 # could use more than _BUSY_SHARE of a core, and the loop would never count as idle.
@@ -134,7 +136,7 @@ class LoopMonitor:
         elif all_threads_seconds >= self._threshold:
             self._stack = _describe_other_threads()
             self._log_long_iteration(now, wall_seconds, all_threads_seconds)
-        is_idle = self._check_idle(now, thread_cpu_time, cpu_seconds)
+        is_idle = self._check_idle(now, thread_cpu_time)
         if is_idle:
             delay = _IDLE_INTERVAL_SECONDS
         elif cpu_seconds < _LULL_WORK_SECONDS:
@@ -146,18 +148,12 @@ class LoopMonitor:
         self._stack = ""
         self._timer = self._loop.call_later(delay, self._on_timer)
         self._is_idle = is_idle
-        # SIGPROF comes after this much CPU time: enough to make an idle loop busy, or an iteration long.
-        signal.setitimer(
-            signal.ITIMER_PROF, _BUSY_SHARE * _IDLE_INTERVAL_SECONDS if is_idle else self._threshold
-        )
+        signal.setitimer(signal.ITIMER_PROF, _IDLE_WORK_SECONDS if is_idle else self._threshold)
 
-    def _check_idle(self, now: float, thread_cpu_time: float, cpu_seconds: float) -> bool:
+    def _check_idle(self, now: float, thread_cpu_time: float) -> bool:
         """Returns whether the loop counts as idle now, and starts a new period if the current one is over."""
-        if self._is_idle:
-            self._period_start = now, thread_cpu_time
-            return cpu_seconds < _BUSY_SHARE * _IDLE_INTERVAL_SECONDS
         began, cpu_time_before = self._period_start
-        if now - began < _IDLE_AFTER_SECONDS:
+        if not self._is_idle and now - began < _IDLE_AFTER_SECONDS:
             return False
         self._period_start = now, thread_cpu_time
         return thread_cpu_time - cpu_time_before < _BUSY_SHARE * (now - began)
@@ -165,8 +161,6 @@ class LoopMonitor:
     def _on_sigprof(self, number: int, frame: FrameType | None) -> None:
         """Handles SIGPROF, which means that an idle loop has begun to work or that an iteration is long."""
         if self._is_idle:
-            self._is_idle = False
-            self._period_start = time.monotonic(), time.thread_time()
             self._due = min(self._due, time.monotonic())
             self._loop.call_soon_threadsafe(self._run_timer_early)
         # The kernel's timer also counts the CPU time of other threads, so it may have fired too early.

@@ -10,6 +10,7 @@ import uvloop
 from orchestra.aio.loop_monitor import THRESHOLD_VARIABLE, LoopMonitor
 from orchestra.aio.prometheus import Metrics
 from orchestra.base.errors import UsageError
+from tests.waiting import until
 
 
 def compute(seconds: float) -> None:
@@ -59,3 +60,21 @@ def test_the_watch_does_not_keep_a_quiet_loop_busy() -> None:
 
     # The short timer alone would fire 200 times. A busy machine only lowers the count.
     assert asyncio.run(firings_in_a_lull()) < 120
+
+
+def test_an_idle_loop_is_seldom_woken_but_its_next_long_turn_is_logged(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    async def idle_firings() -> int:
+        with LoopMonitor(0.06) as watch:
+            await until(lambda: watch._is_idle)
+            before = sum(watch.processor.counts)
+            await asyncio.sleep(0.9)
+            firings = sum(watch.processor.counts) - before
+            compute(0.15)
+            await until(lambda: caplog.records)
+        return firings
+
+    with caplog.at_level(logging.WARNING):
+        assert uvloop.run(idle_firings()) < 4
+    assert ".compute:" in vars(caplog.records[0])["values"]["stack"]
