@@ -6,6 +6,7 @@ calls `forget_copied_requests` when a user applies a manifest to an existing wor
 
 from collections.abc import Iterator
 
+from orchestra.base.memo import Memo
 from orchestra.objects.codec.zero_values import same
 from orchestra.objects.defaults import set_pod_defaults
 from orchestra.pb import core
@@ -20,9 +21,21 @@ def same_template(one: core.PodTemplateSpec, other: core.PodTemplateSpec) -> boo
     """
     if one.spec == other.spec and bare_template(one) == bare_template(other):
         return True
+    return _HAVE_SAME_PODS[
+        one.SerializeToString(deterministic=True), other.SerializeToString(deterministic=True)
+    ]
+
+
+def _have_same_pods(templates: tuple[bytes, bytes]) -> tuple[bool, int]:
+    """Returns whether two serialized templates result in equal pods, and their size."""
+    one, other = map(core.PodTemplateSpec.FromString, templates)
     # Unlike `==`, `same` treats an unset field as equal to 0, "" or false, except where Kubernetes tells them
     # apart, as for `runAsUser: 0`.
-    return same(comparable_pod(one), comparable_pod(other))
+    return same(comparable_pod(one), comparable_pod(other)), sum(map(len, templates))
+
+
+# Each step of a rollout compares the new template with those of all earlier revisions.
+_HAVE_SAME_PODS = Memo(_have_same_pods, bytes_max=256 << 10)
 
 
 def comparable_pod(template: core.PodTemplateSpec) -> core.Pod:

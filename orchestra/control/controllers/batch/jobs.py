@@ -29,6 +29,7 @@ from orchestra.control.controllers.framework.contract import (
     Key,
     ReconcileResult,
     cooldown_ns_for,
+    cooldown_ns_while_starting,
     key_of,
     requeue_at_unix_time,
 )
@@ -140,7 +141,10 @@ class JobsReconciler:
             self.queue.add_after(key, wait_ns / NS_PER_SECOND)
         await self._apply_step(job, step)
         # A Job with many pods is not reconciled again for a moment, so that many changes cost one reconcile.
-        return ReconcileResult(cooldown_ns=cooldown_ns_for(len(unsettled)))
+        cooldown_ns = cooldown_ns_for(len(unsettled))
+        if not step.create:
+            cooldown_ns = max(cooldown_ns, cooldown_ns_while_starting(step.status.active - step.status.ready))
+        return ReconcileResult(cooldown_ns=cooldown_ns)
 
     async def _adopt_and_track(self, job: batch.Job, ownership: OwnershipPlan[core.Pod]) -> bool:
         """Adopts and releases pods, and adds the finalizer to active pods. Returns whether it wrote."""

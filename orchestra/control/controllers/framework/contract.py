@@ -38,6 +38,10 @@ Key = tuple[str, str]
 COOLDOWN_COUNT_MIN = 50
 COOLDOWN_NS_PER_OBJECT = 50_000
 COOLDOWN_NS_MAX = 200_000_000
+# The same three values for the pods of a workload that are still starting.
+_STARTING_COUNT_MIN = 10
+_STARTING_NS_PER_POD = 3_000_000
+_STARTING_NS_MAX = 100_000_000
 
 
 def key_of(obj: ApiObject) -> Key:
@@ -85,6 +89,15 @@ def earliest_requeue(first: ReconcileResult, second: ReconcileResult) -> Reconci
 def cooldown_ns_for(count: int) -> int:
     """Returns the cooldown for an owner of `count` objects: 0 for a few, 50 ms for a thousand."""
     return 0 if count < COOLDOWN_COUNT_MIN else min(count * COOLDOWN_NS_PER_OBJECT, COOLDOWN_NS_MAX)
+
+
+def cooldown_ns_while_starting(starting: int) -> int:
+    """Returns the cooldown for a workload that only waits for `starting` pods to start.
+
+    A node starts pods one after another, and without a cooldown each would cause a write of the workload's
+    status. The last few pods get no cooldown, so the end of a rollout is reported at once.
+    """
+    return 0 if starting < _STARTING_COUNT_MIN else min(starting * _STARTING_NS_PER_POD, _STARTING_NS_MAX)
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,6 +22,7 @@ from orchestra.control.controllers.framework.contract import (
     Key,
     ReconcileResult,
     cooldown_ns_for,
+    cooldown_ns_while_starting,
     earliest_requeue,
     key_of,
     requeue_at,
@@ -121,6 +122,10 @@ class ReplicasReconciler:
         # The minimum time until this owner's next reconcile. It grows with the number of pods, so that one
         # reconcile handles many changes.
         cooldown_ns = cooldown_ns_for(max(plan.counts.replicas, len(observed.pods)))
+        if not (plan.actions.create or plan.actions.delete):
+            cooldown_ns = max(
+                cooldown_ns, cooldown_ns_while_starting(plan.counts.replicas - plan.counts.ready)
+            )
         # Reconcile again when the next ready pod becomes available, or when the back-off ends or is reset.
         availability_requeue = requeue_at(plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_ns)
         return earliest_requeue(

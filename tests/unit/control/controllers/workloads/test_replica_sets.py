@@ -1,5 +1,7 @@
 """ReplicaSet and ReplicationController on a small cluster."""
 
+import asyncio
+
 from orchestra.base.clock import ManualClock
 from orchestra.objects.kinds import POD, REPLICA_SET, REPLICATION_CONTROLLER
 from orchestra.pb import core, meta
@@ -23,6 +25,23 @@ async def test_an_idle_cluster_writes_nothing(world: World) -> None:
     await world.until(REPLICA_SET, "default", "web", lambda s: s.status.availableReplicas == 3)
     before = await world.settle()
     assert await world.settle() == before
+
+
+async def test_pods_that_start_one_by_one_share_status_writes_except_the_last(world: World) -> None:
+    world.is_broken = lambda pod: True
+    await world.objects.create(replica_set("web", 40))
+    await world.until(REPLICA_SET, "default", "web", lambda s: s.status.replicas == 40)
+    await world.settle()
+    reported: list[int] = []
+    world.informers.of(REPLICA_SET).subscribe(lambda old, new: reported.append(new.status.readyReplicas))
+    world.is_broken = lambda pod: False
+    for pod in world.active(app="web"):
+        await world.objects.mutate(
+            POD, "default", pod.metadata.name, world.report_ready, subresource="status"
+        )
+        await asyncio.sleep(0.01)
+    assert len(reported) < 20
+    assert reported[-3:] == [38, 39, 40]
 
 
 async def test_never_creates_too_many_pods(world: World) -> None:
