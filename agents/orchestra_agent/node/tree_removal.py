@@ -13,6 +13,9 @@ from pathlib import Path
 
 from orchestra_agent.runtime.spawner.linux import mountinfo
 
+# The deepest level of directories that is removed by recursion, which keeps one of each level open.
+_DEPTH_MAX = 12
+
 
 def mounts_below(folder: Path) -> list[str]:
     """Returns the mount points at or below a folder, at any depth, innermost first."""
@@ -62,34 +65,17 @@ def _remove_if_empty(name: str, dir_fd: int | None) -> bool:
 def _empty(top: int) -> None:
     """Empties the directory with the file descriptor `top`, in passes, until a pass changes nothing.
 
-    It works relative to file descriptors, so replacing a directory by a symlink cannot redirect it. It does
-    not recurse. To remove `top/a`, it deletes the files in it and renames `top/a/b` to a name such as
-    `top/.0`, which the next pass removes. So the tree may be of any depth, with only two directories open.
+    It works relative to file descriptors, so replacing a directory by a symlink cannot redirect it. A
+    directory below _DEPTH_MAX is renamed to a name such as `top/.0`, which the next pass removes. So the tree
+    may be of any depth.
     """
     numbers = itertools.count()
-    changed = True
-    while changed:
-        changed = False
-        for name in os.listdir(f"/proc/self/fd/{top}"):
-            with contextlib.suppress(OSError):
-                os.unlink(name, dir_fd=top)
-                changed = True
-                continue
-            with contextlib.suppress(OSError):
-                if _remove_if_empty(name, top):
-                    changed = True
-                    continue
-                fd = _open_writable(name, top)
-                try:
-                    changed |= _flatten(fd, top, numbers)
-                finally:
-                    os.close(fd)
-                os.rmdir(name, dir_fd=top)
-                changed = True
+    while _remove_entries(top, 0, top, numbers):
+        pass
 
 
-def _flatten(folder: int, top: int, numbers: Iterator[int]) -> bool:
-    """Removes a directory's files and moves its directories to `top`. Returns whether anything changed."""
+def _remove_entries(folder: int, depth: int, top: int, numbers: Iterator[int]) -> bool:
+    """Makes one pass over a directory `depth` levels below `top`. Returns whether anything changed."""
     changed = False
     for name in os.listdir(f"/proc/self/fd/{folder}"):
         with contextlib.suppress(OSError):
@@ -100,10 +86,17 @@ def _flatten(folder: int, top: int, numbers: Iterator[int]) -> bool:
             if _remove_if_empty(name, folder):
                 changed = True
                 continue
-            # A directory must be writable to move to another parent, because its entry ".." changes.
-            os.close(_open_writable(name, folder))
-            os.rename(name, _unused_name(top, numbers), src_dir_fd=folder, dst_dir_fd=top)
-            changed = True
+            # A directory must also be writable to move to another parent, because its entry ".." changes.
+            inner = _open_writable(name, folder)
+            try:
+                if depth < _DEPTH_MAX:
+                    changed |= _remove_entries(inner, depth + 1, top, numbers)
+                    os.rmdir(name, dir_fd=folder)
+                else:
+                    os.rename(name, _unused_name(top, numbers), src_dir_fd=folder, dst_dir_fd=top)
+                changed = True
+            finally:
+                os.close(inner)
     return changed
 
 

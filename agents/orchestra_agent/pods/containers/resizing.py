@@ -93,11 +93,10 @@ class PodResizer:
 
     def retry_if_deferred(self) -> None:
         """Retries a deferred resize, because another pod has ended or has shrunk."""
-        if phase_of(self._state) in FINISHED:
-            # Without this return there would be an endless loop: `sync` reports this pod's status, and each
-            # report of a finished pod calls `retry_if_deferred` on all pods, including this one.
-            return
-        if self._state.resize_condition is not None and self._state.resize_condition[1] == "Deferred":
+        condition = self._state.resize_condition
+        # A finished pod would cause an endless loop: `sync` reports this pod's status, and each report of a
+        # finished pod calls `retry_if_deferred` on all pods, including this one.
+        if condition is not None and condition[1] == "Deferred" and phase_of(self._state) not in FINISHED:
             self._spawn(self.sync())
 
     async def sync(self) -> None:
