@@ -128,6 +128,11 @@ def test_the_rest_api_loads_without_yaml() -> None:
     assert "yaml" not in loaded_by("import orchestra.api.rest.assembly")
 
 
+def test_the_registry_answers_without_an_http_client() -> None:
+    """Every image pull asks the masters' registry first."""
+    assert "aiohttp" not in loaded_by("import orchestra.images.registry.routes")
+
+
 def test_a_node_with_plain_pods_loads_no_code_for_probes_or_volume_statistics() -> None:
     loaded = loaded_by(
         "import orchestra_agent.pods.worker, orchestra_agent.server.monitoring.history_readings"

@@ -12,7 +12,6 @@ from contextlib import aclosing
 from functools import lru_cache, partial
 from typing import Final, TypeVar
 
-from google.protobuf import json_format
 from google.protobuf.message import Message
 
 from orchestra.aio.long_work import compute_in_thread_if
@@ -113,6 +112,9 @@ def fill_request(request: M, query: Query) -> M:
 
     A parameter has the name of a field, such as `namespace`, or a dotted path, such as `nodes.limit`.
     """
+    # Imported on first use, because only the dashboard's requests need it.
+    from google.protobuf import json_format
+
     try:
         return json_format.ParseDict(_fields(request, query, ""), request)
     except json_format.ParseError as error:
@@ -134,6 +136,8 @@ def _fields(message: Message, query: Query, prefix: str) -> dict[str, object]:
 
 
 def _json(message: Message) -> bytes:
+    from google.protobuf import json_format
+
     return json.dumps(json_format.MessageToDict(message), separators=(",", ":")).encode()
 
 

@@ -108,7 +108,7 @@ def import_asyncio_for_uvloop() -> None:
 
 
 def defer_aiohttp_client() -> None:
-    """Lets a master import aiohttp's server, `aiohttp.web`, without running `aiohttp/__init__.py`.
+    """Lets a master import aiohttp's server without running `aiohttp/__init__.py`.
 
     That file imports aiohttp's client, which most masters never use, and which loads all of the machine's CA
     certificates. A master imports aiohttp during its first HTTP/1 request. Skipping the client makes that

@@ -19,10 +19,8 @@ from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.distribution.session import RegistrySession
 from orchestra.images.oci.manifests import Descriptor
 from orchestra.images.registry.disk import RegistryDisk
+from orchestra.images.registry.headers import MASTER_NAME_HEADER
 
-# The response header with a master's name. Two addresses may lead to one master, which must not be counted as
-# having two copies of a piece.
-MASTER_NAME_HEADER: Final = "Orchestra-Master"
 # The time limit of an upload to one master, to which one second is added for each MiB.
 _UPLOAD_SECONDS: Final = 20
 # The `scope` argument of a request: the access to ask a registry's token server for. Masters need none.

@@ -31,7 +31,7 @@ from orchestra.images.oci.references import is_repository, is_tag
 from orchestra.images.registry import bodies
 from orchestra.images.registry.disk import PartialFile
 from orchestra.images.registry.errors import RegistryApiError
-from orchestra.images.registry.peers import MASTER_NAME_HEADER
+from orchestra.images.registry.headers import MASTER_NAME_HEADER
 from orchestra.images.registry.records import parts_of
 from orchestra.images.registry.service import RegistryService
 from orchestra.security.access.calls import CALLER

@@ -8,8 +8,13 @@ serves both HTTP/1.1 and HTTP/2. The server imports this module only when the fi
 import asyncio
 from typing import Any, Final, cast
 
-from aiohttp import web
+# `aiohttp.web` has the same classes, but also imports the unused router, which takes 1 MB of memory.
 from aiohttp.http import HttpProcessingError, WSMsgType
+from aiohttp.web_protocol import RequestHandler, RequestPayloadError
+from aiohttp.web_request import BaseRequest
+from aiohttp.web_response import Response, StreamResponse
+from aiohttp.web_server import Server
+from aiohttp.web_ws import WebSocketResponse
 from multidict import CIMultiDict
 
 from orchestra.aio.http2.grpc.status import Code
@@ -47,7 +52,7 @@ _BULK_MESSAGE_BYTES_MAX: Final = 32 << 20
 _CONTROL_CHARACTERS_TO_SPACES: Final = dict.fromkeys((*range(9), *range(10, 32), 127), " ")
 
 
-class _Connection(web.RequestHandler):
+class _Connection(RequestHandler):
     """aiohttp's protocol object for one connection, extended to support upgrades other than WebSocket."""
 
     # Describes the connection to the handler: its socket, and whether it has TLS. All its requests share it.
@@ -73,7 +78,7 @@ class Http1Server:
         self._server = server
         self._handler = handler
         # With `handler_cancellation`, aiohttp cancels a request's task when its client disconnects.
-        self._web = web.Server(self._handle, handler_cancellation=True)
+        self._web = Server(self._handle, handler_cancellation=True)
 
     def protocol(self, origin: RequestOrigin) -> asyncio.Protocol:
         """Returns the protocol that serves a new connection."""
@@ -89,7 +94,7 @@ class Http1Server:
         connection.origin = origin
         return connection
 
-    async def _handle(self, inner: web.BaseRequest) -> web.StreamResponse:
+    async def _handle(self, inner: BaseRequest) -> StreamResponse:
         request = _Request(inner)
         # At shutdown, the server waits for the requests in `calls`. `ended` removes the request from there.
         self._server.calls.add(request)
@@ -106,7 +111,7 @@ class Http1Server:
         if reply is None:
             # The handler has streamed its response itself, or the request was aborted.
             return request.finished()
-        response = web.Response(status=reply.status, headers=_headers(reply.headers), body=reply.body or None)
+        response = Response(status=reply.status, headers=_headers(reply.headers), body=reply.body or None)
         # CLOSE is the header `connection: close`.
         if CLOSE in reply.headers:
             response.force_close()
@@ -118,7 +123,7 @@ class _Request(HttpRequest):
 
     __slots__ = ("_connection", "_expects_continue", "_inner", "_response", "task")
 
-    def __init__(self, inner: web.BaseRequest) -> None:
+    def __init__(self, inner: BaseRequest) -> None:
         self._inner = inner
         self._connection = cast("_Connection", inner.protocol)
         headers = [
@@ -128,17 +133,17 @@ class _Request(HttpRequest):
         target = inner.raw_path.encode(errors="surrogateescape").decode("latin-1")
         super().__init__(inner.method, target, headers, self._connection.origin)
         self._expects_continue = self.header("expect").lower() == "100-continue"
-        self._response: web.StreamResponse | None = None
+        self._response: StreamResponse | None = None
         # The task that runs the handler. At shutdown, the server aborts the request and briefly awaits this.
         self.task: asyncio.Task[None] | None = asyncio.current_task()
 
-    def finished(self) -> web.StreamResponse:
+    def finished(self) -> StreamResponse:
         """Returns the response object that aiohttp needs after a handler has streamed its response."""
         if self._connection.switched is not None and self._inner.transport is not None:
             self._inner.transport.close()
         # `_response` is None if the connection has switched protocols, or was aborted before the response
         # began. Either way it is closing, so aiohttp will not send this placeholder.
-        return web.Response(status=500) if self._response is None else self._response
+        return Response(status=500) if self._response is None else self._response
 
     def fail(self, code: Code, details: str) -> None:
         """Aborts the request because the server stops. The arguments matter only for gRPC calls."""
@@ -159,13 +164,13 @@ class _Request(HttpRequest):
             self._transport().write(b"HTTP/1.1 100 Continue\r\n\r\n")
         try:
             return await self._inner.content.readany()
-        except (HttpProcessingError, web.RequestPayloadError) as error:
+        except (HttpProcessingError, RequestPayloadError) as error:
             raise ConnectionResetError("the request's body is malformed") from error
 
     async def begin(self, status: int, headers: Headers) -> None:
         """Starts a streamed response by sending its status and headers."""
         self.has_begun = True
-        self._response = web.StreamResponse(status=status, headers=_headers(headers))
+        self._response = StreamResponse(status=status, headers=_headers(headers))
         await self._response.prepare(self._inner)
 
     async def write(self, data: bytes, seconds: float | None = None) -> None:
@@ -190,7 +195,7 @@ class _Request(HttpRequest):
         # `is_bulk` is for transfers of files. The server may still be sending when the client's Close frame
         # arrives, so aiohttp must not answer that frame by itself (`autoclose`). When the handler closes the
         # socket, a slow client gets LINGER_SECONDS (five minutes) to read the rest.
-        socket = web.WebSocketResponse(
+        socket = WebSocketResponse(
             protocols=[protocol] if protocol else [],
             compress=False,
             timeout=LINGER_SECONDS if is_bulk else _CLOSE_SECONDS,
@@ -228,7 +233,7 @@ class _Request(HttpRequest):
 
 
 class _WebSocket:
-    def __init__(self, socket: web.WebSocketResponse) -> None:
+    def __init__(self, socket: WebSocketResponse) -> None:
         self._socket = socket
 
     async def receive(self) -> bytes | str | None:
