@@ -1,10 +1,16 @@
-"""Small asyncio helpers: wait for the first of several tasks, defer cancellation, and run blocking code."""
+"""Small asyncio helpers: wait for tasks or for a clock jump, defer cancellation, and run blocking code."""
 
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import ParamSpec, TypeVar, cast
+
+from orchestra.base.clock import Clock
+from orchestra.base.units import NS_PER_SECOND
+
+_CLOCK_POLL_SECONDS = 10
+_CLOCK_JUMP_NS_MIN = 2 * NS_PER_SECOND
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -21,6 +27,20 @@ async def first_of(*waits: Awaitable[object]) -> None:
         await asyncio.wait(tasks)
     for task in done:
         task.result()
+
+
+async def follow_clock_jumps(clock: Clock, on_jump: Callable[[], None]) -> None:
+    """Calls `on_jump` soon after the wall clock was set or the machine was suspended. Never returns.
+
+    The event loop's timers notice neither, because they use the monotonic clock.
+    """
+    last_offset_ns = clock.wall_ns() - clock.monotonic_ns()
+    while True:
+        await asyncio.sleep(_CLOCK_POLL_SECONDS)
+        offset_ns = clock.wall_ns() - clock.monotonic_ns()
+        if abs(offset_ns - last_offset_ns) > _CLOCK_JUMP_NS_MIN:
+            last_offset_ns = offset_ns
+            on_jump()
 
 
 async def run_to_completion(work: Awaitable[T]) -> T:

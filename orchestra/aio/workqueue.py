@@ -103,6 +103,12 @@ class WorkQueue(Generic[K]):
             timer.cancel()
         self._timers[key] = (loop.call_at(when, self._on_timer, key), when)
 
+    def end_delays(self) -> None:
+        """Enqueues all keys that wait for a delay now."""
+        for key, (timer, _) in list(self._timers.items()):
+            timer.cancel()
+            self._on_timer(key)
+
     def _on_timer(self, key: K) -> None:
         self._timers.pop(key, None)
         self.add(key)

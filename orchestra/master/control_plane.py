@@ -21,7 +21,7 @@ from typing import Final, Protocol, TypeVar
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.supervisor import ActorStatus, Supervisor
-from orchestra.aio.waiting import first_of
+from orchestra.aio.waiting import first_of, follow_clock_jumps
 from orchestra.api.grpc.copy_streams import run_commands
 from orchestra.api.grpc.members import Members
 from orchestra.base.clock import Clock
@@ -32,6 +32,7 @@ from orchestra.control.agents.hub import AgentHub
 from orchestra.control.agents.restore_detection import last_restore_ns
 from orchestra.control.controllers.auth.certificates import Authority
 from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.control.controllers.framework.runner import end_all_delays
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.manager import ControllerGroup
 from orchestra.control.controllers.network.kubernetes_service import ApiEndpoints
@@ -223,6 +224,7 @@ class ControlPlane:
             supervisor.forget("lease-duration")
         supervisor.start("events", self.recorder.run)
         self.controllers.start(supervisor)
+        supervisor.start("clock", partial(follow_clock_jumps, self.controllers.context.clock, end_all_delays))
         self.scheduler.start(supervisor)
         supervisor.start("edge", self.edge_loader.run)
         self.is_leading.set()

@@ -18,6 +18,7 @@ import time
 from functools import partial
 
 from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.waiting import follow_clock_jumps
 from orchestra.base.addresses import LOCAL_API_HOST, is_loopback
 from orchestra.base.clock import Clock
 from orchestra.base.errors import OrchestraError, UsageError
@@ -167,6 +168,8 @@ async def start_access(
     supervisor.start("roles", authorizer.run)
     # This task ends the streaming calls whose callers have lost their credential or a permission.
     supervisor.start("streams", gate.run)
+    # The nodes' Renew calls wait for the keys, and also report a jump of the clock.
+    supervisor.start("renewals", partial(follow_clock_jumps, clock, keys.wake_waiters))
     if not is_parent:
         return objects, encrypted_store, changes
     # After each change of the Trust record, this task saves the key file, and shares the keyring with other

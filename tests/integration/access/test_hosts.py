@@ -4,18 +4,17 @@ import contextlib
 import signal
 import subprocess
 import sys
-import time
-from pathlib import Path
 
 import pytest
 
 from orchestra.security.auth.tokens import parse_join_string
 from scripts.chaos_scenarios.network import CENTRE
 from tests.integration.access import load
+from tests.integration.access.fake_clock import FakeClock
 from tests.integration.access.secure_master import files_with
 from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import ORCHESTRA, NetnsCluster, until
-from tests.needs import needs_pod_network, require
+from tests.needs import needs_pod_network
 
 pytestmark = needs_pod_network
 
@@ -150,18 +149,7 @@ def test_each_refusal_has_its_sentence_on_both_sides(hosts):
         logged(hosts, machine, 'the certificate of node "n1" was revoked')
 
 
-def faketime_library(folder):
-    """A copy of libfaketime that leaves clock_nanosleep to libc: with that of 0.9.10, time.sleep hangs."""
-    require("faketime")
-    (found,) = Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")
-    copy = folder / found.name
-    copy.write_bytes(found.read_bytes().replace(b"clock_nanosleep\0", b"spare_nanosleep\0"))
-    return str(copy)
-
-
-def test_nothing_fails_while_the_authority_a_masters_address_and_a_nodes_clock_change(
-    hosts, tmp_path, monkeypatch
-):
+def test_nothing_fails_while_the_authority_a_masters_address_and_a_nodes_clock_change(hosts, tmp_path):
     server = first_master(hosts, "m1")
     hosts.start("n1", *agent("n1", "--join", token(hosts), "--stop-pods"))
     logged(hosts, "n1", "registered")
@@ -170,22 +158,11 @@ def test_nothing_fails_while_the_authority_a_masters_address_and_a_nodes_clock_c
         hosts.start(name, "master", "--name", name, "--data-dir", name, "--join", for_masters, PATIENT)
     for name in ("m2", "m3"):
         logged(hosts, name, "promoted")
-    for_agents, clock = token(hosts), tmp_path / "clock"
-    clock.write_text("+0")
-    library = faketime_library(tmp_path)
+    for_agents = token(hosts)
+    clock = FakeClock(tmp_path / "clock")
 
     def start_n2(*flags):
-        with monkeypatch.context() as faked:
-            for name, value in {
-                "LD_PRELOAD": library,
-                "FAKETIME_TIMESTAMP_FILE": str(clock),
-                "FAKETIME_CACHE_DURATION": "1",
-                "FAKETIME_DONT_FAKE_MONOTONIC": "1",
-                "FAKETIME_FORCE_MONOTONIC_FIX": "0",
-                "NO_FAKE_STAT": "1",
-            }.items():
-                faked.setenv(name, value)
-            hosts.start("n2", *agent("n2", *flags))
+        hosts.start("n2", *agent("n2", *flags), through=clock.prefix)
 
     start_n2("--join", for_agents)
     (tmp_path / "ada.yaml").write_text(
@@ -218,7 +195,7 @@ def test_nothing_fails_while_the_authority_a_masters_address_and_a_nodes_clock_c
         hosts.stop("m3")
         laptop("cluster rotate-authority")
         laptop("cluster rotate-authority --finish --force")
-        clock.write_text(f"-{int(time.time()) - 60}")
+        clock.advance(60 - clock.now())
         start_n2("--stop-pods")
         # So is one master, which comes back at another address.
         old = hosts.network.address("m3")

@@ -68,7 +68,21 @@ async def test_a_node_with_an_emptied_file_joins_again(master, tmp_path, file):
     assert (await dial(identity_at(tmp_path, join), master)).key != before.key
 
 
-async def test_a_pods_token_is_renewed_after_half_an_hour(master, tmp_path, monkeypatch):
+@pytest.mark.parametrize("estimate", [0, 2**62])
+async def test_a_master_corrects_a_nodes_estimate_of_its_time(master, tmp_path, estimate):
+    identity = identity_at(tmp_path)
+    tls = await dial(identity, master)
+    calls = master.stub(pb, "Identity", Credentials(tls.authorities, tls.certificate, tls.key))
+    before = int(time.time())
+    request = pb.RenewRequest(version=identity.state.version, master_seconds=estimate)
+    (answer,) = [each async for each in calls.Renew(request)]
+    assert before <= answer.master_seconds <= time.time()
+    assert not answer.certificate
+
+
+async def test_a_pods_token_is_renewed_after_half_an_hour_and_after_a_clock_jump(
+    master, tmp_path, monkeypatch
+):
     identity, pod = identity_at(tmp_path), samples.pod("p")
     tls = await dial(identity, master)
     identity.calls = master.stub(pb, "Identity", Credentials(tls.authorities, tls.certificate, tls.key))
@@ -93,6 +107,9 @@ async def test_a_pods_token_is_renewed_after_half_an_hour(master, tmp_path, monk
         await tokens.refresh()
         seen.append((tokens.folder / "token").read_text())
     assert seen[0] == seen[1] != seen[2]
+    identity.master_clock.correct(0)
+    await tokens.refresh()
+    assert (tokens.folder / "token").read_text() not in seen
     assert tokens.folder.stat().st_mode & 0o777 == 0o700
     tokens.remove()
     assert not tokens.folder.exists()

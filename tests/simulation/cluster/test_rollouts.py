@@ -42,6 +42,22 @@ def test_a_stuck_rollout_is_reported_and_can_be_fixed() -> None:
     play(story)
 
 
+def test_a_wait_for_a_wall_time_ends_when_the_clock_jumps_past_it() -> None:
+    async def story(world: World) -> None:
+        made = builders.deployment("web", 1)
+        made.spec.minReadySeconds = 500
+        await world.user.create(made)
+        await world.until(wants(lambda: ready(world, "web") == 1, "not ready"), 5.0)
+        await world.sleep(2.0)
+        for master in world.masters.nodes.values():
+            master.skew_ns = 550 * 10**9
+        await world.until(
+            wants(lambda: deployment(world, "web").status.availableReplicas == 1, "waits"), 15.0
+        )
+
+    play(story)
+
+
 @pytest.mark.parametrize("clock_hours", [0, 3, -3])
 def test_a_pod_counts_as_available_after_min_ready_seconds_and_the_rollout_waits_for_it(
     clock_hours: int,

@@ -15,6 +15,7 @@ import asyncio
 import contextlib
 import json
 import sys
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import TYPE_CHECKING, Final
 
@@ -29,13 +30,14 @@ from orchestra.aio.waiting import in_thread
 from orchestra.base.addresses import is_loopback
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.security.auth.tokens import token_id
 from orchestra_agent.masters.identity.files import IdentityFiles, JoinState
 from orchestra_agent.masters.identity.join_messages import JoinArguments, JoinExitCode
 from orchestra_agent.masters.session.master_session import MasterSession
-from orchestra_agent.masters.session.registration import Registration
+from orchestra_agent.masters.session.registration import Registration, boot_time_ns
 from orchestra_agent.node.damaged_files import SUFFIX, move_aside
 from orchestra_agent.settings import AgentSettings
 
@@ -49,6 +51,30 @@ log = get_logger("agent.identity")
 # attempt starts a process.
 _JOIN_BACKOFF_MS: Final = (200, 10_000)
 _RENEW_BACKOFF_MS: Final = (100, 30_000)
+
+
+class MasterClock:
+    """The agent's estimate of the masters' time. It begins as the node's own time.
+
+    Renewals are scheduled by the time since the boot, so the node's wall clock does not matter. But when the
+    masters' clock is set, as on a Raspberry Pi that has booted with an old date, all tokens may expire at
+    once. So each Renew call has this estimate, and the master corrects it as soon as it is wrong.
+    """
+
+    def __init__(self) -> None:
+        # The number of corrections. What a master has issued before the last one must be renewed.
+        self.corrections = 0
+        # The masters' Unix time at which this machine booted.
+        self._booted_ns = time.time_ns() - boot_time_ns()
+
+    def now_seconds(self) -> int:
+        """Returns the estimated Unix time of the masters."""
+        return (self._booted_ns + boot_time_ns()) // NS_PER_SECOND
+
+    def correct(self, now_seconds: int) -> None:
+        """Adopts the Unix time that a master has just sent."""
+        self._booted_ns = now_seconds * NS_PER_SECOND - boot_time_ns()
+        self.corrections += 1
 
 
 class NodeIdentity:
@@ -68,6 +94,7 @@ class NodeIdentity:
         # What is stored about the last join: the node's `name`, `joined_by` (see `_joined_by` below), the
         # `version` of the stored authorities, and the addresses of the `masters`.
         self.state = JoinState()
+        self.master_clock = MasterClock()
         # The stub for the Identity service on the session's connection, if that has TLS. The agent also
         # requests its pods' ServiceAccount tokens through it.
         self.calls: IdentityAsyncStub | None = None
@@ -121,6 +148,14 @@ class NodeIdentity:
             # The new token may belong to another cluster than the stored addresses.
             return []
         return [address for address in self.state.masters.split(",") if address]
+
+    @property
+    def epoch(self) -> tuple[JoinState, int]:
+        """Changes with the authorities and the masters' addresses, and when the masters' clock is set.
+
+        Tokens from an earlier epoch are fetched again.
+        """
+        return self.state, self.master_clock.corrections
 
     def tls_files(self) -> list[str]:
         """Returns the server name and the paths of the authorities, the certificate and the key.
@@ -272,7 +307,7 @@ class NodeIdentity:
     async def run(self, session: MasterSession, renew_tokens: Callable[[], Awaitable[None]]) -> None:
         """Keeps the certificate and the authorities current, over the session's connection. Never returns.
 
-        `renew_tokens` replaces the pods' ServiceAccount tokens after the authorities have changed.
+        `renew_tokens` replaces the pods' tokens after the authorities or the masters' clock have changed.
         """
         registration = session.registration
         backoff = Backoff(*_RENEW_BACKOFF_MS)
@@ -315,7 +350,15 @@ class NodeIdentity:
             # The master records the `version` in a Renew request as the authorities that this node uses. Each
             # authority has its own key for signing tokens, so first replace the pods' older tokens.
             await renew_tokens()
-            async for issued in calls.Renew(pb.RenewRequest(version=self.state.version)):
+            request = pb.RenewRequest(
+                version=self.state.version, master_seconds=self.master_clock.now_seconds()
+            )
+            async for issued in calls.Renew(request):
+                if issued.HasField("master_seconds"):
+                    ahead_s = issued.master_seconds - self.master_clock.now_seconds()
+                    log.info("renewing tokens, because the masters' time is not as expected", ahead_s=ahead_s)
+                    self.master_clock.correct(issued.master_seconds)
+                    continue
                 if not issued.certificate:
                     # The master has not authenticated this agent as a node, so there is nothing to renew.
                     return

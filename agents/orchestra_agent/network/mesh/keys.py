@@ -82,9 +82,12 @@ def is_rotation_due(keys: NodeKeys, generation: int, now: float, reaches_all: bo
     `reaches_all` means that the node has a path to every other member. A member that misses two rotations
     knows neither of the node's keys. So a routine rotation waits for absent members, for one more period.
     """
-    # After the clock has been corrected, `since` may be in the future.
-    age = abs(now - keys.since)
-    return generation != keys.generation or age > (ROTATION_SECONDS if reaches_all else 2 * ROTATION_SECONDS)
+    if generation != keys.generation:
+        return True
+    # If the clock is or was wrong, `since` may be in the future. That does not end the wait for absent
+    # members: a node that boots in 1970 would rotate then, and a second time when its clock is corrected.
+    age = now - keys.since
+    return abs(age) > ROTATION_SECONDS if reaches_all else age > 2 * ROTATION_SECONDS
 
 
 def rotate(data_dir: Path, keys: NodeKeys, generation: int) -> NodeKeys:

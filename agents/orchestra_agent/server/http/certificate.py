@@ -2,7 +2,7 @@
 
 A master issues it for the node's existing key, so the agent needs no library for cryptography. It is
 requested at the port's first connection, and is kept only in memory. It is replaced when the node's address
-or the cluster's certificate authorities change, and long before it expires.
+or the cluster's certificate authorities change, when the masters' clock is set, and long before it expires.
 """
 
 import asyncio
@@ -15,6 +15,7 @@ from orchestra.aio.rpc.services import stub
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.pb import identity_v1_pb2 as pb
+from orchestra_agent.masters.session.registration import boot_time_ns
 
 if TYPE_CHECKING:
     from orchestra.pb.identity_v1_pb2_grpc import IdentityAsyncStub
@@ -34,11 +35,11 @@ class ServingCertificate:
 
     def __init__(self, parts: "NodeParts") -> None:
         self._parts = parts
-        self._clock = parts.context.clock
         self._context: ssl.SSLContext | None = None
-        # The node's credentials and IP address for which a certificate was last requested.
-        self._requested_for: tuple[Tls | None, str] = (None, "")
-        # The monotonic times at which the next request is due, and at which the certificate expires.
+        # The node's credentials, its IP address and `MasterClock.corrections` at the last request.
+        self._requested_for: tuple[Tls | None, str, int] = (None, "", 0)
+        # When the next request is due, and when the certificate expires, by `boot_time_ns`. Unlike the
+        # monotonic clock, that one runs while the machine is suspended.
         self._renew_at_ns = 0
         self._expires_at_ns = 0
         self._lock = asyncio.Lock()
@@ -52,18 +53,19 @@ class ServingCertificate:
         """The time until the certificate expires, or None if there is none yet."""
         if self._context is None:
             return None
-        return (self._expires_at_ns - self._clock.monotonic_ns()) / NS_PER_SECOND
+        return (self._expires_at_ns - boot_time_ns()) / NS_PER_SECOND
 
     async def tls_context(self) -> ssl.SSLContext | None:
         """Renews the certificate if that is due. Returns None if no master has issued one yet."""
         async with self._lock:
             tls = self._parts.identity.tls
             address = self._parts.address.value
-            is_due = (tls, address) != self._requested_for or self._clock.monotonic_ns() >= self._renew_at_ns
+            wanted = tls, address, self._parts.identity.master_clock.corrections
+            is_due = wanted != self._requested_for or boot_time_ns() >= self._renew_at_ns
             if tls is not None and is_due:
                 delay_ns = await self._request(tls, address)
-                self._requested_for = tls, address
-                self._renew_at_ns = self._clock.monotonic_ns() + delay_ns
+                self._requested_for = wanted
+                self._renew_at_ns = boot_time_ns() + delay_ns
         return self._context
 
     async def _request(self, tls: Tls, address: str) -> int:
@@ -81,7 +83,7 @@ class ServingCertificate:
             Tls(tls.authorities, issued.certificate, tls.key, requires_client=False)
         )
         self._context.set_alpn_protocols(["http/1.1"])
-        self._expires_at_ns = self._clock.monotonic_ns() + issued.expiration_seconds * NS_PER_SECOND
+        self._expires_at_ns = boot_time_ns() + issued.expiration_seconds * NS_PER_SECOND
         self._warn("the certificate of the kubelet's port lacks a name", "; ".join(issued.omissions))
         return _RENEW_INCOMPLETE_AFTER_NS if issued.omissions else _RENEW_AFTER_NS
 

@@ -62,9 +62,14 @@ class DriverTokens:
         self._agent = agent
         # By audience and requested lifetime in seconds.
         self._tokens: dict[tuple[str, int], _Token] = {}
+        # The `identity.epoch` (certificate authorities, masters and clock) in which they were fetched.
+        self._epoch: object = None
 
     async def volume_context(self, pod: core.Pod, requests: Sequence[storage.TokenRequest]) -> dict[str, str]:
         """Returns the entry of the volume_context with the tokens, if any. Raises: VolumeFailure."""
+        if requests and self._epoch != self._agent.identity.epoch:
+            self._epoch = self._agent.identity.epoch
+            self._tokens.clear()
         statuses = {}
         for request in requests:
             key = request.audience, request.expirationSeconds or _DEFAULT_TOKEN_SECONDS

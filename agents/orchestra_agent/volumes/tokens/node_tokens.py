@@ -29,8 +29,8 @@ class NodeTokens:
     """The tokens of all pods of the node.
 
     `identity` has the node's credentials, or is None if the node agent runs without a control plane, as in
-    tests. `identity.state` is an immutable record that is replaced when the cluster's CA certificates or the
-    masters' addresses change. After such a change every pod's tokens are fetched again, which also rewrites
+    tests. `identity.epoch` changes with the cluster's CA certificates, the masters' addresses, and each
+    jump of their clock. After such a change every pod's tokens are fetched again, which also rewrites
     the files beside the automounted token that hold these certificates and addresses.
     """
 
@@ -38,26 +38,26 @@ class NodeTokens:
         self.identity = identity
         # Each PodTokens adds itself to this set when it starts renewing, and removes itself when it stops.
         self.pods: set[RenewableTokens] = set()
-        # By the pod's uid: its offered token, and `identity.state` when the token arrived.
+        # By the pod's uid: its offered token, and `identity.epoch` when the token arrived.
         self._offered: dict[str, tuple[bytes, object]] = {}
 
     def offer(self, uid: str, token: str) -> None:
         """Keeps the token that the master has sent along with a new pod."""
         if self.identity is not None:
-            self._offered[uid] = token.encode(), self.identity.state
+            self._offered[uid] = token.encode(), self.identity.epoch
             if len(self._offered) > _OFFERED_MAX:
                 del self._offered[next(iter(self._offered))]
 
-    def take_offered(self, uid: str, state: object) -> bytes:
+    def take_offered(self, uid: str, epoch: object) -> bytes:
         """Removes and returns a pod's offered token, or b"" if there is none.
 
-        `state` is the current `identity.state`. A token that arrived under a different state is discarded.
+        `epoch` is the current `identity.epoch`. A token that arrived in a different epoch is discarded.
         """
         token, offered_in = self._offered.pop(uid, (b"", None))
-        return token if offered_in == state else b""
+        return token if offered_in == epoch else b""
 
     async def renew(self) -> None:
-        """Renews the tokens that are missing or due, or that predate a change of `identity.state`."""
+        """Renews the tokens that are missing or due, or that predate a change of `identity.epoch`."""
         for tokens in tuple(self.pods):
             await tokens.refresh()
 

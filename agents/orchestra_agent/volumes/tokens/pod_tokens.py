@@ -94,8 +94,8 @@ class PodTokens:
         # The reason to report for a missing token. Each failed fetch replaces it with its error. The initial
         # text is for the pods for which no fetch is ever attempted.
         self._failure_reason = "static pods, and the pods of an open cluster, get none"
-        # The `identity.state` (certificate authorities and masters) with which the tokens were fetched.
-        self._fetched_with_state: object = None
+        # The `identity.epoch` (certificate authorities, masters and clock) in which the tokens were fetched.
+        self._fetched_in_epoch: object = None
         # The time of the next renewal or retry; 0 before the first attempt. Its clock is `boot_time_ns`, the
         # time since the machine booted, including time in suspend.
         self._due_ns = 0
@@ -151,9 +151,9 @@ class PodTokens:
             # `identity.tls` is None until the node has joined the cluster, and in an open cluster.
             if identity is None or identity.tls is None or self not in self._node.pods:
                 return
-            state = identity.state
+            epoch = identity.epoch
             began_ns = boot_time_ns()
-            if state == self._fetched_with_state and began_ns < self._due_ns:
+            if epoch == self._fetched_in_epoch and began_ns < self._due_ns:
                 return
             try:
                 seconds = await self._fetch_all(identity, identity.tls)
@@ -163,11 +163,11 @@ class PodTokens:
                 if deserves_event and why != self._failure_reason:
                     self._warn(f"the pod has no token of its ServiceAccount: {why}")
                 self._failure_reason = why
-                self._fetched_with_state = None
+                self._fetched_in_epoch = None
                 self._due_ns = boot_time_ns() + self._backoff.next_ms() * NS_PER_MS
             else:
                 self._backoff.reset()
-                self._fetched_with_state = state
+                self._fetched_in_epoch = epoch
                 self._due_ns = began_ns + seconds * NS_PER_SECOND // 2
 
     async def _fetch_all(self, identity: NodeIdentity, tls: Tls) -> int:
@@ -177,8 +177,8 @@ class PodTokens:
             account_decides = not self._pod.spec.HasField("automountServiceAccountToken")
             try:
                 # A master may have sent a token along with the pod, which saves a request. That token is
-                # discarded if `identity.state` has changed since.
-                token = self._node.take_offered(self._pod.metadata.uid, identity.state)
+                # discarded if `identity.epoch` has changed since.
+                token = self._node.take_offered(self._pod.metadata.uid, identity.epoch)
                 if not token:
                     answer = await self._request_token(identity, account_decides=account_decides)
                     token = answer.token.encode()

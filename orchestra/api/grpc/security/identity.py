@@ -24,6 +24,7 @@ from orchestra.api.requests.tokens import (
 )
 from orchestra.base.errors import AlreadyExists, BadRequest, Forbidden, NotFound, Unauthorized
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.kinds import NODE, POD, SERVICE_ACCOUNT, Kind, ObjectT
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.pods.service_accounts import (
@@ -48,6 +49,9 @@ if TYPE_CHECKING:
     from orchestra.pb import core
 
 log = get_logger("access")
+
+# A smaller jump of the clock ends no token, because each is renewed at least five minutes before it expires.
+_CLOCK_TOLERANCE_NS = 60 * NS_PER_SECOND
 
 
 @contextlib.contextmanager
@@ -112,8 +116,19 @@ class IdentityService:
         """Waits until the caller's certificate is out of date, and then yields a new one.
 
         A caller without a node's credential gets an empty message, which means that it should call `Join`.
+        A caller whose estimate of this master's time is or becomes wrong gets only that time.
         """
         keys = self._keys
+        clock = self._objects.clock
+        expected_offset_ns = request.master_seconds * NS_PER_SECOND - clock.monotonic_ns()
+
+        def has_wrong_time() -> bool:
+            error_ns = clock.wall_ns() - clock.monotonic_ns() - expected_offset_ns
+            return request.HasField("master_seconds") and abs(error_ns) > _CLOCK_TOLERANCE_NS
+
+        def has_old_authorities() -> bool:
+            return keys.has_keyring and request.version != authorities_version(keys.trust)
+
         caller = CALLER.get()
         # Wait until this master can issue certificates. A cluster that began without TLS is secured in the
         # stages OPEN, PREPARING, MOVING and SECURE, and nodes get certificates from MOVING on. `trust` is the
@@ -135,8 +150,11 @@ class IdentityService:
         # administrators can see which nodes are up to date.
         if request.version == authorities_version(keys.trust):
             await self._credentials.confirm_version(credential.id, request.version)
-        await keys.wait_until(lambda: keys.has_keyring and request.version != authorities_version(keys.trust))
-        yield keys.certificate(caller.user.name, credential.public_key)
+        await keys.wait_until(lambda: has_old_authorities() or has_wrong_time())
+        if has_old_authorities():
+            yield keys.certificate(caller.user.name, credential.public_key)
+        else:
+            yield pb.Certificate(master_seconds=clock.wall_ns() // NS_PER_SECOND)
 
     async def IssueServingCertificate(
         self, request: pb.ServingCertificateRequest, context: Context

@@ -65,6 +65,12 @@ class AnyController(Protocol):
         ...
 
 
+def end_all_delays() -> None:
+    """Reconciles all delayed keys now. After a clock jump, the delays until a wall time are wrong."""
+    for queue in RUNNING_QUEUES:
+        queue.end_delays()
+
+
 class Controller(Generic[K]):
     """Runs `workers` tasks on the queue of a `Reconciler`.
 

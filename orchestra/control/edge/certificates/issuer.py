@@ -21,6 +21,7 @@ from functools import partial
 from typing import Final
 
 from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.waiting import follow_clock_jumps
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import (
     AlreadyExists,
@@ -62,7 +63,7 @@ from orchestra.store.informer import latest
 log = get_logger("certificates")
 
 # The polling interval for changes that no watch event shows: the API may now accept a Secret that it has
-# rejected, another namespace may have given up a host, or the clock may have jumped.
+# rejected, or another namespace may have given up a host.
 _POLL_SECONDS: Final = 30
 
 
@@ -114,24 +115,13 @@ class CertificateIssuer:
     async def start(self) -> None:
         """Loads the stored records, and starts the background tasks. Raises: ApiError."""
         await self._owner_records.load()
-        self._tasks.start("clock", self._follow_clock)
+        self._tasks.start("clock", partial(follow_clock_jumps, self._objects.clock, self._enqueue_all))
         if self._orders is not None:
             await self._orders.load()
             # The first task keeps the certificates' renewal windows (ACME Renewal Information) up to date.
             # The second retries a host whose order has failed as soon as its name resolves to a new address.
             self._tasks.start("windows", self._orders.poll_renewal_windows)
             self._tasks.start("addresses", self._orders.poll_addresses)
-
-    async def _follow_clock(self) -> None:
-        """Reconciles all Secrets after the clock was set or the machine has slept. Timers notice neither."""
-        clock = self._objects.clock
-        last_offset = clock.wall_ns() - clock.monotonic_ns()
-        while True:
-            await asyncio.sleep(_POLL_SECONDS)
-            offset = clock.wall_ns() - clock.monotonic_ns()
-            if abs(offset - last_offset) > 2 * NS_PER_SECOND:
-                last_offset = offset
-                self._enqueue_all()
 
     def _enqueue_all(self) -> None:
         for key in self.all_keys():

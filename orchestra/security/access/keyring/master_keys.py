@@ -129,8 +129,7 @@ class MasterKeys:
             elif own is not None and own.public_key == self.public_key and own.wrapped_keyring:
                 keyring = pb.Keyring.FromString(unwrap(own.wrapped_keyring, self._private_key))
         self._set_current(trust, keyring)
-        self._changed.set()
-        self._changed = asyncio.Event()
+        self.wake_waiters()
         for listener in self._listeners:
             listener()
 
@@ -171,6 +170,11 @@ class MasterKeys:
         """Waits until `condition` returns a true value. It is evaluated after each new Trust record."""
         while not condition():
             await self._changed.wait()
+
+    def wake_waiters(self) -> None:
+        """Makes all calls of `wait_until` evaluate their conditions again."""
+        self._changed.set()
+        self._changed = asyncio.Event()
 
     async def wait_for_newer(self, version: int) -> None:
         """Waits for a Trust record with a higher version."""

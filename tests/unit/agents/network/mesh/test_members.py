@@ -177,7 +177,7 @@ def test_a_snapshot_without_the_mesh_ends_it_only_if_the_nodes_need_none():
 @pytest.mark.parametrize(
     ("days", "generation", "reaches_all", "is_due"),
     [(29, 1, True, False), (31, 1, True, True), (31, 1, False, False), (61, 1, False, True), (0, 2, False, True),
-     (-31, 1, True, True)],
+     (-31, 1, True, True), (-20_000, 1, False, False)],
 )  # fmt: skip
 def test_keys_rotate_monthly_or_on_request_and_wait_for_absent_members(days, generation, reaches_all, is_due):
     pair = keys.KeyPair(b"", b"")
