@@ -277,6 +277,8 @@ class RestApi:
             raise Unavailable("the master has ended this stream: try again", retry_after_ms=100) from None
         finally:
             del self._streams[task]
+            # A cancelled task keeps its exception, whose traceback has this frame: a reference cycle.
+            del task
 
     def _error_response(
         self, request: HttpRequest, call: RestCall | None, error: Exception

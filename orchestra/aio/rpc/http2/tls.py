@@ -103,6 +103,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._is_open = False
         if self._is_connected:
             self._protocol.connection_lost(self._failure or error)
+            # The protocol may refer to this transport. That reference cycle would keep OpenSSL's buffers.
+            self._protocol = asyncio.Protocol()
         elif self._server_side:
             self._finish_handshake("it has ended the TLS handshake: perhaps it does not trust this server")
         elif self._handshake_bytes:

@@ -151,6 +151,13 @@ class _SpdyForward:
         self._running: set[asyncio.Task[None]] = set()
 
     async def run(self) -> None:
+        try:
+            await self._serve()
+        finally:
+            # The connection refers to `_accept`, which is a reference cycle.
+            del self._connection
+
+    async def _serve(self) -> None:
         async with self._tasks:
             try:
                 # This reads frames until the client disconnects, and calls `_accept` for each new stream.

@@ -141,7 +141,7 @@ class SpdyConnection:
 
     async def _open(self, event: spdy.Opened) -> None:
         stream = event.stream
-        channel = StreamChannel(partial(self._send, event.stream))
+        channel = StreamChannel(partial(_send, self._transport, event.stream))
         if len(self._channels) >= STREAMS_MAX or not self._accept(channel, event.headers):
             await self._transport.write(spdy.refuse_stream(stream))
             return
@@ -153,5 +153,7 @@ class SpdyConnection:
         # handler has had a chance to send any.
         await self._transport.write(self._encoder.accept(stream))
 
-    async def _send(self, stream: int, data: bytes, is_last: bool) -> None:
-        await self._transport.write(spdy.data_frame(stream, data, is_last))
+
+async def _send(transport: SpdyTransport, stream: int, data: bytes, is_last: bool) -> None:
+    # It is not a method, because the connection and its channels would then form a reference cycle.
+    await transport.write(spdy.data_frame(stream, data, is_last))

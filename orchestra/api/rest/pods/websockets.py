@@ -56,7 +56,9 @@ class WebSocketConnection:
         self._socket = socket
         self._is_base64 = "base64" in protocol
         self._can_close = protocol == PROTOCOL_V5
-        self.channels = [StreamChannel(partial(self._send, number)) for number in range(count)]
+        self.channels = [
+            StreamChannel(partial(_send, socket, self._is_base64, number)) for number in range(count)
+        ]
         for number, channel in enumerate(self.channels):
             if number not in input_numbers:
                 channel.inbox.discard()
@@ -92,12 +94,16 @@ class WebSocketConnection:
             # raises if the client is gone.
             await deliver(self.channels[number].inbox, data, self._socket.keep_alive)
 
-    async def _send(self, number: int, data: bytes, is_last: bool) -> None:
-        """Sends bytes on a channel. `is_last` means that the handler has closed it, and `data` is empty."""
-        if is_last:
-            # The server does not signal the end of a single channel on a WebSocket.
-            return
-        if self._is_base64:
-            await self._socket.send(chr(ord("0") + number) + base64.b64encode(data).decode())
-        else:
-            await self._socket.send(bytes((number,)) + data)
+
+async def _send(socket: WebSocket, is_base64: bool, number: int, data: bytes, is_last: bool) -> None:
+    """Sends bytes on a channel. `is_last` means that the handler has closed it, and `data` is empty.
+
+    It is not a method, because the connection and its channels would then form a reference cycle.
+    """
+    if is_last:
+        # The server does not signal the end of a single channel on a WebSocket.
+        return
+    if is_base64:
+        await socket.send(chr(ord("0") + number) + base64.b64encode(data).decode())
+    else:
+        await socket.send(bytes((number,)) + data)

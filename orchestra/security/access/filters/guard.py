@@ -376,6 +376,9 @@ class _GuardedCall(Caller):
         finally:
             del gate.streams[task]
             release()
+            # Both keep an exception whose traceback has this frame, which would be a reference cycle.
+            del task
+            self._ended_by = None
 
     @property
     def depends_on_objects(self) -> bool:
