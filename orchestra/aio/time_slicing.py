@@ -86,7 +86,8 @@ class _Budget:
         self._steps = 0
         self._is_renewal_due = False
         if self.woken_too_late:
-            fitted = self._woken - len(self.woken_too_late)
+            # Flow control may delay a woken request, so these may include tasks of earlier iterations.
+            fitted = max(self._woken - len(self.woken_too_late), 0)
             self._wake_limit = fitted + 1
         else:
             self._wake_limit = min(2 * self._wake_limit, _WAKE_MAX)

@@ -92,3 +92,26 @@ async def test_bulk_work_goes_on_beside_a_cache_that_is_behind_and_is_as_before_
     turns = await steps_by_turn(lambda step: [fill(step), count(step, "bulk", 100 * SLICE_STEPS)])
     counts = [turn.count("bulk") for turn in turns]
     assert (counts[BEHIND_ITERATIONS + 5], counts[-2]) == (1, SLICE_STEPS)
+
+
+async def test_tasks_are_still_woken_after_a_woken_task_has_resumed_late():
+    async def spend_the_budget():
+        for _ in range(SLICE_STEPS):
+            await yield_if_due()
+
+    async def let_iterations_pass():
+        for _ in range(5):
+            await asyncio.sleep(0)
+
+    # It is driven by hand, as flow control does with a request.
+    delayed = yield_if_due()
+    await spend_the_budget()
+    wakeup = delayed.send(None)
+    await let_iterations_pass()
+    assert wakeup.done()
+
+    await spend_the_budget()
+    wakeup = delayed.send(None)
+    await let_iterations_pass()
+    assert wakeup.done()
+    delayed.close()
