@@ -62,6 +62,8 @@ class KubernetesServiceReconciler:
         # that were made with `key`, so that a reconcile does not act on stale objects.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._masters = masters
+        # The masters and the objects that were last found to agree. Most polls find the same ones again.
+        self._in_sync: tuple[object, ...] = ()
         self.informers = (
             context.informers.of(SERVICE),
             context.informers.of(ENDPOINTS),
@@ -91,6 +93,9 @@ class KubernetesServiceReconciler:
         existing_endpoints = endpoints.get(*key)
         if default_cidr is None or namespaces.get("", key[0]) is None or not masters:
             return _POLL_AGAIN
+        observed = (tuple(masters), default_cidr, service, existing_endpoints)
+        if observed == self._in_sync:
+            return _POLL_AGAIN
         # The Service's cluster IP is the first usable address of the primary Service range.
         address = str(ranges_of(default_cidr).api_address)
         if service is None:
@@ -112,4 +117,6 @@ class KubernetesServiceReconciler:
         if wanted != existing_endpoints:
             write = self._writes.create if existing_endpoints is None else self._writes.update
             await write(key, wanted)
+        elif service is not None and service.spec.clusterIP == address:
+            self._in_sync = observed
         return _POLL_AGAIN
