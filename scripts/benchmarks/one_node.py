@@ -63,20 +63,25 @@ _UNITS = {
 
 
 class _SystemProcesses:
-    """The processes of a system that is started after this object is created, without the pods' programs."""
+    """The processes of a system that is started after this object is created."""
 
     def __init__(self) -> None:
         self._earlier = set(descendants(os.getpid()))
 
-    def total(self, measure: Callable[[int], float]) -> float:
-        """Returns the sum of `measure(pid)` over these processes."""
+    def total(self, measure: Callable[[int], float], *, with_pods: bool = False) -> float:
+        """Returns the sum of `measure(pid)` over these processes, by default without the pods' programs."""
         total = 0.0
         for pid in set(descendants(os.getpid())) - self._earlier:
             # If a process has just ended, its processor time and its writes are added to its parent's.
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-                if Path(f"/proc/{pid}/cmdline").read_text().split("\0")[:-1] != COMMAND:
+                if with_pods or Path(f"/proc/{pid}/cmdline").read_text().split("\0")[:-1] != COMMAND:
                     total += measure(pid)
         return total
+
+    def written_bytes(self) -> float:
+        """Returns the bytes written to disks so far."""
+        # The pods' program writes nothing, but its process has created mount points before it executed that.
+        return self.total(disk_bytes, with_pods=True)
 
 
 def _cpu_seconds_with_children(pid: int) -> float:
@@ -160,17 +165,17 @@ async def _measure(user: Kubectl, system: _SystemProcesses) -> dict[str, float]:
             await _clear(pods)
             # Linux counts a write when a clean page becomes dirty, so pages that are dirty would hide writes.
             await asyncio.to_thread(os.sync)
-            written_before = system.total(disk_bytes)
+            written_before = system.written_bytes()
             seconds["100_pods_ms"].append(await _deploy(pods, "many", MANY_PODS))
     figures = {name: median(values) * 1000 for name, values in seconds.items()}
 
     await asyncio.sleep(_SETTLE_SECONDS)
-    written = system.total(disk_bytes)
+    written = system.written_bytes()
     figures["written_kb_per_pod"] = (written - written_before) / 1024 / MANY_PODS
     used = system.total(_cpu_seconds_with_children)
     await asyncio.sleep(_IDLE_SECONDS)
     figures["idle_cpu_ms_per_s"] = (system.total(_cpu_seconds_with_children) - used) * 1000 / _IDLE_SECONDS
-    figures["idle_written_kb_min"] = (system.total(disk_bytes) - written) / 1024 * 60 / _IDLE_SECONDS
+    figures["idle_written_kb_min"] = (system.written_bytes() - written) / 1024 * 60 / _IDLE_SECONDS
     figures["memory_mb"] = system.total(proportional_mb)
     return figures
 
