@@ -320,7 +320,9 @@ class AgentParts:
         )
         # Measures the pods' resource usage.
         self.pod_meter: PodMeter = PodMeter(self)
-        self.evictions = EvictionManager(self.context, self.registry, self.reporter.node_changed)
+        self.evictions = EvictionManager(
+            self.context, self.registry, self.allocatable, self.reporter.node_changed
+        )
         # Returns the Node's pressure conditions that are true now, such as MemoryPressure.
         self.context.pressure_conditions = self.evictions.current
         self.status = NodeStatus(

@@ -35,10 +35,11 @@ class EvictionSignal(Enum):
     PIDS = "pid.available"
 
 
-# The default thresholds, as (percentage of the capacity, maximum amount). For example, memory's is 5%, but at
-# most 100 MiB. Kubernetes always demands 100 MiB, which would be too much for small machines.
+# The default thresholds, as (percentage of the capacity, maximum amount). For example, memory's is 15%, but
+# at most 100 MiB. Kubernetes always demands 100 MiB, which would be too much for small machines. Available
+# memory includes the cached code of running programs, so a machine stalls long before it has none.
 _DEFAULTS: Mapping[EvictionSignal, tuple[int, int]] = {
-    EvictionSignal.MEMORY: (5, 100 * MIB),
+    EvictionSignal.MEMORY: (15, 100 * MIB),
     EvictionSignal.DISK: BYTES_THRESHOLD,
     EvictionSignal.INODES: INODES_THRESHOLD,
     EvictionSignal.PIDS: (5, 500),

@@ -198,7 +198,7 @@ FLAGS = (
     Flag(
         "eviction-hard",
         "Thresholds below which pods are evicted, such as memory.available<200Mi,nodefs.available<15%. A "
-        "signal that is not listed keeps its default: memory.available 5% (at most 100Mi), nodefs.available "
+        "signal that is not listed keeps its default: memory.available 15% (at most 100Mi), nodefs.available "
         "10% (at most 1Gi), nodefs.inodesFree 5% (at most 100000), pid.available 5% (at most 500).",
         type="list",
         pair_separator="<",

@@ -78,8 +78,12 @@ class Allocatable:
                 control_groups=runtime.cgroups.version or "none", why=runtime.cgroups.missing,
             )  # fmt: skip
         try:
-            limits = ResourceLimits(cpu_request=self.amounts["cpu"], memory=self.amounts["memory"])
-            # The empty name stands for the parent cgroup of all pods.
-            await runtime.set_limits("", limits)
+            await self.limit_memory(runtime, self.amounts["memory"])
         except RuntimeFailure as error:
             log.warning("cannot limit the pods to the node's allocatable memory", why=error)
+
+    async def limit_memory(self, runtime: Runtime, limit: int) -> None:
+        """Limits all pods to `limit` bytes, or to the allocatable memory if less. Raises: RuntimeFailure."""
+        limits = ResourceLimits(cpu_request=self.amounts["cpu"], memory=min(limit, self.amounts["memory"]))
+        # The empty name stands for the parent cgroup of all pods.
+        await runtime.set_limits("", limits)

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from orchestra.base.log import get_logger
@@ -20,13 +20,15 @@ from orchestra.objects.pods.resources import amounts_of
 from orchestra.objects.times import time_from_ns
 from orchestra.objects.volumes import claim_names
 from orchestra.pb import core
-from orchestra_agent.node import pressure
+from orchestra_agent.node import facts, pressure
 from orchestra_agent.node.pressure import Candidate, EvictionSignal, Shortage
 from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.pod_model.lifecycle.states import Stage
 from orchestra_agent.pod_model.spec.storage_limits import exceeded_limit_message, has_limits
 from orchestra_agent.pods.context import WorkerContext
+from orchestra_agent.pods.managers.allocatable import Allocatable
 from orchestra_agent.pods.registry import PodRegistry
+from orchestra_agent.runtime.contract import RuntimeFailure
 from orchestra_agent.volumes.files.disk_use import disk_use
 
 if TYPE_CHECKING:
@@ -42,6 +44,9 @@ _DISK_CHECK_PAUSE_FACTOR = 100
 # DiskPressure normally lasts for `pressure_transition_seconds` after a shortage. It may end sooner once the
 # free space is well above the eviction threshold: at 120 percent, that is 1.2 GiB for a threshold of 1 GiB.
 _RECOVERED_PERCENT = 120
+# A larger machine keeps no memory reserve. It may have a large cache that does not count as available, such
+# as that of ZFS, and its pods could then not grow quickly.
+_SMALL_MACHINE_BYTES = 4 << 30
 # For each condition: (its signals, (reason, message) if it is true, (reason, message) if it is false).
 _CONDITIONS = {
     "MemoryPressure": (
@@ -73,10 +78,21 @@ class EvictionManager:
     `on_change` is called when the pressure conditions have changed.
     """
 
-    def __init__(self, context: WorkerContext, registry: PodRegistry, on_change: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        context: WorkerContext,
+        registry: PodRegistry,
+        allocatable: Allocatable,
+        on_change: Callable[[], None],
+    ) -> None:
         self._context = context
         self._registry = registry
+        self._allocatable = allocatable
         self._on_change = on_change
+        # The last result of `memory_reserve.next_limit` that is in effect, or 0 before the first.
+        self._memory_limit = 0
+        # The directories of the cgroup of all pods, once they are known.
+        self._cgroup_folders: Mapping[str, str] | None = None
         # When each condition ends, by the monotonic clock, unless its resource runs short again.
         self._until_ns = dict.fromkeys(_CONDITIONS, 0)
         # The conditions that were true at the last call of `conditions`.
@@ -116,7 +132,10 @@ class EvictionManager:
     async def run(self) -> None:
         """Checks the node and its pods periodically, and evicts one pod at a time. It never returns."""
         image_store = self._context.images
+        is_small = facts.memory_bytes() <= _SMALL_MACHINE_BYTES
         while True:
+            if is_small:
+                await self._keep_memory_reserve()
             await asyncio.sleep(self._context.settings.pressure_interval_seconds)
             shortages = self._shortages()
             if image_store is not None and _has_disk_shortage(shortages):
@@ -128,6 +147,27 @@ class EvictionManager:
             if shortages and not self._is_evicting():
                 await self._evict_one(shortages[0])
             await self._check_disk_limits()
+
+    async def _keep_memory_reserve(self) -> None:
+        """Adjusts the memory limit of all pods together, as `node/memory_reserve.py` explains."""
+        from orchestra_agent.node import memory_reserve
+
+        settings = self._context.settings
+        runtime = self._context.runtime
+        try:
+            if self._cgroup_folders is None:
+                self._cgroup_folders = await runtime.cgroup_folders()
+            pods_bytes = memory_reserve.unreclaimable_bytes(self._cgroup_folders)
+            if pods_bytes is None:
+                return
+            reading = pressure.measure(settings.data_dir)
+            limit = memory_reserve.next_limit(reading, settings.eviction, pods_bytes, self._memory_limit)
+            if limit != self._memory_limit:
+                await self._allocatable.limit_memory(runtime, limit)
+                self._memory_limit = limit
+        except RuntimeFailure as error:
+            # The pods have grown meanwhile, or their files are not written yet. The next check tries again.
+            log.debug("cannot change the memory limit of the pods", why=error)
 
     def _shortages(self, percent: int = 100) -> Sequence[Shortage]:
         """Measures the node, and returns the signals that are below `percent` percent of their thresholds."""

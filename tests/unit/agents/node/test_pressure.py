@@ -33,7 +33,7 @@ GIB = 1024 * MIB
 @pytest.mark.parametrize(
     ("signal", "capacity", "said", "wanted"),
     [
-        (EvictionSignal.MEMORY, 512 * MIB, None, 512 * MIB // 20),
+        (EvictionSignal.MEMORY, 512 * MIB, None, 512 * MIB * 15 // 100),
         (EvictionSignal.MEMORY, 8 * GIB, None, 100 * MIB),
         (EvictionSignal.DISK, 8 * GIB, None, 8 * GIB // 10),
         (EvictionSignal.DISK, 4096 * GIB, None, GIB),
