@@ -130,6 +130,7 @@ class NodeStatus:
             memory_bytes=load.memory_bytes,
             disk_free_bytes=load.disk_free_bytes,
             disk_used_bytes=load.disk_used_bytes,
+            has_slow_disk=load.has_slow_disk,
             pods=pods,
         )
 

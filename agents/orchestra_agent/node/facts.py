@@ -6,6 +6,7 @@ agent (Orchestra's kubelet) reports them. An `isolation` parameter is the contai
 """
 
 import os
+import time
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
@@ -46,8 +47,8 @@ def label_value(text: str) -> str:
 
 
 def memory_bytes() -> int:
-    """Returns the machine's total memory."""
-    return os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+    """Returns the machine's total memory. In an LXC container, sysconf(3) would return the host's."""
+    return total_and_available_memory()[0]
 
 
 def cpu_count() -> int:
@@ -208,9 +209,10 @@ class MachineUsage:
     # In millicores.
     cpu_millis: int
     memory_bytes: int
-    # Both are of the disk with the agent's data directory.
+    # These are of the disk with the agent's data directory.
     disk_free_bytes: int
     disk_used_bytes: int
+    has_slow_disk: bool
 
 
 def total_and_available_memory() -> tuple[int, int]:
@@ -231,12 +233,49 @@ def disk_free_bytes(folder: Path) -> int:
     return disk.f_bavail * disk.f_frsize
 
 
+class SlowDiskDetector:
+    """Tells from the kernel's counters whether a disk is saturated, or has recently been.
+
+    On such a disk even mkdir(2) waits for seconds, for the file system's journal. The agent's event loop
+    makes such calls, so its heartbeats ask the master for patience.
+    """
+
+    # The mean duration of a write, with its time in the queue, from which a disk is slow.
+    _SLOW_WRITE_MS = 200
+    # A slow disk will probably be saturated again, perhaps too suddenly for a heartbeat to announce it.
+    _REMEMBERED_SECONDS = 600
+
+    def __init__(self) -> None:
+        # The number of completed writes and their total milliseconds, at the last call.
+        self._last: tuple[int, int] | None = None
+        self._slow_until = 0.0
+
+    def update(self, stat: str, now: float) -> bool:
+        """Takes the device's file `stat` ("" if it has none), and returns whether the disk counts as slow.
+
+        `now` is the monotonic time in seconds. Source: the kernel's Documentation/block/stat.
+        """
+        fields = stat.split()
+        if not fields:
+            return False
+        writes = int(fields[4])
+        total_ms = int(fields[7])
+        last_writes, last_ms = self._last or (writes, total_ms)
+        self._last = writes, total_ms
+        if writes > last_writes and total_ms - last_ms >= (writes - last_writes) * self._SLOW_WRITE_MS:
+            self._slow_until = now + self._REMEMBERED_SECONDS
+        return now < self._slow_until
+
+
 class LoadMeter:
     """Reads the machine's resource usage. The CPU usage is the mean since the previous reading."""
 
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir
         self._busy, self._total = self._ticks()
+        device = data_dir.stat().st_dev
+        self._disk_stat = f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat"
+        self._slow_disk = SlowDiskDetector()
 
     @staticmethod
     def _ticks() -> tuple[int, int]:
@@ -249,7 +288,7 @@ class LoadMeter:
         return sum(fields) - idle, sum(fields)
 
     def read(self) -> MachineUsage:
-        """Returns the current usage. It makes only three small reads, so it may run in the event loop."""
+        """Returns the current usage. It makes only four small reads, so it may run in the event loop."""
         busy, total = self._ticks()
         share = (busy - self._busy) / (total - self._total) if total > self._total else 0.0
         self._busy = busy
@@ -261,6 +300,7 @@ class LoadMeter:
             memory_bytes=total_memory - available_memory,
             disk_free_bytes=disk.f_bavail * disk.f_frsize,
             disk_used_bytes=(disk.f_blocks - disk.f_bfree) * disk.f_frsize,
+            has_slow_disk=self._slow_disk.update(_read(self._disk_stat), time.monotonic()),
         )
 
 

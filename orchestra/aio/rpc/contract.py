@@ -75,7 +75,16 @@ class Aborted(Exception):
 class RequestOrigin:
     """A connection to a server. All calls and HTTP requests that arrive on it share this object."""
 
-    __slots__ = ("__weakref__", "authority", "has_tls", "keepalive", "ping_timeout_ms_min", "socket", "state")
+    __slots__ = (
+        "__weakref__",
+        "authority",
+        "has_tls",
+        "keepalive",
+        "pause_ms_max",
+        "ping_timeout_ms_min",
+        "socket",
+        "state",
+    )
 
     def __init__(self, socket: Any = None, has_tls: bool = False, authority: bytes | None = None) -> None:
         # The socket, or None with the grpcio engine, which does not expose it.
@@ -90,6 +99,9 @@ class RequestOrigin:
         # A handler may set this to wait at least so long for the answer to a ping, whatever the keep-alive
         # is.
         self.ping_timeout_ms_min = 0
+        # A handler may set this to let the peer's process be silent for so long, while its kernel still
+        # acknowledges TCP segments.
+        self.pause_ms_max = 0
 
 
 class Context(Protocol):

@@ -46,6 +46,9 @@ from orchestra.store.informer import BY_NODE, Informer
 
 log = get_logger("agents")
 
+# How long an agent that has reported a slow disk may leave pings unanswered, while its machine is alive.
+_SLOW_DISK_PAUSE_MS = 30_000
+
 WAIT_SECONDS_MAX: Final = 600
 
 
@@ -185,6 +188,8 @@ class Inbox:
 
     def _heartbeat(self, session: AgentSession, heartbeat: agent.Heartbeat) -> None:
         session.heartbeat = heartbeat
+        if session.origin is not None:
+            session.origin.pause_ms_max = _SLOW_DISK_PAUSE_MS if heartbeat.has_slow_disk else 0
         # This records the free space of the node's data directory, which the heartbeat reports.
         self.resources.record_heartbeat(session, heartbeat)
         # `health/master_reachability.py` asks some agents to test their connections to every master, and

@@ -227,6 +227,7 @@ class RaftCore:
                 f"{state.uncommitted_bytes} bytes are not committed yet: try again in a moment"
             )
         state.uncommitted_bytes += size
+        state.unwritten_bytes += size
         first = state.log.last_index + 1
         term = state.term
         kind = EntryKind.NORMAL
@@ -422,6 +423,11 @@ class RaftCore:
         It may be lower than `applied`, because a majority can persist an entry before this member does.
         """
         return self._state.log.durable
+
+    @property
+    def is_disk_far_behind(self) -> bool:
+        """Whether more entries wait for the disk than a member should keep in memory."""
+        return self._state.unwritten_bytes > self._state.settings.unwritten_bytes_max
 
     @property
     def is_only_member(self) -> bool:

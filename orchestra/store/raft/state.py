@@ -184,6 +184,7 @@ class RaftState:
     received: int = 0
     # The size of the entries that were appended since the last Ready. While it exceeds
     # `settings.unwritten_bytes_max`, the follower ignores further entries, which the leader sends again.
+    # A leader counts the proposed entries, to give up its role beyond that size.
     unwritten_bytes: int = 0
 
     # The leader's state.

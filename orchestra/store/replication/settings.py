@@ -32,6 +32,8 @@ class MemberSettings:
     heartbeat_ticks: int = 2
     # How long a request waits for a leader and a majority before it fails.
     propose_timeout_ms: int = 5000
+    # The same for a write in a group of one member, which waits only for its disk.
+    propose_alone_timeout_ms: int = 30_000
     # A member sends a request, such as a proposal, to the leader again if it gets no answer within this time.
     resend_ms: int = 500
     # The pause between two attempts to write to a full disk.

@@ -142,6 +142,9 @@ def test_a_member_whose_disk_takes_nothing_does_not_lead_and_still_serves(
         setattr(broken.disk, fault, True)
         callers = [Caller(world, node, request, 0.1) for node in world.up() for request in (write, read)]
         await asyncio.sleep(15.0)
+        if leads and fault == "hangs":
+            assert world.leader() is broken, "the disk may be only saturated"
+            await asyncio.sleep(20.0)
         all_served(callers, PROMPT_SECONDS)
         now = world.leader()
         assert now is not None
@@ -159,6 +162,40 @@ def test_a_member_whose_disk_takes_nothing_does_not_lead_and_still_serves(
         all_served([later], 2.0)
 
     play(scene, seed)
+
+
+def test_a_leader_does_not_wait_for_its_disk_while_its_memory_fills() -> None:
+    async def scene(world: World) -> None:
+        leader = await quiet(world)
+        leader.disk.hangs = True
+        assert leader.process is not None
+
+        async def fill() -> None:
+            for _ in range(34):
+                await member_of(leader).store.txn(Txn(success=(Put(b"ledger", bytes(1 << 20)),)))
+
+        filling = leader.process.start(fill(), "fill")
+        await asyncio.sleep(15.0)
+        filling.result()
+        assert world.leader() not in (None, leader)
+        leader.disk.repair()
+
+    play(scene, 1)
+
+
+@pytest.mark.parametrize(("seconds", "errors"), [(20.0, 0), (35.0, 1)])
+def test_a_single_member_lets_a_write_wait_30_seconds_for_its_disk(seconds: float, errors: int) -> None:
+    async def scene(world: World) -> None:
+        only = await quiet(world)
+        only.disk.hangs = True
+        writer = Caller(world, only, write)
+        await asyncio.sleep(seconds)
+        only.disk.repair()
+        await asyncio.sleep(1.0)
+        assert writer.answers
+        assert len(writer.errors) == errors
+
+    play(scene, 1, voters=1)
 
 
 def test_a_leader_that_nobody_can_replace_serves_reads_and_names_its_full_disk() -> None:

@@ -252,6 +252,7 @@ class BaseConnection(asyncio.Protocol):
         # Whether a peer that does not answer pings stays connected while its kernel acknowledges TCP
         # segments. This side allows that with `allows_pauses`, or the peer asks for it with `may_stall`.
         tolerates_stall = keepalive.allows_pauses or self.http2.control.peer_may_stall
+        tolerates_stall |= (now - self._last_received_at) * 1000 < self.origin.pause_ms_max
         # The seconds until the next check.
         wait = interval - (now - self._last_received_at)
         if self._pinged_at is not None and self._last_received_at >= self._pinged_at:

@@ -48,6 +48,8 @@ _REPORT_VALID_SECONDS: Final = 3 * PROBE_SECONDS
 
 # The pause between two attempts to transfer away from a stalled disk. Writes wait during each attempt.
 _RETRY_SECONDS: Final = 2.0
+# A leader keeps its role during a sync of up to this length. An SD card that a pod saturates can need 10 s.
+_SYNC_SECONDS_MAX: Final = 30.0
 
 log = get_logger("cluster.leadership")
 
@@ -214,7 +216,7 @@ class LeaderTransferrer:
         self._links.send(placement.due_probes(now, voters, leads=leads))
         if not leads:
             self._slow_disks.clear()
-        elif self._writer.is_stalled:
+        elif self._writer.is_stalled and not self._may_wait_for_disk(now):
             # The disk is full or hangs. Transfer only if the healthy followers are a majority of the cluster.
             # Otherwise none of them could be elected, whereas this leader can still serve reads.
             if now >= self._retry_at and core.has_quorum_without_self:
@@ -223,6 +225,14 @@ class LeaderTransferrer:
         elif successor := placement.successor(now, voters):
             placement.record_transfer(now)
             self._transfer(successor, f"member {successor:x} has a lower latency")
+
+    def _may_wait_for_disk(self, now: float) -> bool:
+        """Whether a stalled disk may be only saturated. The followers' disks commit the writes meanwhile."""
+        return (
+            not self._writer.is_blocked
+            and self._writer.latency.current_write_seconds(now) < _SYNC_SECONDS_MAX
+            and not self._core.is_disk_far_behind
+        )
 
     def _transfer(self, to: int, why: str) -> None:
         """Starts a transfer to the member `to`, or with NO_NODE to a follower that keeps up with the log."""

@@ -94,9 +94,12 @@ class ProposalQueue:
     - `_bytes` is the total size of the entries in `_waiting`.
     """
 
-    def __init__(self, own_id: int, incarnation: int, timeout_seconds: float, resend_seconds: float) -> None:
+    def __init__(
+        self, own_id: int, incarnation: int, timeout_seconds: Callable[[], float], resend_seconds: float
+    ) -> None:
         """Creates an empty queue.
 
+        `timeout_seconds` returns the timeout for a new proposal.
         A forwarded proposal that is not applied is resent when its `sent_at` is `resend_seconds` old.
         """
         # `resend_soon` backdates `sent_at` to this age, so that a resend is due in 20% of `resend_seconds`.
@@ -154,7 +157,10 @@ class ProposalQueue:
         sequence = self._next_sequence
         self._next_sequence = sequence + 1
         entry = pack_entry_header(self._own_id, sequence) + command
-        deadline = self._loop.time() + self._timeout_seconds
+        deadline = self._loop.time() + self._timeout_seconds()
+        if self._waiting:
+            # The deadlines must stay in order when the timeout becomes shorter.
+            deadline = max(deadline, next(reversed(self._waiting.values())).deadline)
         proposal = PendingProposal(sequence, entry, answer, decoded, deadline, once)
         self._waiting[sequence] = proposal
         self._unsent.append(proposal)

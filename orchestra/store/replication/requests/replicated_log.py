@@ -172,6 +172,8 @@ class ReplicatedLog:
         `answer`. `send` sends messages to other members.
         """
         timeout = settings.propose_timeout_ms / 1000
+        self._read_timeout = timeout
+        timeout_alone = settings.propose_alone_timeout_ms / 1000
         # A request that the leader has not answered is sent again after this many seconds, and a read after
         # two heartbeat intervals.
         resend = settings.resend_ms / 1000
@@ -181,7 +183,9 @@ class ReplicatedLog:
         incarnation = rng.randrange(1 << INCARNATION_BITS)
         first_read_id = rng.randrange(1 << 48)
         first_ask_id = rng.randrange(1 << 62)
-        self.proposals = ProposalQueue(core.node, incarnation, timeout, resend)
+        self.proposals = ProposalQueue(
+            core.node, incarnation, lambda: timeout_alone if core.is_only_member else timeout, resend
+        )
         self.reads = ReadQueue(first_read_id, timeout, read_resend, applied_index)
         self.leader = LeaderClient(core.node, first_ask_id, answer, renew, send, timeout, resend)
         self.wakeup = Wakeup()
@@ -287,6 +291,8 @@ class ReplicatedLog:
             each for each in (self.proposals.next_deadline, self.reads.next_deadline) if each is not None
         ]
         if deadlines:
+            # A read that begins later may have an earlier deadline than a waiting write.
+            deadlines.append(now + self._read_timeout)
             # A timer may fire slightly early. Waiting at least a millisecond avoids a busy loop.
             self._timer = self._loop.call_at(max(min(deadlines), now + 0.001), self._expire_and_set_timer)
 

@@ -50,6 +50,9 @@ class Agent:
             with contextlib.suppress(asyncio.CancelledError, Unavailable):
                 await self.task
 
+    def send(self, **message):
+        self._up.put_nowait(wire.AgentMessage(**message))
+
     async def _requests(self):
         while True:
             yield await self._up.get()

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from orchestra.aio.rpc.contract import RequestOrigin
 from orchestra.aio.rpc.http2.tcp_keepalive import equivalent_to_pings
 from orchestra.base.errors import Unavailable
 from orchestra.base.units import NS_PER_SECOND
@@ -19,6 +20,7 @@ from orchestra.control.agents.heartbeat_intervals import SMALL_CLUSTER_PACE, kee
 from orchestra.control.agents.nodes.registration_queue import SLOT_SECONDS, SLOTS, RegistrationQueue
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.pb import agent_v1_pb2 as agent
+from tests.unit.control.agents.leaders import running
 
 
 @pytest.mark.parametrize(
@@ -132,3 +134,14 @@ async def test_the_agents_of_a_lost_master_are_awaited_while_others_arrive(arriv
     expected = min(max(RETURN_SECONDS + 8, arrivals + LULL_SECONDS), RETURN_SECONDS_MAX)
     assert await lost - began == pytest.approx(expected)
     detector.close()
+
+
+async def test_an_agent_may_pause_only_while_it_reports_a_slow_disk() -> None:
+    async with running() as cluster:
+        hub = await cluster.leader()
+        (node,) = await cluster.connect(hub, 1)
+        origin = hub.session(node.name).origin = RequestOrigin()
+        for has_slow_disk, pause_ms in ((True, 30_000), (False, 0)):
+            node.send(heartbeat=agent.Heartbeat(has_slow_disk=has_slow_disk))
+            await asyncio.sleep(1)
+            assert origin.pause_ms_max == pause_ms
