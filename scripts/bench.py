@@ -48,6 +48,7 @@ from scripts.benchmarks import (
 from scripts.benchmarks.figures import Figure, Incomplete
 from scripts.benchmarks.scale import rate, real_agent
 from scripts.benchmarks.scale import run as scale
+from scripts.benchmarks.small_machine.run import small_machine
 from scripts.own_network import own_network
 
 Benchmark = Callable[[], Awaitable[list[Figure]]]
@@ -115,6 +116,7 @@ BENCHMARKS: dict[str, Benchmark] = {
     "mirror_agent_growth_mb": mirrors.mirror_agent_growth_mb,
     "image_pull_ms": image_pull.image_pull_ms,
     "dashboard": dashboard.dashboard,
+    "small_machine": small_machine,
     "dns_per_s": dns.dns_per_s,
 }
 

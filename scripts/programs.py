@@ -21,6 +21,13 @@ DEBIAN = {
     "network": {"ip": "iproute2", "nft": "nftables", "iptables": "iptables"},
     "mesh": {"wireguard-go": "wireguard-go", "wg": "wireguard-tools", "conntrack": "conntrack"},
     "throughput": {"iperf3": "iperf3"},
+    "small-machine": {
+        "nbdkit": "nbdkit",
+        "nbdfuse": "libnbd-bin",
+        "mke2fs": "e2fsprogs",
+        "docker-registry": "docker-registry",
+        "busybox": "busybox-static",
+    },
     "rootless": {"newuidmap": "uidmap", "slirp4netns": "slirp4netns"},
     "dns": {"dig": "bind9-dnsutils", "dnsperf": "dnsperf", "unbound": "unbound", "musl-gcc": "musl-tools"},
     "edge": {"haproxy": "haproxy", "knotd": "knot"},
@@ -166,7 +173,15 @@ NAMES = [
     "snapshot-api",
     "gateway-suite",
 ]
-_FOR_BENCHMARKS = ("http", "throughput", "etcd-benchmark", "etcd-3.6", "kube-nodes", "rest-load")
+_FOR_BENCHMARKS = (
+    "http",
+    "throughput",
+    "small-machine",
+    "etcd-benchmark",
+    "etcd-3.6",
+    "kube-nodes",
+    "rest-load",
+)
 _NOT_FOR_TESTS = (
     *_FOR_BENCHMARKS,
     "vm",
