@@ -130,7 +130,7 @@ class _Trial:
         throttled = self._machine.throttled_seconds() - throttled_before
         # The third column is the pod's status.
         load, late = (self._ask(f"get pod {name} --no-headers").split()[2] for name in ("load", "late"))
-        self._ask("delete pods load late")
+        until(lambda: self._ask("delete pods load late --ignore-not-found"), lambda _: True)
         faults = {name: count - before[name] for name, count in self._counts().items()}
         faults["disturbed_pods"] = APPLICATIONS - len(applications & self._applications())
         title = f"small_{len(self._masters)}_{phase}_get_ms"
@@ -158,7 +158,7 @@ class _Trial:
     def _apply(self, *objects: object) -> None:
         path = self._hosts.directory / "manifest.json"
         path.write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": objects}))
-        self._hosts.orchestra(_SMALL, "apply", "-f", str(path))
+        until(lambda: self._hosts.orchestra(_SMALL, "apply", "-f", str(path)))
 
     def _run_pod(self, name: str, script: str) -> None:
         # Without a request, the pod would be refused for five minutes after an eviction.

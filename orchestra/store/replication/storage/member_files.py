@@ -12,7 +12,7 @@ from orchestra.base.records import dataclass
 from orchestra.store.persistence.disk import Disk
 from orchestra.store.replication.storage.bootstrap import Bootstrap
 from orchestra.store.replication.storage.datadir import DataDirectory
-from orchestra.store.replication.storage.io_thread import IoThread
+from orchestra.store.replication.storage.io_thread import LOG_THREAD, IoThread
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ class MemberFiles:
 
         Raises: StorageError.
         """
-        log_io = start_io("member-log")
+        log_io = start_io(LOG_THREAD)
         opened: list[DataDirectory] = []
         try:
             await log_io.run(
