@@ -135,7 +135,6 @@ class AgentParts:
         self.streams: StreamServer = StreamServer(
             self.registry.get, self.images, lambda: self.context, self.kubelet_api.relay
         )
-        # Builds the agent's Kubernetes Events, and counts their repetitions.
         # The on-disk copy of the node's pods, Services and so on. With it, the agent can start the pods even
         # if no master is reachable.
         self.store = NodeStateStore(settings.data_dir / "kept")

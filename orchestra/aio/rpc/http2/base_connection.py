@@ -21,8 +21,13 @@ from orchestra.aio.http2.connection import CLOSED, Event, Http2Connection
 from orchestra.aio.http2.limits import Http2Limits, MemoryBudget
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import RequestOrigin
-from orchestra.aio.rpc.http2 import tcp_keepalive
-from orchestra.aio.rpc.http2.sockets import has_unread, is_acknowledged
+from orchestra.aio.rpc.http2.sockets import (
+    TcpKeepalive,
+    equivalent_to_pings,
+    has_unread,
+    is_acknowledged,
+    set_tcp_keepalive,
+)
 from orchestra.aio.rpc.limits import Keepalive
 
 # Server code yields to the event loop after sending at least this much at once, so that `flush` can run.
@@ -90,7 +95,7 @@ class BaseConnection(asyncio.Protocol):
         self._context = Context()
         self._keepalive = keepalive
         # The socket's current TCP keep-alive settings, or None while they are off.
-        self._tcp_keepalive: tcp_keepalive.TcpKeepalive | None = None
+        self._tcp_keepalive: TcpKeepalive | None = None
         # The loop time at which data last arrived, and the loop time at which `_timer` is due.
         self._last_received_at = self._check_at = 0.0
         # When the keep-alive ping was sent after which no data has arrived yet, or None.
@@ -290,9 +295,11 @@ class BaseConnection(asyncio.Protocol):
         """Turns the kernel's keep-alives on or off, if the keep-alive settings have changed."""
         wanted = None
         if self.keepalive.slow_ping_interval_ms:
-            wanted = tcp_keepalive.equivalent_to_pings(self.keepalive.interval_ms, self._ping_timeout_ms)
-        if wanted != self._tcp_keepalive and (connected := self._open_tcp_socket()) is not None:
-            tcp_keepalive.configure(connected, wanted)
+            wanted = equivalent_to_pings(self.keepalive.interval_ms, self._ping_timeout_ms)
+        if wanted == self._tcp_keepalive:
+            return
+        if (connected := self._open_tcp_socket()) is not None:
+            set_tcp_keepalive(connected, wanted)
             self._tcp_keepalive = wanted
 
     def _open_tcp_socket(self) -> socket.socket | None:

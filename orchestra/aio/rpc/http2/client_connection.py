@@ -27,9 +27,8 @@ from orchestra.aio.http2.errors import StreamFailure
 from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.http2.limits import Http2Limits
 from orchestra.aio.rpc import causes
-from orchestra.aio.rpc.http2 import tcp_keepalive
 from orchestra.aio.rpc.http2.base_connection import BaseConnection, ExplainedConnectionError
-from orchestra.aio.rpc.http2.sockets import has_unread, is_uploading
+from orchestra.aio.rpc.http2.sockets import has_unread, is_uploading, silent_seconds
 from orchestra.aio.rpc.limits import METADATA_BYTES_MAX, Keepalive
 
 _LIMITS: Final = Http2Limits(
@@ -108,9 +107,10 @@ class ClientConnection(BaseConnection):
         A negative result is the time for which the server has not answered them.
         """
         self._update_tcp_keepalive()
-        if self._tcp_keepalive is None or (connected := self._open_tcp_socket()) is None:
+        connected = self._open_tcp_socket()
+        if self._tcp_keepalive is None or connected is None:
             return math.inf
-        return self._tcp_keepalive.idle_seconds - tcp_keepalive.silent_seconds(connected)
+        return self._tcp_keepalive.idle_seconds - silent_seconds(connected)
 
     def close_when_idle(self) -> None:
         """Refuses new calls, and closes the connection once no call is open."""
