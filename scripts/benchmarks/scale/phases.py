@@ -73,7 +73,7 @@ class Phases:
         """Reports what each group of processes has used during the block, also if that fails."""
         self._phase = phase
         say(f"{self._side} with {self._nodes} nodes: {phase}")
-        before = await self._cluster.meter.read()
+        before = await self._cluster.meter.read_at_start()
         try:
             yield
         except Exception:

@@ -5,7 +5,7 @@ import contextlib
 import re
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from orchestra.aio.loop_monitor import BUCKET_BOUNDS_SECONDS
@@ -130,6 +130,12 @@ class Meter:
             except CallFailed as error:
                 say(f"the metrics of {name} are missing: {error}")
         return Reading(now, used, turns, pids, terms)
+
+    async def read_at_start(self) -> Reading:
+        """Like `read`, but counts from the end of its own scrape, which costs a large cluster seconds."""
+        reading = await self.read()
+        used = {name: _used(roots) for name, roots in reading.pids.items()}
+        return replace(reading, seconds=time.monotonic(), used=used)
 
     async def rests(self) -> bool:
         """Whether no master uses half a core in the next second."""
