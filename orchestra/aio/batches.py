@@ -4,6 +4,8 @@ All tasks that are woken together run in the next iteration, and the loop handle
 reached its next `await`. Waking thousands at once would therefore block it. That many are affected when a
 master (a control-plane server) closes the gRPC streams of all node agents, or when a connection with many
 open calls is lost.
+
+`aligned_delay` does the opposite, and gathers scattered timers into small batches.
 """
 
 import asyncio
@@ -13,6 +15,8 @@ from typing import Final, TypeVar
 
 T = TypeVar("T")
 
+# At 5,000 nodes, about a hundred heartbeats and pings fall into this time.
+ALIGNMENT_SECONDS: Final = 0.2
 # Closing the stream of one node agent takes about 0.5 ms of work, spread over several event loop iterations.
 # The pause lets one batch finish that work before the next begins.
 BATCH_SIZE: Final = 16
@@ -38,3 +42,13 @@ def _next_batch(items: Iterator[T], action: Callable[[T], object], pause_seconds
         asyncio.get_running_loop().call_later(pause_seconds, _next_batch, items, action, pause_seconds)
     for item in batch:
         action(item)
+
+
+def aligned_delay(seconds: float, now: float) -> float:
+    """Lengthens a delay by less than ALIGNMENT_SECONDS, so that it ends at a multiple of that time.
+
+    It batches the periodic work for a large cluster's agents. A process that wakes up for each small job
+    separately finds the CPU's caches cold, and needs several times as long. If `now` is the Unix time, the
+    timers of all machines with synchronized clocks fire together.
+    """
+    return seconds + -(now + seconds) % ALIGNMENT_SECONDS

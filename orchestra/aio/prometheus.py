@@ -26,7 +26,6 @@ _RESPONSE_TIMEOUT_SECONDS = 10.0
 _SCRAPES_MAX = 8
 # A client causes these errors when it sends nothing, sends too much, or disconnects.
 _CLIENT_ERRORS = (OSError, TimeoutError, asyncio.IncompleteReadError, asyncio.LimitOverrunError)
-_ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n"})
 
 
 class Metrics:
@@ -89,7 +88,12 @@ class Metrics:
 
 def label_pairs(labels: Mapping[str, str]) -> str:
     """Formats labels as they appear between the braces of a sample."""
-    return ",".join(f'{key}="{text.translate(_ESCAPES)}"' for key, text in labels.items())
+    return ",".join(f'{key}="{_escaped(text)}"' for key, text in labels.items())
+
+
+def _escaped(text: str) -> str:
+    # This is several times faster than `str.translate`.
+    return text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
 
 
 def _sample(name: str, pairs: str, value: float) -> str:

@@ -83,10 +83,13 @@ class Rebalancer:
         await self._informers.wait_synced()
         while True:
             self._steady = set()
+            if not self._interval_seconds():
+                await asyncio.sleep(_DISABLED_POLL_SECONDS)
+                continue
             async for node in self._nodes.iterate():
                 if is_ready(node):
                     self._steady.add(name_of(node))
-            await asyncio.sleep(self._interval_seconds() or _DISABLED_POLL_SECONDS)
+            await asyncio.sleep(self._interval_seconds())
             if not self._interval_seconds() or not self._finish_last_move():
                 continue
             if move := await self._plan():

@@ -24,10 +24,11 @@ from collections.abc import Awaitable, Callable
 from dataclasses import field
 from typing import Final, TypeVar
 
+from orchestra.aio.batches import aligned_delay
 from orchestra.aio.rpc.contract import Call
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
-from orchestra.base.units import NS_PER_MS
+from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.session.connections import MasterConnection, MasterDialer
 from orchestra_agent.masters.session.handler import SessionHandler
@@ -340,6 +341,9 @@ class SessionStream:
             if is_heartbeat_due:
                 # The interval is shorter while the lease has to be renewed.
                 interval_s = context.registration.heartbeat_interval_s(default_s=self._interval_s)
+                if context.masters.keepalive.slow_ping_interval_ms:
+                    # Thousands of agents then wake the leader together, and not one by one.
+                    interval_s = aligned_delay(interval_s, context.wall_ns() / NS_PER_SECOND)
                 next_heartbeat = loop.time() + interval_s
                 receipt_heartbeat_at = None
                 await self._write(wire.AgentMessage(heartbeat=self._heartbeat()))

@@ -14,9 +14,10 @@ import asyncio
 import socket
 from collections import deque
 from contextvars import Context
-from time import perf_counter
+from time import perf_counter, time
 from typing import Final, cast
 
+from orchestra.aio.batches import aligned_delay
 from orchestra.aio.http2.connection import CLOSED, Event, Http2Connection
 from orchestra.aio.http2.limits import Http2Limits, MemoryBudget
 from orchestra.aio.rpc import causes
@@ -316,7 +317,12 @@ class BaseConnection(asyncio.Protocol):
             self._timer.cancel()
             self._check_later(keepalive.interval_ms / 1000)
 
+    def _aligned(self, seconds: float) -> float:
+        """Returns the delay of a keep-alive timer. In a large cluster, many of them fire together."""
+        return aligned_delay(seconds, time()) if self.keepalive.slow_ping_interval_ms else seconds
+
     def _check_later(self, seconds: float) -> None:
+        seconds = self._aligned(seconds)
         self._check_at = self.loop.time() + seconds
         self._timer = self.loop.call_later(seconds, self._check_alive)
 

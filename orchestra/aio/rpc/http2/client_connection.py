@@ -99,7 +99,7 @@ class ClientConnection(BaseConnection):
                 next_ping_at = now + wait
             else:
                 wait = next_ping_at - now
-            await asyncio.sleep(min(wait, tcp_seconds_left + _TIMER_RESOLUTION_SECONDS))
+            await asyncio.sleep(self._aligned(min(wait, tcp_seconds_left + _TIMER_RESOLUTION_SECONDS)))
 
     def _seconds_until_tcp_probe(self) -> float:
         """Returns how soon the kernel sends a TCP keep-alive, which is infinity while they are off.
