@@ -22,7 +22,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from scripts.installer import go_builds
+from scripts.installer import go_builds, soak_manifests
 from scripts.installer.steps import APT, NotInstalled, make_once, provide, provide_pinned, run, say
 from scripts.programs import (
     DEBIAN,
@@ -198,6 +198,7 @@ def main() -> int:
     steps += [partial(provide_pinned, name) for name in names if name in PINNED]
     other_steps = {
         **go_builds.STEPS,
+        "soak-manifests": soak_manifests.install,
         "kopf": _kopf,
         "ansible": _ansible,
         "grpc-js": partial(_from_npm, "grpc-js", EXTERNAL_TOOLS / "node"),

@@ -34,6 +34,7 @@ DEBIAN = {
     "browser": {"chromium-headless-shell": "chromium-headless-shell"},
     # By its path, because the newer restic of PINNED comes first on PATH. Backups are tested with both.
     "backups": {"/usr/bin/restic": "restic"},
+    "soak-tools": {"git": "git", "gnuplot": "gnuplot-nox"},
     "terminal": {"tmux": "tmux"},
     "systemd": {"systemd-analyze": "systemd"},
     "http": {"nginx": "nginx-light", "wrk": "wrk", "curl": "curl"},
@@ -151,6 +152,8 @@ PINNED = {
     "oauth2-proxy": "oauth2-proxy ==7.15.1",
     "traefik": "traefik ==3.7.1",
     "restic": "restic ==0.18.1",
+    # Argo CD is one program, whose name decides whether it is the client or one of the servers.
+    "argocd": "argocd-cli ==3.4.3",
 }
 NAMES = [
     *DEBIAN,
@@ -172,6 +175,8 @@ NAMES = [
     "gateway-api",
     "snapshot-api",
     "gateway-suite",
+    "soak-stack",
+    "soak-manifests",
 ]
 _FOR_BENCHMARKS = (
     "http",
@@ -199,6 +204,10 @@ _NOT_FOR_TESTS = (
     "invalid-packets",
     "monitoring",
     "gateway-suite",
+    "argocd",
+    "soak-tools",
+    "soak-stack",
+    "soak-manifests",
 )
 # The name `tests` stands for these.
 FOR_TESTS = [name for name in NAMES if name not in _NOT_FOR_TESTS]

@@ -12,6 +12,7 @@ from pathlib import Path
 from scripts.installer.steps import APT, NotInstalled, make_once, provide, run, say
 from scripts.programs import EXTERNAL_TOOLS, GO_PROGRAMS, PINNED, ROOT, TOOLS
 
+SOAK_MODULE = ROOT / "scripts/soak_test/programs"
 _UNOPTIMIZED = "-N -l -dwarf=false"
 _GATEWAY_SUITE = ROOT / "scripts/official/gateway_suite"
 _SUITE = ROOT / "scripts/official/suite"
@@ -22,12 +23,12 @@ _SUITE_FLAGS = (
 )
 
 
-def _go(module: Path, verb: str, *words: object, with_c: bool = False) -> None:
+def _go(module: Path, verb: str, *words: object, with_c: bool = False) -> str:
     environment = {**os.environ, "CGO_ENABLED": "1" if with_c else "0", "GOGC": "400"}
     # Go itself takes this line only as a minimum. It fetches the version as a module if the machine lacks it.
     if toolchain := re.search(r"^toolchain (\S+)", (module / "go.mod").read_text(), re.MULTILINE):
         environment["GOTOOLCHAIN"] = toolchain[1]
-    run("nice", "go", verb, "-buildvcs=false", *words, cwd=module, env=environment)
+    return run("nice", "go", verb, "-buildvcs=false", *words, cwd=module, env=environment)
 
 
 def program(name: str) -> None:
@@ -276,6 +277,59 @@ def _monitoring() -> None:
     make_once(folder.name, [path for module in modules for path in module.iterdir()], build)
 
 
+def _trim_keda(work: Path) -> Path:
+    """Copies KEDA with only its Redis scaler, and returns a go.mod that uses the copy.
+
+    The client libraries of its other scalers are most of its code.
+    """
+    path = "github.com/kedacore/keda/v2"
+    # Listing a package downloads its module.
+    _go(SOAK_MODULE, "list", f"{path}/version")
+    source = _go(SOAK_MODULE, "list", "-m", "-f", "{{.Dir}}", path).splitlines()[-1]
+    copy = work / "keda"
+    run("cp", "-R", "--no-preserve=mode", source, copy)
+    for file in copy.glob("pkg/scalers/*.go"):
+        if file.name not in ("scaler.go", "redis_scaler.go"):
+            file.unlink()
+    # The Redis scaler uses these constants of deleted files.
+    constants = 'const externalMetricType, stringEnable, stringDisable = "External", "enable", "disable"'
+    (copy / "pkg/scalers/constants.go").write_text(f"package scalers\n{constants}\n")
+    builder = copy / "pkg/scaling/scalers_builder.go"
+    builder.write_text(re.sub(r'\tcase "(?!redis").*\n\t\treturn scalers\.New.*\n', "", builder.read_text()))
+    shutil.copy(SOAK_MODULE / "go.sum", work)
+    (work / "go.mod").write_text(f'{(SOAK_MODULE / "go.mod").read_text()}\nreplace {path} => "{copy}"\n')
+    return work / "go.mod"
+
+
+def _soak_stack() -> None:
+    """Builds Flux's controllers, CloudNativePG, the Prometheus operator and KEDA."""
+    folder = TOOLS / "soak-stack"
+    flags = (f"-gcflags=all={_UNOPTIMIZED}", "-ldflags=-s -w")
+    packages = {
+        "source-controller": "fluxcd/source-controller",
+        "kustomize-controller": "fluxcd/kustomize-controller",
+        "helm-controller": "fluxcd/helm-controller",
+        "cloudnative-pg": "cloudnative-pg/cloudnative-pg/cmd/manager",
+        "prometheus-operator": "prometheus-operator/prometheus-operator/cmd/operator",
+        "prometheus-config-reloader": "prometheus-operator/prometheus-operator/cmd/prometheus-config-reloader",
+        "keda": "kedacore/keda/v2/cmd/operator",
+        "keda-adapter": "kedacore/keda/v2/cmd/adapter",
+        "keda-admission-webhooks": "kedacore/keda/v2/cmd/webhooks",
+    }
+
+    def build() -> None:
+        provide("go")
+        say(
+            "building Flux, CloudNativePG, the Prometheus operator and KEDA (once; about 15 minutes of a core)"
+        )
+        with tempfile.TemporaryDirectory(dir=TOOLS) as work:
+            pins = f"-modfile={_trim_keda(Path(work))}"
+            for name, package in packages.items():
+                _go(SOAK_MODULE, "build", pins, *flags, "-o", folder / name, f"github.com/{package}")
+
+    make_once(folder.name, SOAK_MODULE.iterdir(), build)
+
+
 STEPS = {
     "monitoring": _monitoring,
     "conformance-suite": _conformance_suite,
@@ -287,4 +341,5 @@ STEPS = {
     "cert-manager": _cert_manager,
     "device-plugins": _device_plugins,
     "ingress-nginx": _ingress_nginx,
+    "soak-stack": _soak_stack,
 }
