@@ -66,9 +66,11 @@ def sample(machine: Machine) -> dict[str, float]:
         raise ProcessLookupError(f"{machine.name} does not run")
     usage = _disk(machine.data_dir)
     processes = list(_family(first))
+    daemons = [first]
     if machine.name in NODES:
         # The first two processes only simulate the machine.
         del processes[:2]
+        daemons = _oldest_of_each_name(processes, ("orchestra", "orchestra-spawn"))
         usage["helper-memory"] = 0
         usage.update(_network(machine.name))
         usage["control-groups"] = sum(1 for top in machine.control_groups() for _ in os.walk(top))
@@ -84,7 +86,7 @@ def sample(machine: Machine) -> dict[str, float]:
                 mounts[namespace] = (folder / "mounts").read_text().count("\n")
                 used = _process(folder)
                 # Helpers come and go, and would hide a slow leak of the agent or the spawner.
-                if machine.name in NODES and not (folder / "comm").read_text().startswith("orchestra"):
+                if machine.name in NODES and pid not in daemons:
                     used["helper-memory"] = used.pop("memory")
                 usage.update(used)
             elif (folder / "comm").read_text() == "haproxy\n":
@@ -104,6 +106,17 @@ def _family(pid: int) -> Iterator[int]:
         member = waiting.pop()
         yield member
         waiting += children.get(member, [])
+
+
+def _oldest_of_each_name(processes: list[int], names: tuple[str, ...]) -> list[int]:
+    """Finds processes by name. The spawner's spare processes are younger, and have the same name as it has."""
+    found: dict[str, list[tuple[int, int]]] = {}
+    for pid in processes:
+        folder = Path(f"/proc/{pid}")
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            start_ticks = int(_stat(folder)[19])
+            found.setdefault((folder / "comm").read_text().strip(), []).append((start_ticks, pid))
+    return [min(found[name])[1] for name in names if name in found]
 
 
 def _stat(folder: Path) -> list[str]:
