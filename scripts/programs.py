@@ -154,6 +154,7 @@ PINNED = {
     "restic": "restic ==0.18.1",
     # Argo CD is one program, whose name decides whether it is the client or one of the servers.
     "argocd": "argocd-cli ==3.4.3",
+    "flux": "flux ==2.8.8",
 }
 NAMES = [
     *DEBIAN,
@@ -205,6 +206,7 @@ _NOT_FOR_TESTS = (
     "monitoring",
     "gateway-suite",
     "argocd",
+    "flux",
     "soak-tools",
     "soak-stack",
     "soak-manifests",

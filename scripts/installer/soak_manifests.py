@@ -1,4 +1,4 @@
-"""The step of `./scripts/install` that takes the manifests of `./scripts/soak` from their projects' Go modules.
+"""The step of `./scripts/install` that collects the manifests of the programs that are built for `./scripts/soak`.
 
 It writes one file for each project into the cache, like the file that the project publishes with a release.
 """
@@ -7,16 +7,13 @@ import json
 import os
 import re
 import shutil
-import tempfile
 from pathlib import Path
 
 from scripts.installer.go_builds import SOAK_MODULE
 from scripts.installer.steps import make_once, provide, provide_pinned, run
-from scripts.programs import PINNED, ROOT, TOOLS
+from scripts.programs import ROOT, TOOLS
 
 FOLDER = TOOLS / "soak-manifests"
-# The release of Flux whose roles, NetworkPolicies and patches surround the controllers.
-_FLUX_VERSION = "v2.9.5"
 _FLUX_CONTROLLERS = ("source-controller", "kustomize-controller", "helm-controller")
 _PINS = (
     SOAK_MODULE / "go.mod",
@@ -30,43 +27,35 @@ def _pinned_version(project: str) -> str:
     return re.findall(rf"github\.com/{project} (v\S+)", pins)[0]
 
 
-def _source(project: str, version: str = "") -> Path:
-    """Returns the folder of a module on GitHub, by default in the version from which its program is built."""
-    module = f"github.com/{project}@{version or _pinned_version(project)}"
+def _source(project: str) -> Path:
+    """Returns the folder of a module on GitHub, in the version from which its program is built."""
+    module = f"github.com/{project}@{_pinned_version(project)}"
     printed = run(
         "go", "mod", "download", "-json", module, cwd=TOOLS, env={**os.environ, "GOTOOLCHAIN": "auto"}
     )
     return Path(json.loads(printed[printed.index("{") :])["Dir"])
 
 
-def _flux(work: Path) -> None:
-    """Renders Flux with three controllers. Its own kustomization would download their manifests."""
-    run("cp", "-R", "--no-preserve=mode", _source("fluxcd/flux2/v2", _FLUX_VERSION) / "manifests", work)
+def _flux() -> str:
+    """Returns the manifest of `flux install`, adjusted to the newer controllers that are built."""
+    exported = run("flux", "install", "--export", f"--components={','.join(_FLUX_CONTROLLERS)}")
+    # The source-controller's readiness probe has moved.
+    exported = re.sub(r"path: /\n( +)port: http\n", r"path: /readyz\n\1port: healthz\n", exported)
+    documents = [
+        each for each in exported.split("\n---\n") if "\nkind: CustomResourceDefinition\n" not in each
+    ]
     for name in _FLUX_CONTROLLERS:
-        base = work / "manifests/bases" / name
-        config = _source(f"fluxcd/{name}") / "config"
-        run("cp", "-R", "--no-preserve=mode", config / "crd", config / "manager", base)
-        _replace(base / "kustomization.yaml", r"https://\S+\.crds\.yaml", "crd")
-        _replace(base / "kustomization.yaml", r"https://\S+\.deployment\.yaml", "manager")
-        # There is no notification-controller to receive events.
-        _replace(base / "patch.yaml", r"--events-addr=\S+", "--events-addr=")
-    top = work / "manifests/install"
-    _replace(top / "kustomization.yaml", rf" +- \.\./bases/(?!{'|'.join(_FLUX_CONTROLLERS)}).*\n", "")
-    run("kubectl", "kustomize", top, "--output", FOLDER / "flux.yaml")
-
-
-def _replace(path: Path, pattern: str, text: str) -> None:
-    path.write_text(re.sub(pattern, text, path.read_text()))
+        documents.append(run("kubectl", "kustomize", _source(f"fluxcd/{name}") / "config/crd"))
+    return "\n---\n".join(documents)
 
 
 def _collect() -> None:
     provide("go")
     provide_pinned("kubectl")
+    provide_pinned("flux")
     FOLDER.mkdir(exist_ok=True)
-    argo = _source("argoproj/argo-cd/v3", "v" + PINNED["argocd"].partition("==")[2])
     postgres = "cloudnative-pg/cloudnative-pg"
     files = {
-        "argo-cd": argo / "manifests/core-install.yaml",
         "cloudnative-pg": _source(postgres) / f"releases/cnpg-{_pinned_version(postgres)[1:]}.yaml",
         "prometheus-operator": _source("prometheus-operator/prometheus-operator") / "bundle.yaml",
         "csi-provisioner": _source("kubernetes-csi/external-provisioner/v6") / "deploy/kubernetes/rbac.yaml",
@@ -76,8 +65,7 @@ def _collect() -> None:
         shutil.copyfile(path, FOLDER / f"{name}.yaml")
     keda = _source("kedacore/keda/v2") / "config/default"
     run("kubectl", "kustomize", keda, "--output", FOLDER / "keda.yaml")
-    with tempfile.TemporaryDirectory() as work:
-        _flux(Path(work))
+    (FOLDER / "flux.yaml").write_text(_flux())
 
 
 def install() -> None:

@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 
 from scripts.official.cluster import NotStarted, Terminated, cluster, raise_on_sigterm
-from scripts.programs import TOOLS, search_path
+from scripts.programs import PINNED, TOOLS, search_path
 from scripts.soak_test import git_server, gitops, images, machines, report
 from scripts.soak_test.journal import PATIENCE_SECONDS, Journal, eventually
 from scripts.soak_test.long_run import LongRun
@@ -32,6 +32,8 @@ _SETTLING_SECONDS = 60
 
 def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser("./scripts/soak", description=__doc__)
+    argo_manifest = f"manifests/core-install.yaml of Argo CD {PINNED['argocd'].partition('==')[2]}"
+    parser.add_argument("--argo-cd", type=Path, metavar="FILE", help=f"the file {argo_manifest}")
     parser.add_argument("--minutes", type=float, default=120, help="how long the load runs (default: 120)")
     parser.add_argument("--output", type=Path, help="a new folder for the samples, the plots and the logs")
     parser.add_argument("--stages", nargs="*", choices=_STAGES, default=_STAGES, help="default: all")
@@ -42,6 +44,8 @@ def _options() -> argparse.Namespace:
     )
     parser.add_argument("--attach", action="store_true", help="use the cluster that is held in --output")
     options = parser.parse_args()
+    if "install" in options.stages and not (options.argo_cd and options.argo_cd.is_file()):
+        parser.error(f"the stage `install` needs --argo-cd with the file {argo_manifest}")
     if options.attach and not (options.output and (options.output / "enter").exists()):
         parser.error("--attach needs the --output of a cluster that is running")
     if not options.attach and options.output and any(options.output.glob("*")):
@@ -69,7 +73,7 @@ def _run_stages(options: argparse.Namespace, output: Path) -> int:
     journal = Journal(output / "steps.jsonl")
     stack = Stack(output, journal)
     if "install" in options.stages:
-        stack.install()
+        stack.install(options.argo_cd)
     if "check" in options.stages:
         _check(stack)
         journal.step("KEDA scales up and down", stack.scale_workers)

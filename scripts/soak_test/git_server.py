@@ -1,6 +1,6 @@
 """The Git repository from which Flux and Argo CD install the stack of `./scripts/soak`, and its HTTP server.
 
-The repository has the files of the folder `repository`, and the third-party manifests from the cache.
+The repository has the files of the folder `repository`, and the third-party manifests.
 """
 
 import contextlib
@@ -24,7 +24,6 @@ _PORT = 8418
 # The repository's folder for each third-party manifest.
 _THIRD_PARTY = {
     "flux": "flux-system",
-    "argo-cd": "argo-cd",
     "cloudnative-pg": "cloudnative-pg",
     "prometheus-operator": "prometheus-operator",
     "keda": "keda",
@@ -41,7 +40,7 @@ class Repository:
         self._work = work
         self._lock = threading.Lock()
 
-    def fill(self) -> str:
+    def fill(self, argo_manifest: Path) -> str:
         """Creates the repository, or resets its files. Returns the commit."""
         command("git", "init", "--initial-branch=main", self.folder)
         placeholders = {
@@ -56,6 +55,7 @@ class Repository:
             f"{folder}/{name}.yaml": (MANIFESTS / f"{name}.yaml").read_text()
             for name, folder in _THIRD_PARTY.items()
         }
+        files["argo-cd/argo-cd.yaml"] = argo_manifest.read_text()
         own = Path(__file__).with_name("repository")
         for path in own.rglob("*.yaml"):
             text = path.read_text()
