@@ -22,7 +22,6 @@ from orchestra.objects.pods.labels import labels_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import core
 from orchestra.store.informer import Informers
-from orchestra.store.objects.verbs.evicting import EVICTION_API_CAUSE
 
 
 class SchedulerCache:
@@ -158,9 +157,6 @@ class SchedulerCache:
 
     def _record_failure(self, pod: core.Pod) -> None:
         """Makes the pods of a failed pod's workload avoid its node for a while, unlike kube-scheduler."""
-        if any(each.reason == EVICTION_API_CAUSE.reason for each in pod.status.conditions):
-            # It was evicted through the API, as in a drain. That must not keep pods off the node afterwards.
-            return
         controller = next((o.uid for o in pod.metadata.ownerReferences if o.controller), None)
         # For how much longer the node's score is lowered. It is 0 for a pod that has succeeded.
         penalty_ns = failure_penalty_ns(pod, self._clock.wall_ns()) if controller else 0

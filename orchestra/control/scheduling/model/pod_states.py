@@ -56,6 +56,9 @@ def failure_penalty_ns(pod: core.Pod, wall_ns: int) -> int:
     """Returns how long a failed pod's penalty still lasts at the Unix time `wall_ns`; 0 for any other pod."""
     if not pod.spec.nodeName or pod.status.phase != "Failed":
         return 0
+    if pod.metadata.HasField("deletionTimestamp"):
+        # A pod that a scale-down or a drain has stopped often exits with an error. Its node is fine.
+        return 0
     return max(0, FAILURE_PENALTY_NS - max(0, wall_ns - ns_of(pod.metadata.creationTimestamp)))
 
 
