@@ -169,6 +169,9 @@ def test_no_node_is_lost_over_the_masters_disks(fault: str) -> None:
             for number in range(30):
                 await world.user.create(builders.deployment(f"d{number}", 0))
                 await world.sleep(0.5)
+            if fault == "hangs":
+                assert leader(world) is first, "for 30 s, the disk may be only saturated"
+                await world.sleep(20.0)
         assert (leader(world) is first) == (fault == "slow_share")
         world.masters.heal()
 
