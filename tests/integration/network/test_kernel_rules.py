@@ -118,6 +118,15 @@ def test_many_small_changes_give_the_same_rules_as_one_big_one(node, seed):
     assert any(elements for (_, name), elements in stepwise.items() if name.endswith("endpoints"))
 
 
+def test_the_kernel_gets_every_endpoint_of_a_large_service(node):
+    endpoints = tuple(Address(f"fd00::{number:x}", 8080) for number in range(1, 601))
+    frontend = NatFrontend(ip_address("fd01::9"), 6, 80)
+    node.rules.set_frontends(("default", "web"), {frontend: NatTarget(Rank.CLUSTER_IP, endpoints)})
+    nftables.commit(node.rules.take_transaction().commands)
+    # `contents` has two entries for each endpoint.
+    assert len(contents()["ip6", "tcp_endpoints"]) == 2 * len(endpoints)
+
+
 def test_a_late_change_of_a_dead_agent_changes_nothing(node):
     nftables.commit(Ruleset(LAYOUT, "second").take_transaction().commands)
     before = contents()
