@@ -278,7 +278,8 @@ class BaseConnection(asyncio.Protocol):
         elif tolerates_stall and is_acknowledged(self.transport):
             # The peer's process is blocked or suspended, but its machine is alive.
             self._pinged_at = None
-            wait = interval
+            # Waiting for a slow ping interval would extend the pause far beyond `pause_ms_max`.
+            wait = keepalive.interval_ms / 1000
         elif not self._overdue or has_unread(self.transport):
             # The answer to the ping may be among received data that this process has not read yet.
             self._overdue = True
