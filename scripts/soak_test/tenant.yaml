@@ -80,6 +80,8 @@ spec:
     metadata: {labels: {TENANT: client}}
     spec:
       restartPolicy: Never
+      # Leaks show only on the node that is never rebooted. It is the fullest, so the scheduler would avoid it.
+      nodeSelector: {kubernetes.io/hostname: n1}
       containers:
         - name: client
           image: soak/tools:soak
