@@ -30,15 +30,14 @@ async def run_workers(step: Callable[[], Awaitable[object]], count: int, author:
     A replaced worker still finishes its step, so steps may overlap even if `count` is 1.
     """
     async with asyncio.TaskGroup() as tasks:
-        pool = _Pool(step, author, tasks)
+        pool = _Pool(step, tasks)
         for _ in range(count):
-            tasks.create_task(_Worker(pool).run())
+            tasks.create_task(_Worker(author).run(pool))
 
 
 @dataclass(slots=True)
 class _Pool:
     step: Callable[[], Awaitable[object]]
-    author: Author
     tasks: asyncio.TaskGroup
     # The number of replaced workers that have not yet finished their step.
     replaced: int = 0
@@ -47,46 +46,49 @@ class _Pool:
 class _Worker:
     """One task of a pool."""
 
-    __slots__ = ("_active_task", "_pool")
+    __slots__ = ("_active", "_author")
 
-    def __init__(self, pool: _Pool) -> None:
-        self._pool = pool
-        # The worker's task. It becomes None when the worker is replaced or exits.
-        self._active_task: asyncio.Task[object] | None = None
+    def __init__(self, author: Author) -> None:
+        self._author = author
+        # The worker's task and its pool. It becomes None when the worker is replaced or exits.
+        self._active: tuple[asyncio.Task[object], _Pool] | None = None
 
-    async def run(self) -> None:
-        self._active_task = asyncio.current_task()
-        AUTHOR.set(replace(self._pool.author, waiting=self._waiting))
+    async def run(self, pool: _Pool) -> None:
+        task = asyncio.current_task()
+        assert task is not None
+        self._active = (task, pool)
+        # An exception's traceback would form a reference cycle with the task through this variable.
+        del task
+        AUTHOR.set(replace(self._author, waiting=self._waiting))
         try:
-            while self._active_task is not None:
-                await self._pool.step()
+            while self._active is not None:
+                await pool.step()
         finally:
-            # This breaks the reference cycle between the worker and its task, so that both are freed without
-            # waiting for the garbage collector.
-            self._active_task = None
+            # Each timer, task and connection that a step has started inherits AUTHOR, and so keeps this
+            # worker in memory. It must not keep the pool too, whose step leads to all controllers' state.
+            # This also breaks the reference cycle between the worker and its task.
+            self._active = None
         # The loop above ends normally only if this worker was replaced.
-        self._pool.replaced -= 1
+        pool.replaced -= 1
 
     @contextmanager
     def _waiting(self) -> Iterator[None]:
         timer = asyncio.get_running_loop().call_later(REPLACE_AFTER_SECONDS, self._start_replacement)
         try:
             # The author that was passed to `run_workers` may have its own `waiting`, which must run too.
-            with self._pool.author.waiting():
+            with self._author.waiting():
                 yield
         finally:
             timer.cancel()
 
     def _start_replacement(self) -> None:
-        pool = self._pool
-        if (
-            self._active_task is not None
-            and not self._active_task.cancelling()
-            and pool.replaced < REPLACED_MAX
-        ):
-            self._active_task = None
+        if self._active is None:
+            return
+        task, pool = self._active
+        if not task.cancelling() and pool.replaced < REPLACED_MAX:
+            self._active = None
             pool.replaced += 1
-            pool.tasks.create_task(_Worker(pool).run())
+            pool.tasks.create_task(_Worker(self._author).run(pool))
 
 
 async def sleep_with_replacement(seconds: float) -> None:

@@ -1,7 +1,9 @@
 """The leader runs a control plane for one term, and the store refuses its writes after that."""
 
 import asyncio
+import gc
 import random
+import weakref
 from collections.abc import AsyncIterator, Sequence
 
 import pytest
@@ -9,6 +11,7 @@ import pytest
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Unavailable
 from orchestra.control.agents.hub import AgentHub
+from orchestra.control.controllers.framework.runner import RUNNING_QUEUES
 from orchestra.master.control_plane import LeaderRunner
 from orchestra.objects.kinds import NAMESPACE
 from orchestra.pb import core
@@ -16,6 +19,8 @@ from orchestra.store.kv.election import LEADER_KEY, Leader
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Put, Txn
 from orchestra.store.objects import ObjectStore
+from tests.unit.control.controllers.cluster import deployment
+from tests.waiting import until
 
 
 class Term:
@@ -138,3 +143,21 @@ async def test_a_deposed_leaders_write_is_refused_by_the_store(scene: Scene) -> 
         await control_plane.objects.create(made)
     # A client's write has no such guard.
     await scene.objects.create(made)
+
+
+async def test_a_delayed_reconcile_does_not_keep_an_ended_terms_control_plane(scene: Scene) -> None:
+    term = await scene.election.win()
+    await scene.agents.opened()
+    # Without a node, its rollout waits for the progress deadline.
+    await scene.objects.create(deployment("web", 1))
+    (queue,) = (weakref.ref(each) for each, name in RUNNING_QUEUES.items() if name == "deployment")
+    await until(lambda: queue()._timers)
+    parts = [weakref.ref(scene.runner.control_plane), queue]
+
+    def remaining_parts():
+        gc.collect()
+        return [part for part in parts if part() is not None]
+
+    term.ended.set()
+    await scene.agents.opened(False)
+    await until(remaining_parts, lambda remaining: not remaining)

@@ -134,6 +134,8 @@ class Controller(Generic[K]):
             log.debug("the queue is closed", controller=self.name)
         finally:
             RUNNING_QUEUES.pop(self.queue, None)
+            # A timer would keep the queue in memory until it is due, which may be months after this term.
+            self.queue.end_delays()
 
     async def _process_next_key(self) -> None:
         key = await self.queue.get()
