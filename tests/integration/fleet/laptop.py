@@ -17,6 +17,7 @@ from tests.waiting import until
 
 ROOT = Path(__file__).parents[3]
 ROLLED_OUT = "orchestra rollout status deployment/web --timeout=5m"
+PODS = "orchestra get pods --no-headers -o custom-columns=:.metadata.uid,:.status.containerStatuses[0].restartCount"
 # A busy machine must not count as a lost one.
 INVENTORY = "master: {node-eviction-grace: 30s}\nhosts: [%s]\n"
 _NO_MIRROR = {"ORCHESTRA_DEBIAN_MIRROR": "file:///nowhere"}
@@ -81,7 +82,7 @@ class Laptop:
 
     async def releases(self):
         rows = [line.split() for line in (await self.type("orchestra fleet status")).splitlines()[1:]]
-        return {row[0]: re.match(r"[\d.]+", row[2])[0] for row in rows}
+        return {row[0]: re.match(r"[\d.]*\d", row[2])[0] for row in rows}
 
     async def upgrade(self, version, flags="", edits=None, code=0):
         wheel = await asyncio.to_thread(wheel_of, self.home, version, edits or {})

@@ -7,13 +7,11 @@ import sys
 import pytest
 
 from scripts.load import Load
-from tests.integration.fleet.laptop import INVENTORY, ROLLED_OUT, Laptop, assert_bare
+from tests.integration.fleet.laptop import INVENTORY, PODS, ROLLED_OUT, Laptop, assert_bare
 from tests.integration.fleet.machines import Machines
 from tests.needs import needs, needs_pod_network
 
 pytestmark = [needs_pod_network, pytest.mark.timeout(1500)]
-
-PODS = "orchestra get pods --no-headers -o custom-columns=:.metadata.uid,:.status.containerStatuses[0].restartCount"
 
 
 @pytest.mark.parametrize(

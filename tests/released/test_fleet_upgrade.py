@@ -1,0 +1,115 @@
+"""The newest release launches a fleet over SSH, and today's `orchestra fleet upgrade` upgrades it under load."""
+
+import asyncio
+import shlex
+import sys
+from collections import Counter
+
+import pytest
+
+from orchestra import __version__
+from scripts.load import Load
+from tests.integration.fleet.laptop import INVENTORY, PODS, ROLLED_OUT, Laptop, assert_bare
+from tests.integration.fleet.machines import Machines
+from tests.needs import needs, needs_pod_network
+from tests.released.versions import VERSIONS, old_code
+
+pytestmark = [needs_pod_network, needs("haproxy", "curl"), pytest.mark.exhaustive, pytest.mark.timeout(1800)]
+
+# The StatefulSet's pod calls the Service by its name, and records each status on its volume.
+INGRESS_AND_CALLER = """
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: web}
+spec: {defaultBackend: {service: {name: web, port: {name: http}}}}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: caller}
+spec:
+  selector: {matchLabels: {app: caller}}
+  template:
+    metadata: {labels: {app: caller}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      containers:
+      - name: caller
+        command:
+        - sh
+        - -c
+        - while sleep 0.5; do curl -sS -m 30 -o /dev/null -w '%{http_code}\\n' http://web/; done >>/data/calls 2>&1
+        volumeMounts: [{name: data, mountPath: /data}]
+  volumeClaimTemplates:
+  - {metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 16Mi}}}}
+"""
+# Adds keys to a ConfigMap until the file `end` exists. It prints each acknowledged key, or else "unanswered".
+WRITER = """
+import asyncio, itertools, os
+from orchestra.base.errors import Unavailable
+from orchestra.client import Client
+
+async def main():
+    async with Client(retry_seconds=60, deadline_seconds=60) as client:
+        for number in itertools.takewhile(lambda _: not os.path.exists("end"), itertools.count()):
+            try:
+                await client.patch("configmaps", "default", "written", {"data": {f"key{number}": ""}})
+                print(f"key{number}", end=" ")
+            except Unavailable:
+                print("unanswered", end=" ")
+            await asyncio.sleep(0.5)
+
+asyncio.run(main())
+"""
+CALLS = "orchestra exec caller-0 -- cat /data/calls"
+CALLER_RUNS = "orchestra rollout status statefulset/caller --timeout=5m"
+
+
+async def test_pods_requests_and_writes_go_on(tmp_path):
+    version = VERSIONS[-1]
+    code = old_code(version)
+    with Machines(tmp_path, 4) as machines:
+        laptop = Laptop(tmp_path, machines)
+
+        async def type_with_release(line):
+            return await laptop.type(f"export PYTHONPATH={shlex.quote(f'{code}:{code}/agents')}; {line}")
+
+        (laptop.home / "fleet.yaml").write_text(INVENTORY % ", ".join(machines.names))
+        (laptop.home / "more.yaml").write_text(INGRESS_AND_CALLER)
+        (laptop.home / "writer.py").write_text(WRITER)
+        await type_with_release("orchestra fleet up -f fleet.yaml && orchestra create configmap written")
+        await type_with_release(f"orchestra apply -f examples/web.yaml && {ROLLED_OUT}")
+        await type_with_release(f"orchestra apply -f more.yaml && {CALLER_RUNS}")
+        assert await laptop.releases() == dict.fromkeys(machines.names, version)
+        targets = [(machines.address(name), port) for name in machines.names for port in (80, 30080)]
+        for address, port in targets:
+            await laptop.type(f"curl -fsS --retry 120 --retry-delay 1 --retry-all-errors {address}:{port}")
+        pods = await laptop.type(PODS)
+
+        async with Load(targets, 2, 0.05) as load, Load(targets, 2, 0.05, keep_alive=True, tally=load.tally):
+            writing = asyncio.create_task(type_with_release("python writer.py"))
+            try:
+                said = await laptop.type("orchestra fleet upgrade")
+            finally:
+                (laptop.home / "end").touch()
+                writes = Counter((await writing).split())
+            assert await laptop.type(PODS) == pods
+            await laptop.type(f"orchestra rollout restart deployment/web && {ROLLED_OUT}")
+
+        assert said.count(f"runs {__version__}") == len(machines.names)
+        calls = await laptop.type(CALLS)
+        sys.stdout.write(
+            f"{load.tally.asked} requests, {len(calls.split())} calls, {writes.total()} writes\n"
+        )
+        assert load.tally.failures == []
+        assert load.tally.asked > 1000
+        assert set(calls.splitlines()) == {"200"}
+        # A write may lose its response when its master stops, which each of the three does once.
+        assert writes.pop("unanswered", 0) <= 3
+        assert len(writes) > 20
+        stored = await type_with_release("orchestra get configmap written -o json")
+        assert [key for key in writes if f'"{key}"' not in stored] == []
+
+        await laptop.type(f"orchestra rollout restart statefulset/caller && {CALLER_RUNS}")
+        assert (await laptop.type(CALLS)).startswith(calls)
+        await laptop.type("orchestra fleet reset --yes")
+        assert_bare(machines)
