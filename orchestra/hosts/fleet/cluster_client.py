@@ -38,6 +38,11 @@ if TYPE_CHECKING:
 _COMMANDS_AT_ONCE: Final = 4
 # A newly elected leader may list running masters as unreachable, but for no longer than this.
 _ELECTION_SECONDS: Final = 15.0
+# How long a command is repeated while the master runs but accepts no connection, as on an overloaded host.
+_BUSY_SECONDS: Final = 30.0
+_RETRY_SECONDS: Final = 0.5
+# The command line of every release says this only about a request that it has not sent.
+_NOT_SENT: Final = "cannot reach the master"
 
 
 class UnlistedMachine(NamedTuple):
@@ -83,13 +88,15 @@ class SshClusterClient:
         async with self._slots:
             for master in self.master_hosts():
                 try:
-                    found = await master.run_orchestra(*arguments, stdin=stdin)
+                    output = await self._run_patiently(master, arguments, stdin)
                 except Unreachable as error:
                     why = f"{master.display_name}: {error}"
                 except CommandFailed as error:
                     name = master.display_name
                     if not await master.pid(MASTER):
                         why = f"the master of {name} does not run: `orchestra fleet up` starts it"
+                    elif _NOT_SENT in str(error):
+                        why = f"the master of {name} does not answer: see `orchestra service logs master`"
                     elif await self._is_cut_off(master, error):
                         why = f"{name}: {error}"
                     else:
@@ -97,8 +104,20 @@ class SshClusterClient:
                         raise
                 else:
                     self._preferred = master
-                    return found.out
+                    return output
         raise OrchestraError(why)
+
+    async def _run_patiently(self, master: RemoteHost, arguments: Sequence[str], stdin: bytes) -> str:
+        """Runs a command on one host, and waits for a busy master, so that no upgrade is rolled back."""
+        now = asyncio.get_running_loop().time
+        deadline = now() + min(self._timeout_seconds, _BUSY_SECONDS)
+        while True:
+            try:
+                return (await master.run_orchestra(*arguments, stdin=stdin)).out
+            except CommandFailed as error:
+                if _NOT_SENT not in str(error) or now() > deadline or not await master.pid(MASTER):
+                    raise
+            await asyncio.sleep(_RETRY_SECONDS)
 
     async def _is_cut_off(self, master: RemoteHost, error: CommandFailed) -> bool:
         """Whether a command has failed because the master's site has lost the majority of the masters."""

@@ -1,5 +1,7 @@
 """A fleet of two machines that Windows launches, and the mistakes that `orchestra fleet` refuses."""
 
+import asyncio
+
 import pytest
 
 from tests.integration.fleet.laptop import INVENTORY, ROLLED_OUT, Laptop, assert_bare
@@ -69,6 +71,26 @@ async def test_a_small_fleet_and_its_refusals(tmp_path, is_whole):
         assert "add --force" in await laptop.type("orchestra fleet remove pi2", 1)
         await laptop.type("orchestra fleet remove pi2 --force")
         assert await laptop.type("orchestra get nodes -o name") == "node/pi1\n"
+
+
+@pytest.mark.exhaustive
+async def test_a_command_waits_for_a_master_that_is_silent_for_a_while(tmp_path):
+    with Machines(tmp_path, 1) as machines:
+        laptop = Laptop(tmp_path, machines)
+        await laptop.type("orchestra fleet up pi1")
+        master = machines.run("pi1", "orchestra service status master --pid").strip()
+        machines.run("pi1", f"kill -STOP {master}")
+        assert "the master of pi1 does not answer" in await laptop.type(
+            "orchestra fleet status --timeout 1s", 1
+        )
+
+        # The master goes on only after the first query has given up.
+        wake = f"""
+            until query=$(pgrep -of ' -o jso[n]'); do sleep 0.1; done
+            while kill -0 $query 2>/dev/null; do sleep 0.1; done
+            kill -CONT {master}
+        """
+        await asyncio.gather(asyncio.to_thread(machines.run, "pi1", wake), laptop.upgrade("9.1"))
 
 
 async def upgrade_with_drain(laptop):
