@@ -4,21 +4,17 @@ They tell the user what is started and what the nodes lack. For a cluster that h
 until its stored state is current: at first, the store still shows the nodes and pods of the last run.
 """
 
-import asyncio
 import contextlib
 import os
 import shlex
-import time
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
-from orchestra.base.errors import OrchestraError
 from orchestra.cli.kubeconfig.locations import paths_with_orchestra_entries
 from orchestra.cli.local import cluster_flags
 from orchestra.cli.local.cluster_flags import ClusterFlags
 from orchestra.cli.local.progress import ProgressPrinter, pluralize
-from orchestra.client.waiting.readiness import ROLLOUT_SECONDS
 from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.hosts.local.node_limitations import find_node_limitations, find_shared_ports
 from orchestra.hosts.local.readiness import READY_SECONDS
@@ -30,12 +26,6 @@ from orchestra.objects.pods.readiness import is_ready
 if TYPE_CHECKING:
     from orchestra.client import Client
     from orchestra.pb import core
-    from orchestra.pb.insight_v1_pb2 import Card
-
-_POLL_SECONDS: Final = 0.1
-# After a restart, an application may fail for this long before `up` stops waiting for it. A web server
-# commonly exits a few times until its database is back.
-_FAILING_SECONDS: Final = 15.0
 
 
 def announce_start(
@@ -123,30 +113,3 @@ async def _wait_for_current_statuses(client: "Client", cluster: ClusterRecord) -
     # The wait also runs out if the clock was set back. The statuses are current by then.
     with contextlib.suppress(TimeoutError):
         await watch_objects_until(client, POD, "", are_current, READY_SECONDS)
-
-
-async def wait_for_stored_applications(client: "Client", progress: ProgressPrinter, seconds: float) -> None:
-    """Waits until the applications that a restarted cluster has from its last run are ready again.
-
-    Jobs are not waited for. `seconds` of 0 selects ROLLOUT_SECONDS. Raises: OrchestraError.
-    """
-    from orchestra.pb.insight_v1_pb2 import BAD, BUSY
-
-    began = time.monotonic()
-    while True:
-        cards = (await client.overview(applications=200)).cards
-        applications = [card for card in cards if card.ref.kind not in ("Job", "CronJob")]
-        unready = [card for card in applications if card.state in (BAD, BUSY)]
-        if not unready:
-            return
-        progress.show(f"{len(applications) - len(unready)} of {len(applications)} applications are ready")
-        waited = time.monotonic() - began
-        all_fail = all(card.state == BAD for card in unready)
-        if waited > (seconds or ROLLOUT_SECONDS) or (all_fail and not seconds and waited > _FAILING_SECONDS):
-            raise OrchestraError("\n".join(map(_describe_unready, unready)))
-        await asyncio.sleep(_POLL_SECONDS + waited / 20)
-
-
-def _describe_unready(card: "Card") -> str:
-    ref = card.ref
-    return f"{ref.kind.lower()}/{ref.name} in the namespace {ref.namespace} is not ready: {card.status}"

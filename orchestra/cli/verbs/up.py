@@ -40,7 +40,7 @@ from orchestra.cli.local import cluster_flags
 from orchestra.cli.local.applications import Applications, Deployable
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.local.report import print_state
-from orchestra.cli.local.starting import announce_start, finish_start, wait_for_stored_applications
+from orchestra.cli.local.starting import announce_start, finish_start
 from orchestra.cli.local.supervising import record_cluster, run_and_report
 from orchestra.cli.no_cluster import down_command
 from orchestra.cli.session import Session
@@ -158,6 +158,7 @@ def _check_watch_flags(session: Session) -> None:
 async def _run_detached(session: Session, applications: Deployable, stop: asyncio.Event) -> int:
     """Starts the cluster in the background unless it runs, and deploys the applications."""
     from orchestra.cli.local.detached import start_detached
+    from orchestra.cli.local.stored_applications import wait_for_stored_applications
     from orchestra.client import Client, Credentials
 
     options = session.options

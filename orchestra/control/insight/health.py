@@ -22,7 +22,14 @@ from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.kinds.families import ObjectWithStatus, WorkloadOrCronJob
 from orchestra.objects.pods.placement import unscheduled_message
-from orchestra.objects.pods.readiness import is_marked_cut_off, is_marked_node_lost, is_ready, is_site_cut_off
+from orchestra.objects.pods.readiness import (
+    RESTARTING,
+    UNSEEN_EXIT_REASONS,
+    is_marked_cut_off,
+    is_marked_node_lost,
+    is_ready,
+    is_site_cut_off,
+)
 from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.strategies.pod import summary_of
@@ -67,8 +74,8 @@ def of_pod(pod: core.Pod, now_ns: int) -> Health:
     if pod.metadata.HasField("deletionTimestamp"):
         return Health(LEAVING, status)
     if is_ready(pod):
-        if restarts > 1 and now_ns < restarted_ns + STEADY_NS:
-            return Health(BAD, "Restarting", restarted_ns + STEADY_NS)
+        if restarts > 1 and now_ns < restarted_ns + STEADY_NS and not _was_last_restarted_by_reboot(pod):
+            return Health(BAD, RESTARTING, restarted_ns + STEADY_NS)
         return Health(WELL, status)
     # The control plane has set the pod to not ready because it has lost contact with the pod's node.
     if is_marked_node_lost(pod):
@@ -84,6 +91,12 @@ def of_pod(pod: core.Pod, now_ns: int) -> Health:
     due_ns = unready_since_ns(pod) + (MOUNT_GRACE_NS if _cannot_mount(pod) else READY_GRACE_NS)
     status = "NotReady" if status == "Running" else status
     return Health(BUSY, status, due_ns) if now_ns < due_ns else Health(BAD, status)
+
+
+def _was_last_restarted_by_reboot(pod: core.Pod) -> bool:
+    statuses = (*pod.status.initContainerStatuses, *pod.status.containerStatuses)
+    exits = (each.lastState.terminated for each in statuses)
+    return max(exits, key=lambda each: time_ns(each.finishedAt)).reason in UNSEEN_EXIT_REASONS
 
 
 def _cannot_mount(pod: core.Pod) -> bool:

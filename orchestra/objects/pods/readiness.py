@@ -14,6 +14,10 @@ NODE_NOT_READY: Final = "NodeNotReady"
 NODE_CUT_OFF: Final = "NodeCutOff"
 # The reason of a Node's Ready condition while no node of its site is connected, and the site keeps its pods.
 SITE_CUT_OFF: Final = "SiteCutOff"
+# The reasons that a node gives for a container whose exit it has not seen, as after a reboot.
+UNSEEN_EXIT_REASONS: Final = ("Unknown", "ContainerStatusUnknown")
+# The status that the dashboard's overview gives a pod that is ready, but has crashed a moment ago.
+RESTARTING: Final = "Restarting"
 # The types of pod conditions that the node's agent writes. Those of readiness gates are not among them.
 AGENT_CONDITIONS: Final = (
     "PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodRestartInPlace",

@@ -41,6 +41,7 @@ from orchestra.objects.kinds.families import WorkloadOrCronJob
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.placement import NEAREST_NODE_EVENT_REASON, unscheduled_message
 from orchestra.objects.pods.readiness import (
+    RESTARTING,
     is_marked_cut_off,
     is_marked_node_lost,
     is_ready,
@@ -416,7 +417,7 @@ def _pod_text(pod: core.Pod, state: pb.State.ValueType, status: str) -> str:
         return f"Its node {node} is cut off from the masters. It probably still runs there, so it is kept."
     if is_marked_node_lost(pod):
         return f"Its node {node} does not answer."
-    if status == "Restarting":
+    if status == RESTARTING:
         return f"It is ready on {node} for now, but keeps restarting."
     gates = dict(readiness_gate_statuses(pod))
     unmet_gates = [

@@ -43,6 +43,10 @@ UNPLACED = [{"type": "PodScheduled", "status": "False", "reason": "Unschedulable
 CRASHY = pod(
     {"ready": True, "state": {"running": {}}, "restartCount": 5, "lastState": ENDED}, conditions=READY
 )
+UNSEEN_EXIT = {"terminated": {"exitCode": 137, "reason": "ContainerStatusUnknown", "finishedAt": BEGAN}}
+REBOOTED = pod(
+    {"ready": True, "state": {"running": {}}, "restartCount": 2, "lastState": UNSEEN_EXIT}, conditions=READY
+)
 
 
 @pytest.mark.parametrize(
@@ -54,6 +58,7 @@ CRASHY = pod(
         (pod({"state": {"running": {}}}), 121, BAD, "NotReady"),
         (pod({"state": {"waiting": {"reason": "ImagePullBackOff"}}}), 1, BAD, "ImagePullBackOff"),
         (CRASHY, 59, BAD, "Restarting"),
+        (REBOOTED, 1, WELL, "Running"),
         (CRASHY, 61, WELL, "Running"),
         (pod(node="", phase="Pending", conditions=UNPLACED), 1, BAD, "Unschedulable"),
         (

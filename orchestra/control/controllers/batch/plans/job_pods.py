@@ -18,6 +18,7 @@ from orchestra.control.controllers.plans.pods import is_active, is_deleting, pod
 from orchestra.objects.generic.lifecycle import GENERATED_NAME_LENGTH_MAX, GENERATED_SUFFIX_LENGTH
 from orchestra.objects.pods.fencing import LEASE_LOST, is_fenced
 from orchestra.objects.pods.network import POD_NETWORK_LOST
+from orchestra.objects.pods.readiness import UNSEEN_EXIT_REASONS
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core
 
@@ -25,8 +26,6 @@ from orchestra.pb import batch, core
 # the Job was suspended. However that pod ends, it counts neither as a success nor as a failure.
 STOPPED = "orchestra.dev/stopped-by-job"
 
-# The reasons that a node gives for a container whose exit it has not seen.
-_LOST_REASONS = ("Unknown", "ContainerStatusUnknown")
 # The values of status.reason for a running pod that its node has stopped because of a problem of the node.
 _NODE_PROBLEMS = ("Evicted", LEASE_LOST, POD_NETWORK_LOST)
 _INDEX_VARIABLE = "JOB_COMPLETION_INDEX"
@@ -128,7 +127,7 @@ def _container_statuses(pod: core.Pod) -> tuple[core.ContainerStatus, ...]:
 
 def _has_lost_container(pod: core.Pod) -> bool:
     """Whether a container was ended by a reboot of its node, or by the death of the node's runtime."""
-    return any(status.state.terminated.reason in _LOST_REASONS for status in _container_statuses(pod))
+    return any(status.state.terminated.reason in UNSEEN_EXIT_REASONS for status in _container_statuses(pod))
 
 
 def _describe_match(rule: batch.PodFailurePolicyRule, pod: core.Pod) -> str:
