@@ -6,8 +6,9 @@ the leader runs a lessor. It sleeps until a lease runs out, and then proposes th
 Deadlines exist only in the leader's memory. A new leader starts each lease's countdown from the
 `remaining_seconds` in the lease's replicated record. A "checkpoint" is a log entry that sets this field, so
 that a restart or failover does not extend a long lease by much. The leader lowers the field only after some
-lease has expired, and when it shuts down. It uses no timer for that, so that an idle store writes nothing.
-Renewing a lease whose field was lowered writes a checkpoint that restores the full time to live.
+lease has been granted or has expired, and when it shuts down. It uses no timer for that, so that an idle
+store writes nothing. Renewing a lease whose field was lowered writes a checkpoint that restores the full time
+to live.
 """
 
 import asyncio
@@ -59,13 +60,20 @@ class Lessor:
         # Leases whose checkpoint has been proposed but not confirmed. It may yet be applied.
         self._checkpointing: set[int] = set()
         now_ns = clock.monotonic_ns()
+        # When `checkpoint` last ran, and whether a grant has asked for the next one.
+        self._checkpointed_ns = now_ns
+        self._is_checkpoint_due = False
         for lease in machine.leases.values():
             # The field `lease` of a record is the lease's id.
             self._deadlines.start(lease.lease, lease.remaining_seconds, now_ns + grace_ns)
 
     def granted(self, lease: Lease) -> None:
         """Starts the countdown of a lease. Call it after a grant has been applied."""
-        self._deadlines.start(lease.lease, lease.ttl_seconds, self._clock.monotonic_ns())
+        now_ns = self._clock.monotonic_ns()
+        self._deadlines.start(lease.lease, lease.ttl_seconds, now_ns)
+        # If no leader lasts an hour, no lease of Events would otherwise ever expire, and they would pile up.
+        if now_ns - self._checkpointed_ns >= CHECKPOINT_SECONDS * NS_PER_SECOND:
+            self._is_checkpoint_due = True
         self._changed.set()
 
     def revoked(self, lease: int) -> None:
@@ -99,7 +107,7 @@ class Lessor:
         """Proposes the expiry of every lease that has run out; returns their number.
 
         Each lease with attached keys gets its own log entry, so its keys are deleted in a revision of their
-        own, as in etcd.
+        own, as in etcd. It then writes a checkpoint, if one is due.
 
         Raises: StoreUnavailable. The leases then stay due.
         """
@@ -117,7 +125,7 @@ class Lessor:
                 if isinstance(outcome, BaseException):
                     raise outcome
             ended += len(due)
-        if ended:
+        if ended or self._is_checkpoint_due:
             await self.checkpoint()
         return ended
 
@@ -134,6 +142,8 @@ class Lessor:
 
     async def checkpoint(self) -> None:
         """Writes the remaining time of each lease whose record overstates it (see CHECKPOINT_SECONDS)."""
+        self._checkpointed_ns = self._clock.monotonic_ns()
+        self._is_checkpoint_due = False
         leases = self._deadlines.leases()
         for start in range(0, len(leases), BATCH_LEASES):
             # Computed for each batch, because leases may be renewed while the previous batch is written.
@@ -168,7 +178,7 @@ class Lessor:
             wait_seconds = None
             if deadline_ns is not None:
                 wait_seconds = max(deadline_ns - self._clock.monotonic_ns(), 0) / NS_PER_SECOND
-            if wait_seconds != 0:
+            if wait_seconds != 0 and not self._is_checkpoint_due:
                 try:
                     async with asyncio.timeout(wait_seconds):
                         await self._changed.wait()

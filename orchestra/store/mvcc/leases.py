@@ -6,9 +6,9 @@ log entry that ends the lease.
 
 A new leader sets each deadline from the lease's replicated `remaining_seconds`, which begins as the full time
 to live. So that a change of leader does not extend a long lease by much, the lessor lowers that field to the
-time that is really left, if that is at least a minute less. It does so only when some lease has just expired,
-and when it shuts down, so that an idle store writes nothing. A renewal moves the deadline, and writes to the
-Raft log only if it has to raise a lowered `remaining_seconds` to the full time to live again.
+time that is really left, if that is at least a minute less. It does so only when some lease has just expired
+or been granted, and when it shuts down, so that an idle store writes nothing. A renewal moves the deadline,
+and writes to the Raft log only if it has to raise a lowered `remaining_seconds` to the full time to live.
 """
 
 from collections.abc import Iterable, Sequence

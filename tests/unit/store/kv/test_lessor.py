@@ -144,6 +144,24 @@ async def test_an_expiry_also_checkpoints_long_leases() -> None:
     assert len(log.commands) == 3
 
 
+async def test_leases_of_an_hour_expire_although_each_leader_dies_after_ten_minutes() -> None:
+    machine = KvStateMachine()
+    log = Log(machine)
+    for term in range(30):
+        clock = ManualClock()
+        owner = Lessor(machine, clock, log.propose)
+        running = asyncio.create_task(owner.run())
+        for minute in range(10):
+            clock.advance(60)
+            lease = 1 + 10 * term + minute
+            await log.propose(encode(LeaseGrant(lease, 3600)))
+            owner.granted(machine.leases[lease])
+            await asyncio.sleep(0.001)
+        running.cancel()
+        await asyncio.wait([running])
+    assert len(machine.leases) == 60
+
+
 async def test_a_renewal_replaces_a_checkpoint_that_is_being_written() -> None:
     """Otherwise the next lessor would start with too little time."""
     machine, clock = KvStateMachine(), ManualClock()
