@@ -25,6 +25,8 @@ from orchestra.control.insight.overview import overview
 from orchestra.control.insight.permissions import CallerPermissions
 from orchestra.control.insight.publisher import OverviewPublisher
 from orchestra.control.insight.sources import InsightSources, MastersInfo
+from orchestra.objects.kinds import LEASE
+from orchestra.objects.nodes import LEASE_NAMESPACE
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
@@ -123,6 +125,12 @@ class InsightLeader:
             return pb.Explanation()
         namespace = ref.namespace if kind.namespaced else ""
         await CALLER.get().require(Attributes("get", kind.group, kind.plural, namespace, ref.name))
+        if kind is LEASE and namespace == LEASE_NAMESPACE:
+            from orchestra.store.objects.node_leases.reader import LeaseReader
+
+            # A node's Lease is not stored, and has no causes of its own. This only checks that it exists.
+            await LeaseReader(self._objects).get_encoded(kind, namespace, ref.name)
+            return pb.Explanation()
         obj = await self._objects.get(kind, namespace, ref.name)
         return await (await self._new_explainer()).explain(obj)
 

@@ -25,6 +25,7 @@ SOME_KINDS = (
     "-/PersistentVolume",
     "-/Service",
     "apps/ReplicaSet",
+    "coordination.k8s.io/Lease",
     "discovery.k8s.io/EndpointSlice",
     "rbac.authorization.k8s.io/ClusterRole",
 )
