@@ -249,7 +249,11 @@ class EventRecorder:
             event.count = times
         self._recent[key] = _Recorded(event.SerializeToString(), now_ns)
         self._recent.move_to_end(key)
-        if len(self._recent) > CACHE_ENTRIES_MAX:
+        window_start_ns = now_ns - WINDOW_SECONDS * NS_PER_SECOND
+        while (
+            len(self._recent) > CACHE_ENTRIES_MAX
+            or next(iter(self._recent.values())).last_ns <= window_start_ns
+        ):
             self._recent.popitem(last=False)
         self._enqueue(event)
 

@@ -15,7 +15,12 @@ from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.algorithm.queue import SchedulingQueue
 from orchestra.control.scheduling.algorithm.unschedulable import UnschedulablePods
 from orchestra.control.scheduling.model.cluster_view import ClusterView
-from orchestra.control.scheduling.model.pod_shape import as_placed, is_for_this_scheduler, shape_of
+from orchestra.control.scheduling.model.pod_shape import (
+    as_placed,
+    is_for_this_scheduler,
+    shape_of,
+    trim_shape_caches,
+)
 from orchestra.control.scheduling.model.pod_states import failure_penalty_ns
 from orchestra.objects.kinds import NAMESPACE, NODE, POD, ApiObject, Kind
 from orchestra.objects.pods.labels import labels_of
@@ -121,6 +126,7 @@ class SchedulerCache:
         if known_uid is not None and (pod is None or pod.metadata.uid != known_uid):
             self._forget(key, known_uid)
         if pod is None:
+            trim_shape_caches(len(self.uids))
             return
         # `setdefault` reuses the stored string, so that memory holds each uid only once.
         uid = self.uids.setdefault(key, pod.metadata.uid)

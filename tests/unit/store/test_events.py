@@ -110,6 +110,7 @@ async def test_a_repeated_event_increments_the_count(
     recorder.record(web, "Warning", "BackOff", "again")
     await _flushed(recorder)
     assert len(await _events(objects)) == 4
+    assert len(recorder._recent) == 1, "events that can no longer repeat take no memory"
 
 
 async def test_events_are_written_in_one_transaction(

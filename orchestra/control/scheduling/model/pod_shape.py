@@ -32,6 +32,9 @@ ANY_ADDRESS = "0.0.0.0"
 _EXCERPT_BYTES_MAX = 8192
 # The cache is large because pods of thousands of templates may arrive interleaved, as after a loss of nodes.
 _CACHED_SHAPES_MAX = 8192
+# The caches are emptied when they have more shapes than this, plus so many for each pod of the cluster.
+_SPARE_SHAPES = 256
+_SHAPES_PER_POD = 4
 # An invalid namespace name, for `without_inter_pod_rules`. No pod affinity term can list it.
 NO_NAMESPACE = " "
 
@@ -223,6 +226,16 @@ def _interned(shape: PodShape) -> PodShape:
 
 # `_interned` with a smaller cache. `as_placed` may pass very large shapes, so fewer of them are kept.
 _interned_placed = lru_cache(1024)(_interned.__wrapped__)
+
+
+def trim_shape_caches(pod_count: int) -> None:
+    """Empties the caches if most of their shapes must be those of deleted pods.
+
+    Each run of a CronJob adds shapes, so even a tiny cluster would otherwise fill the caches, to about 16 MB.
+    """
+    if _cached_shape.cache_info().currsize > _SPARE_SHAPES + _SHAPES_PER_POD * pod_count:
+        for cache in (_cached_shape, _interned, _interned_placed):
+            cache.cache_clear()
 
 
 def without_inter_pod_rules(shape: PodShape) -> PodShape:

@@ -10,6 +10,7 @@ import pytest
 from orchestra.aio.prometheus import Metrics
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import SystemClock
+from orchestra.control.scheduling.model import pod_shape
 from orchestra.control.scheduling.scheduler import Scheduler
 from orchestra.objects.kinds import EVENT, NAMESPACE, NETWORK_POLICY, NODE, POD
 from orchestra.pb import core, meta
@@ -369,3 +370,14 @@ async def test_metrics_count_attempts_and_pending_pods() -> None:
     assert found.total("scheduler_schedule_attempts_total", result="scheduled") == 2
     assert found.total("scheduler_schedule_attempts_total", result="unschedulable") >= 1
     assert 30 <= found.total("scheduler_pod_scheduling_sli_duration_seconds_sum") < 40
+
+
+async def test_the_shapes_of_deleted_pods_do_not_pile_up() -> None:
+    for run in range(300):
+        pod_shape.shape_of(core.Pod(metadata={"labels": {"run": str(run)}}))
+    async with scheduling() as (objects, _):
+        spec = {"containers": [{"name": "c", "command": ["true"]}]}
+        await objects.create(core.Pod(metadata={"namespace": "default", "name": "last"}, spec=spec))
+        await until(lambda: objects.get(POD, "default", "last"), lambda pod: pod.status.conditions)
+        await objects.delete(POD, "default", "last")
+        await until(pod_shape._cached_shape.cache_info, lambda cache: cache.currsize < 300)
