@@ -25,8 +25,12 @@ async def first_of(*waits: Awaitable[object]) -> None:
         for task in tasks:
             task.cancel()
         await asyncio.wait(tasks)
-    for task in done:
-        task.result()
+    try:
+        for task in done:
+            task.result()
+    finally:
+        # A failed task refers to this frame through its exception, so these would form a reference cycle.
+        del waits, tasks, done, task
 
 
 async def follow_clock_jumps(clock: Clock, on_jump: Callable[[], None]) -> None:

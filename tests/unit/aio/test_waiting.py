@@ -1,6 +1,8 @@
 """The first of several waits ends them all."""
 
 import asyncio
+import gc
+import weakref
 
 import pytest
 
@@ -26,3 +28,20 @@ async def test_it_raises_what_the_first_raises():
 
     with pytest.raises(ValueError, match="broken"):
         await first_of(asyncio.get_running_loop().create_future(), fail())
+
+
+async def test_a_failed_wait_is_freed_without_the_cycle_collector():
+    tasks = weakref.WeakSet()
+
+    async def fail():
+        tasks.add(asyncio.current_task())
+        raise OSError
+
+    gc.disable()
+    try:
+        with pytest.raises(OSError):
+            await first_of(fail(), asyncio.Event().wait())
+        await asyncio.sleep(0)
+        assert not tasks
+    finally:
+        gc.enable()

@@ -92,7 +92,8 @@ class BackgroundConnection:
             else:
                 await first_of(self._receive(connector), _fail_after(leader_changed))
         except (ApiError, OSError) as error:
-            self._failure = error
+            # The traceback refers to this object, and the cycle would keep the whole tunnel in memory.
+            self._failure = error.with_traceback(None)
 
     async def _receive(self, connector: Connector) -> None:
         async with connector as self._connection:

@@ -172,6 +172,8 @@ class Controller(Generic[K]):
                 self.queue.forget(key)
             else:
                 self._retry(key, error)
+            # Some reconcilers keep an error in a variable until they raise it, which makes a reference cycle.
+            error.__traceback__ = None
             return 0
         # As in client-go, `forget` resets the key's back-off.
         self.queue.forget(key)
