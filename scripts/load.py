@@ -123,7 +123,8 @@ async def _answer(reader: asyncio.StreamReader, status: int) -> tuple[str, bool]
         raise ValueError(f"answered {first!r}")
     headers = {name: value.strip() for name, _, value in (line.lower().partition(":") for line in lines)}
     body = await reader.readexactly(int(headers.get("content-length", 0)))
-    if first.startswith("HTTP/1.1") and "content-length" in headers and headers.get("connection") != "close":
+    default = "keep-alive" if first.startswith("HTTP/1.1") else "close"
+    if "content-length" in headers and headers.get("connection", default) != "close":
         return body.decode(), True
     return (body + await reader.read()).decode(), False
 

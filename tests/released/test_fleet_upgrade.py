@@ -102,6 +102,8 @@ async def test_pods_requests_and_writes_go_on(tmp_path):
         )
         assert load.tally.failures == []
         assert load.tally.asked > 1000
+        for name in machines.names:
+            assert "cannot unpack" not in machines.run(name, "cat /var/log/orchestra-agent.log")
         assert set(calls.splitlines()) == {"200"}
         # A write may lose its response when its master stops, which each of the three does once.
         assert writes.pop("unanswered", 0) <= 3
@@ -111,5 +113,5 @@ async def test_pods_requests_and_writes_go_on(tmp_path):
 
         await laptop.type(f"orchestra rollout restart statefulset/caller && {CALLER_RUNS}")
         assert (await laptop.type(CALLS)).startswith(calls)
-        await laptop.type("orchestra fleet reset --yes")
+        await laptop.type("orchestra fleet reset --yes --delete-data")
         assert_bare(machines)
