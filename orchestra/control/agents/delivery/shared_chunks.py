@@ -28,6 +28,9 @@ from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import discovery
 
+# Change this whenever Packs get other fields of an object. It is part of all hashes in a bookmark, so an
+# agent whose last leader had another format gets all objects again, instead of patches that do not fit.
+PACK_FORMAT: Final = b"2"
 # A new Pack is begun once the current one has reached this size, before compression. The size is limited
 # because an agent unpacks a whole Pack without yielding to its event loop.
 PACK_BYTES: Final = 128 * 1024
@@ -149,7 +152,10 @@ def _encode_change(old: SharedEntry | None, new: SharedEntry) -> tuple[bytes, by
 
 
 def _reduce_and_encode(endpoint_slice: discovery.EndpointSlice) -> bytes:
-    """Reduces an EndpointSlice, in place, to the fields that agents read, and returns its encoding."""
+    """Reduces an EndpointSlice, in place, to the fields that agents read, and returns its encoding.
+
+    Any change of the result needs a new PACK_FORMAT.
+    """
     metadata = endpoint_slice.metadata
     reduced = type(metadata)(namespace=metadata.namespace, name=metadata.name)
     if SERVICE_NAME_LABEL in metadata.labels:

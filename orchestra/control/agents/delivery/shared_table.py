@@ -25,7 +25,7 @@ from collections.abc import Hashable
 from hashlib import blake2b
 from typing import Final, NamedTuple
 
-from orchestra.control.agents.delivery.shared_chunks import Chunk, SharedEntry, TablePosition
+from orchestra.control.agents.delivery.shared_chunks import PACK_FORMAT, Chunk, SharedEntry, TablePosition
 
 # The revision given to shared data without a resourceVersion: the cluster's network settings, and the tags in
 # Orchestra's built-in container image registry. It is newer than any bookmark, so that data is sent in every
@@ -52,7 +52,7 @@ class InitialChunks(NamedTuple):
 
 
 def _hash(data: bytes) -> bytes:
-    return blake2b(data, digest_size=_DIGEST_BYTES).digest()
+    return blake2b(data, digest_size=_DIGEST_BYTES, salt=PACK_FORMAT).digest()
 
 
 class SharedTable:
