@@ -96,7 +96,10 @@ class SshClusterClient:
                     if not await master.pid(MASTER):
                         why = f"the master of {name} does not run: `orchestra fleet up` starts it"
                     elif _NOT_SENT in str(error):
-                        why = f"the master of {name} does not answer: see `orchestra service logs master`"
+                        why = (
+                            f"the master of {name} does not answer: "
+                            "on that host, run `orchestra service logs master`"
+                        )
                     elif await self._is_cut_off(master, error):
                         why = f"{name}: {error}"
                     else:
