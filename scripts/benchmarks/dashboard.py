@@ -25,7 +25,6 @@ from scripts.programs import TOOLS
 if TYPE_CHECKING:
     from playwright.async_api import Browser, Page
 
-NODES = int(os.environ.get("ORCHESTRA_BENCH_NODES", "10"))
 PODS = int(os.environ.get("ORCHESTRA_BENCH_PODS", "1000"))
 PODS_EACH = 50
 VIEWS = 10
@@ -61,14 +60,16 @@ async def dashboard() -> list[Figure]:
     """Measures the three figures on one cluster."""
     from scripts.browser import chromium
 
+    # This is not read on import, because the benchmark `scale` takes a list in the same variable.
+    node_count = int(os.environ.get("ORCHESTRA_BENCH_NODES", "10"))
     install("browser")
     install("kubectl")
     async with (
         cluster_of(0) as (cluster, client),
-        simulated_agents(cluster.server, NODES, cluster.data_dir),
+        simulated_agents(cluster.server, node_count, cluster.data_dir),
         chromium() as browser,
     ):
-        await watch_objects_until(client, NODE, "", lambda nodes: len(nodes) == NODES, 1800)
+        await watch_objects_until(client, NODE, "", lambda nodes: len(nodes) == node_count, 1800)
         for number in range(PODS // PODS_EACH):
             await client.create(_deployment(f"app-{number:03}"))
         await watch_objects_until(
@@ -82,7 +83,9 @@ async def dashboard() -> list[Figure]:
         alone = [await _cpu_pct(cluster, client, replaced) for replaced in (False, True)]
         assert cluster.master is not None
         before_mb = resident_mb(cluster.master.pid)
-        figures = [await _first_view(cluster, client, browser), await _change(cluster, client, browser)]
+        first_view = await _first_view(cluster, client, browser)
+        first_view.notes.update(nodes=node_count, pods=PODS)
+        figures = [first_view, await _change(cluster, client, browser)]
         async with AsyncExitStack() as pages:
             for address in _TEN_PAGES:
                 page = await pages.enter_async_context(await _open(cluster, client, browser))
@@ -134,7 +137,7 @@ async def _first_view(cluster: LocalCluster, client: Client, browser: "Browser")
         anchor="kubectl_get_pods_ms",
         anchor_value=await _kubectl_ms(cluster, client),
     )
-    figure.notes.update(first_of_the_master_ms=round(times[0]), sent_kb=sent // 1000, nodes=NODES, pods=PODS)
+    figure.notes.update(first_of_the_master_ms=round(times[0]), sent_kb=sent // 1000)
     return figure
 
 
