@@ -124,6 +124,10 @@ def test_a_master_answers_without_its_control_plane() -> None:
     assert count_own(loaded) <= 539
 
 
+def test_creating_an_object_from_flags_needs_no_yaml() -> None:
+    assert "yaml" not in loaded_by("import orchestra.cli.verbs.create")
+
+
 def test_the_rest_api_loads_without_yaml() -> None:
     assert "yaml" not in loaded_by("import orchestra.api.rest.assembly")
 

@@ -7,12 +7,11 @@ module `generated` (which is not generated code) has their shared helpers, such 
 A `Session` has one command's arguments, its parsed flags (`options`), its API client and its output.
 `ChangePrinter` prints the result for each object, and knows the --dry-run mode: `is_client_dry_run` or
 `is_server_dry_run`. Its `create` sends an object to the server and prints the result, and its `finish` prints
-the objects themselves if -o asks for them. `Reported` is an exception with already formatted error messages.
+the objects themselves if -o asks for them.
 """
 
-from orchestra.base.errors import ApiError, DeadlineExceeded, Reported, Unavailable, UsageError
+from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.errors import format_error
 from orchestra.cli.flags import (
     DRY_RUN,
     FIELD_MANAGER,
@@ -26,11 +25,6 @@ from orchestra.cli.flags import (
 )
 from orchestra.cli.resources import generated
 from orchestra.cli.resources.changes import ChangePrinter
-from orchestra.cli.resources.custom import load_with_custom_kinds
-from orchestra.cli.resources.dry_run import PlannedObjects
-from orchestra.cli.resources.files import LoadedManifests, namespaces_first, set_namespaces
-from orchestra.cli.resources.finding import filenames
-from orchestra.cli.resources.manifest_errors import is_kind_pending, validate_locally, write_manifest
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.create_access import ACCESS_COMMANDS
 from orchestra.cli.verbs.create_config import CONFIG_MAP_COMMANDS, SECRET_COMMAND
@@ -38,65 +32,13 @@ from orchestra.cli.verbs.create_ingress import INGRESS_COMMANDS
 from orchestra.cli.verbs.create_job import JOB_COMMANDS
 from orchestra.cli.verbs.create_policy import POLICY_COMMANDS
 from orchestra.cli.verbs.create_service import SERVICE_COMMANDS
-from orchestra.objects.kinds import ApiObject
 from orchestra.pb import core, scheduling
 
 
 async def _create_from_files(session: Session) -> int:
-    paths = filenames(session)
-    session.reject_arguments()
-    if not paths:
-        raise UsageError("must specify -f: a file, a folder, or - for standard input")
-    changes = ChangePrinter(session)
-    # This reads the manifests, and asks the server about the kinds of custom objects if necessary. `problems`
-    # has a formatted line for each error in the manifests.
-    loaded = await load_with_custom_kinds(session, paths, validate=session.options.validate)
-    if not loaded.objects and not loaded.problems:
-        raise UsageError("no objects passed to create")
-    set_namespaces(loaded.objects, session.settings.namespace, session.settings.is_namespace_explicit)
-    error_lines = list(loaded.problems)
-    session.warn_all((*loaded.warnings, *error_lines))
-    # A server-side dry run stores nothing, so an object would be rejected if, say, its Namespace is only in
-    # the manifests. Orchestra's API therefore lets a dry run name "planned" objects, which it treats as if
-    # they existed.
-    planned = PlannedObjects()
-    for obj in namespaces_first(loaded.objects):
-        try:
-            created = await _create_object(session, changes, loaded, obj, planned.needed_by(obj))
-            if changes.is_server_dry_run:
-                planned.add(created)
-            changes.report(created, "created")
-        except (Unavailable, DeadlineExceeded):
-            raise
-        except (ApiError, Reported) as error:
-            lines = format_error(error)
-            session.warn_all(lines)
-            error_lines += lines
-    changes.finish()
-    return 1 if error_lines else 0
+    from orchestra.cli.verbs.create_files import create_from_files
 
-
-async def _create_object(
-    session: Session,
-    changes: ChangePrinter,
-    loaded: LoadedManifests,
-    obj: ApiObject,
-    planned: list[ApiObject],
-) -> ApiObject:
-    """Creates one object of the manifests, and returns the result. A dry run may only validate it locally."""
-    # The server cannot dry-run a custom object whose CustomResourceDefinition exists only in the manifests.
-    if changes.is_client_dry_run or (changes.is_server_dry_run and await is_kind_pending(session, obj)):
-        await validate_locally(session, loaded, obj)
-        return obj
-    # `write_manifest` makes the call, and adds the file and the line to each of the server's validation
-    # errors.
-    return await write_manifest(
-        session,
-        loaded,
-        obj,
-        lambda dry_run: session.client.create(obj, dry_run=dry_run, planned=planned),
-        dry_run=changes.is_server_dry_run,
-    )
+    return await create_from_files(session)
 
 
 async def _create_deployment(session: Session) -> int:
