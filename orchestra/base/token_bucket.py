@@ -1,6 +1,7 @@
 """A token bucket that computes delays, for rate limits such as that of EndpointSlice writes.
 
-It never refuses an operation and never sleeps: the caller calls `spend`, which returns how long to wait.
+It never sleeps: the caller calls `spend`, which returns how long to wait. A caller that would rather skip an
+operation than wait calls `try_spend`.
 """
 
 from orchestra.base.units import NS_PER_SECOND
@@ -32,3 +33,10 @@ class TokenBucketLimiter:
             zero_at_ns = min(zero_at_ns, now_ns + self._debt_limit_ns)
         self._zero_at_ns = zero_at_ns
         return max(0, zero_at_ns - now_ns)
+
+    def try_spend(self, now_ns: int) -> bool:
+        """Takes a token if the bucket has one, and returns whether it had."""
+        if self._zero_at_ns is not None and self._zero_at_ns + self._ns_per_token > now_ns:
+            return False
+        self.spend(now_ns)
+        return True

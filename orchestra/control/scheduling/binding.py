@@ -18,9 +18,10 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, Conflict, NotFound
 from orchestra.base.log import get_logger
+from orchestra.base.token_bucket import TokenBucketLimiter
 from orchestra.control.scheduling.algorithm.preemption import Preemption
 from orchestra.control.scheduling.cache import SchedulerCache
-from orchestra.control.scheduling.model.pod_states import mark_unschedulable
+from orchestra.control.scheduling.model.pod_states import is_marked_unschedulable, mark_unschedulable
 from orchestra.control.scheduling.preemptor import Preemptor
 from orchestra.control.scheduling.volume_constraints import VolumeNeeds
 from orchestra.objects.copying import copy_of
@@ -33,6 +34,12 @@ from orchestra.store.objects import ObjectStore
 from orchestra.store.storage_capacity import CapacityTracker
 
 log = get_logger("scheduler")
+
+# The rate limit for reporting again what a pod's status already says. A new leader tries all unschedulable
+# pods at once, and would otherwise write an Event for each of them. The rate is kube-scheduler's default
+# limit on its requests.
+REPEATS_PER_SECOND = 50
+REPEATS_BURST_SECONDS = 10
 
 
 class Binder:
@@ -54,6 +61,7 @@ class Binder:
         self._disk_capacity = space
         self._recorder = recorder
         self._clock = clock
+        self._repeats = TokenBucketLimiter(REPEATS_PER_SECOND, REPEATS_BURST_SECONDS)
 
     async def bind(self, pod: core.Pod, node: str) -> bool:
         """Binds a pod to the node on which it is assumed. Returns whether that has succeeded."""
@@ -91,6 +99,11 @@ class Binder:
         # With `unschedulable=False`, the pod is retried when its back-off ends, even if nothing has changed.
         self._cache.queue.failed(key, self._clock.monotonic_ns(), unschedulable=False)
         self._cache.mark_dirty(POD, pod)
+
+    def admit_report(self, pod: core.Pod, message: str) -> bool:
+        """Decides whether to report that a pod fits no node. Repeats of its message are rate-limited."""
+        is_repeat = is_marked_unschedulable(message, "", pod)
+        return not is_repeat or self._repeats.try_spend(self._clock.monotonic_ns())
 
     async def prepare(
         self, pod: core.Pod, node: str | None, needs: VolumeNeeds, preemption: Preemption | None

@@ -406,6 +406,8 @@ class Scheduler:
                 return True
         if uid in cache.preparing:
             return True
+        if node is None and preemption is None and not self._binder.admit_report(pod, needs.obstacle):
+            return True
         cache.preparing.add(uid)
         if node is not None and preemption is None:
             # Count the claims' sizes as used on the node, although their volumes do not exist yet.

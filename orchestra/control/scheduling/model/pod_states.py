@@ -62,22 +62,25 @@ def failure_penalty_ns(pod: core.Pod, wall_ns: int) -> int:
     return max(0, FAILURE_PENALTY_NS - max(0, wall_ns - ns_of(pod.metadata.creationTimestamp)))
 
 
+def is_marked_unschedulable(message: str, nominated: str, pod: core.Pod) -> bool:
+    """Whether a pod's status already has what `mark_unschedulable` would set."""
+    wanted = ("PodScheduled", "False", message, pod.metadata.generation)
+    return pod.status.nominatedNodeName == nominated and any(
+        (each.type, each.status, each.message, each.observedGeneration) == wanted
+        for each in pod.status.conditions
+    )
+
+
 def mark_unschedulable(message: str, nominated: str, wall_ns: int, pod: core.Pod) -> bool:
     """Sets the condition PodScheduled to False, and nominatedNodeName to `nominated` ("" clears it).
 
     Returns whether the pod needs to be written: False if it has a node by now, or already has these values.
     """
+    if pod.spec.nodeName or is_marked_unschedulable(message, nominated, pod):
+        return False
     condition = next((c for c in pod.status.conditions if c.type == "PodScheduled"), None)
     if condition is None:
         condition = pod.status.conditions.add(type="PodScheduled")
-    reported = (
-        condition.status,
-        condition.message,
-        pod.status.nominatedNodeName,
-        condition.observedGeneration,
-    )
-    if pod.spec.nodeName or reported == ("False", message, nominated, pod.metadata.generation):
-        return False
     pod.status.ClearField("nominatedNodeName")
     if nominated:
         pod.status.nominatedNodeName = nominated

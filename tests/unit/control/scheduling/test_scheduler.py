@@ -9,7 +9,8 @@ import pytest
 
 from orchestra.aio.prometheus import Metrics
 from orchestra.aio.supervisor import Supervisor
-from orchestra.base.clock import SystemClock
+from orchestra.base.clock import Clock, ManualClock, SystemClock
+from orchestra.control.scheduling import binding
 from orchestra.control.scheduling.model import pod_shape
 from orchestra.control.scheduling.scheduler import Scheduler
 from orchestra.objects.kinds import EVENT, NAMESPACE, NETWORK_POLICY, NODE, POD
@@ -26,8 +27,10 @@ from tests.waiting import until
 
 
 @asynccontextmanager
-async def scheduling(store: MemoryStore | None = None) -> AsyncIterator[tuple[ObjectStore, Scheduler]]:
-    clock = SystemClock()
+async def scheduling(
+    store: MemoryStore | None = None, clock: Clock | None = None
+) -> AsyncIterator[tuple[ObjectStore, Scheduler]]:
+    clock = clock or SystemClock()
     objects = ObjectStore(store or MemoryStore(), clock=clock)
     await objects.ensure_namespaces()
     informers = Informers(objects)
@@ -189,6 +192,19 @@ async def failures(objects: ObjectStore) -> int:
     await asyncio.sleep(30)
     events = (await objects.list(EVENT)).items
     return sum(each.count for each in events if each.reason == "FailedScheduling")
+
+
+async def test_a_new_leader_repeats_only_some_reports_but_makes_all_new_ones(monkeypatch) -> None:
+    monkeypatch.setattr(binding, "REPEATS_PER_SECOND", 1)
+    store = MemoryStore()
+    async with scheduling(store) as (objects, _):
+        for number in range(30):
+            await add_pod(objects, f"pod-{number}")
+        assert await failures(objects) == 30
+    await add_pod(objects, "younger")
+    async with scheduling(store, ManualClock()) as (objects, _):
+        assert await failures(objects) == 30 + binding.REPEATS_BURST_SECONDS + 1
+        await refused(objects, "younger")
 
 
 async def test_a_pod_follows_the_pod_that_it_waits_for() -> None:
