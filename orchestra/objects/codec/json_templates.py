@@ -8,6 +8,9 @@ the values into the holes of a prepared JSON text.
 That text comes from the normal encoder, which is run on the "marked sample": a copy of the sample that has a
 unique marker in place of each variable value. So a template needs no knowledge of how fields are written.
 
+Most strings, such as "Always" or "True", are in fact the same in all messages. So a hole stays closed, with
+the sample's value as part of the prepared text, until a message has another value there.
+
 A `Schema` describes a message type. `schema.direct` has the type's own `Field`s (not those of nested
 messages), by protobuf field number. `field.shape` is the type of the field's JSON value, such as STRING or
 TIME. `field.schema` is the schema of a nested message, or None. For a list or a map, `shape` and `schema`
@@ -35,6 +38,8 @@ _UNESCAPED_BYTES: Final = bytes(each for each in range(0x20, 0x7F) if each not i
 _MARKED_SECONDS: Final = 221_845_392_000
 # The size limit of each cache that `_json_cache_of` returns: 256 KiB.
 _CACHE_BYTES_MAX: Final = 256 << 10
+# itemgetter returns a tuple only for two or more indexes.
+_OPEN_HOLES_MIN: Final = 2
 # Protobuf's wire types, which are the lowest three bits of a tag.
 _VARINT: Final = 0
 _LENGTH_DELIMITED: Final = 2
@@ -55,60 +60,99 @@ class _Hole(NamedTuple):
     # The text that stands for the value in the JSON of the marked sample.
     marker: bytes
 
+    def value_in(self, data: bytes) -> bytes:
+        return data[self.start : self.end]
+
+
+class _Filler:
+    """What a template needs to fill its open holes. It is replaced when more holes open."""
+
+    __slots__ = (
+        "fixed_parts",
+        "holes",
+        "in_text_order",
+        "json_caches",
+        "slice_fixed",
+        "slice_others",
+        "slice_strings",
+        "text",
+    )
+
+    def __init__(self, sample: bytes, holes: list[_Hole], text_parts: list[bytes]) -> None:
+        """`holes` are in the order of the JSON, and `text_parts` is the JSON around them."""
+        self.holes = sorted(holes, key=lambda hole: hole.start)
+        strings = [hole for hole in self.holes if hole.shape is Shape.STRING]
+        others = [hole for hole in self.holes if hole.shape is not Shape.STRING]
+        # These slice a message into the bytes between the holes, its strings, and its other variable values.
+        self.slice_fixed = _slicer_around(self.holes, len(sample))
+        self.slice_strings = _slicer(((hole.start, hole.end) for hole in strings), len(sample))
+        self.slice_others = _slicer(((hole.start, hole.end) for hole in others), len(sample))
+        self.fixed_parts = self.slice_fixed(sample)
+        # For each of the other values, the cache that maps its bytes to its JSON.
+        self.json_caches = [_json_cache_of(hole.shape) for hole in others]
+        positions = {hole: position for position, hole in enumerate(strings + others)}
+        # Reorders the strings and the other values into the order in which the JSON has them.
+        self.in_text_order = itemgetter(*(positions[hole] for hole in holes))
+        # The JSON as a format string, with %b for each hole.
+        self.text = b"%b".join(part.replace(b"%", b"%%") for part in text_parts)
+
 
 class JsonTemplate:
     """Writes the JSON of messages that have the same layout as a sample. Create it with `make_template`."""
 
-    __slots__ = (
-        "_fixed_parts",
-        "_in_text_order",
-        "_json_caches",
-        "_slice_fixed",
-        "_slice_others",
-        "_slice_strings",
-        "_text",
-        "size",
-    )
+    __slots__ = ("_filler", "_holes", "_sample", "_slice_layout", "_text_parts", "size")
 
     def __init__(self, sample: bytes, holes: list[_Hole], text: bytes) -> None:
         """`text` is the JSON of the sample with markers. Raises: _DoesNotFit."""
-        strings = [hole for hole in holes if hole.shape is Shape.STRING]
-        others = [hole for hole in holes if hole.shape is not Shape.STRING]
-        edges = [0, *(edge for hole in holes for edge in (hole.start, hole.end)), len(sample)]
-        # These slice a message into the bytes between the holes, its strings, and its other variable values.
-        self._slice_fixed = _slicer(zip(edges[::2], edges[1::2], strict=True), len(sample))
-        self._slice_strings = _slicer(((hole.start, hole.end) for hole in strings), len(sample))
-        self._slice_others = _slicer(((hole.start, hole.end) for hole in others), len(sample))
-        self._fixed_parts = self._slice_fixed(sample)
-        # For each of the other values, the cache that maps its bytes to its JSON.
-        self._json_caches = [_json_cache_of(hole.shape) for hole in others]
-        markers = [hole.marker for hole in strings + others]
-        # itemgetter returns a tuple only for two or more indexes.
-        if len(markers) < 2 or any(text.count(marker) != 1 for marker in markers):
+        if len(holes) < _OPEN_HOLES_MIN or any(text.count(hole.marker) != 1 for hole in holes):
             raise _DoesNotFit
-        # Reorders the strings and the other values into the order in which the JSON has them.
-        self._in_text_order = itemgetter(*sorted(range(len(markers)), key=lambda at: text.index(markers[at])))
-        # The JSON as a format string, with %b for each hole.
-        self._text = text.replace(b"%", b"%%")
-        for marker in markers:
-            self._text = self._text.replace(marker, b"%b")
-        # An estimate of the template's memory in bytes. It assumes an overhead of 130 bytes per hole.
-        self.size = len(sample) + len(text) + 130 * len(holes)
+        self._sample = sample
+        self._slice_layout = _slicer_around(holes, len(sample))
+        # In the order in which the JSON has them.
+        self._holes = sorted(holes, key=lambda hole: text.index(hole.marker))
+        # The text before each hole, and that after the last one.
+        self._text_parts = []
+        rest = text
+        for hole in self._holes:
+            part, _, rest = rest.partition(hole.marker)
+            self._text_parts.append(part)
+        self._text_parts.append(rest)
+        self._filler = self._new_filler(set(holes[:_OPEN_HOLES_MIN]))
+        # An estimate of the template's memory in bytes. It assumes an overhead of 350 bytes per hole.
+        self.size = 3 * len(sample) + 2 * len(text) + 350 * len(holes)
 
     def fill(self, data: bytes) -> str | None:
         """Returns the JSON of a message that is as long as the sample, or None if it does not fit."""
-        if self._slice_fixed(data) != self._fixed_parts:
-            return None
-        strings = self._slice_strings(data)
+        # Another thread may replace the attribute meanwhile.
+        filler = self._filler
+        if filler.slice_fixed(data) != filler.fixed_parts:
+            if self._slice_layout(data) != self._slice_layout(self._sample):
+                return None
+            changed = {hole for hole in self._holes if hole.value_in(data) != hole.value_in(self._sample)}
+            filler = self._filler = self._new_filler(changed.union(filler.holes))
+        strings = filler.slice_strings(data)
         if b"".join(strings).translate(None, _UNESCAPED_BYTES):
             # A string has a byte that may need escaping.
             return None
         try:
-            values = (*strings, *map(getitem, self._json_caches, self._slice_others(data)))
+            values = (*strings, *map(getitem, filler.json_caches, filler.slice_others(data)))
         except (ValueError, DecodeError):
             return None
-        text: bytes = self._text % self._in_text_order(values)
+        text: bytes = filler.text % filler.in_text_order(values)
         return text.decode()
+
+    def _new_filler(self, open_holes: set[_Hole]) -> _Filler:
+        """Returns a filler whose text has the sample's values in all other holes."""
+        # The text around the open holes.
+        parts = [self._text_parts[0]]
+        for hole, following in zip(self._holes, self._text_parts[1:], strict=True):
+            if hole in open_holes:
+                parts.append(following)
+                continue
+            value = hole.value_in(self._sample)
+            parts[-1] += value if hole.shape is Shape.STRING else _json_cache_of(hole.shape)[value]
+            parts[-1] += following
+        return _Filler(self._sample, [hole for hole in self._holes if hole in open_holes], parts)
 
 
 def make_template(schema: Schema, sample: bytes, write: Callable[[bytes], str]) -> JsonTemplate | None:
@@ -199,6 +243,12 @@ def _json_cache_of(shape: Shape) -> Memo[bytes, bytes]:
         return _value_json(shape, encoded), estimated_entry_bytes
 
     return Memo(json_and_size, _CACHE_BYTES_MAX)
+
+
+def _slicer_around(holes: list[_Hole], size: int) -> Callable[[bytes], tuple[bytes, ...]]:
+    """Returns a function that slices out everything but the holes, which must be in ascending order."""
+    edges = [0, *(edge for hole in holes for edge in (hole.start, hole.end)), size]
+    return _slicer(zip(edges[::2], edges[1::2], strict=True), size)
 
 
 def _slicer(spans: Iterable[tuple[int, int]], size: int) -> Callable[[bytes], tuple[bytes, ...]]:

@@ -20,7 +20,7 @@ parent's JSON. An `always_written` field appears even if it is unset, with the v
 JSON without spaces.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from functools import cache
 from json.encoder import encode_basestring
 from operator import getitem
@@ -242,12 +242,12 @@ class _Writer:
 
     def __init__(self, schema: Schema) -> None:
         self._schema = schema
-        # The templates and the layouts are both cached by message length.
+        # The templates are cached by message length, and so are the layouts of nested messages.
         self._templates: dict[int, _Templates] = {}
-        self._layouts: dict[int, _Layout] = {}
+        self._layouts: dict[Hashable, _Layout] = {}
         # Writes a message that is not nested in another. Metadata that is sent alone also uses templates.
         self.top_level_members = (
-            self.members_by_template if schema.message_type is meta.ObjectMeta else self.members
+            self.members_by_template if schema.message_type is meta.ObjectMeta else self._object_members
         )
         # By field number: the field's cache, and the text to write if the field is unset. `schema.direct` has
         # the fields as the .proto file declares them, so it does not expand inline messages.
@@ -256,9 +256,20 @@ class _Writer:
             number: text for number, field in schema.direct.items() if (text := _unset_text(field))
         }
 
-    def members(self, data: bytes) -> str:
+    def _object_members(self, data: bytes) -> str:
+        """Like `members`. Objects of one length often differ in the lengths of their metadata and spec."""
+        try:
+            metadata_size, start = read_varint(data, 1)
+        except IndexError:
+            return self.members(data)
+        spec_start = start + metadata_size
+        # The spec's first three bytes are its tag and its length.
+        return self.members(data, (len(data), spec_start, data[spec_start : spec_start + 3]))
+
+    def members(self, data: bytes, layout_key: Hashable = None) -> str:
         """Returns the members of a message's JSON object, each with a comma in front, without braces."""
-        layout = self._layouts.get(len(data))
+        layout_key = layout_key or len(data)
+        layout = self._layouts.get(layout_key)
         if layout is not None:
             slice_fields, field_caches, unset = layout
             try:
@@ -268,7 +279,7 @@ class _Writer:
         try:
             slice_fields, field_caches, unset = layout = self._layout_of(data)
             # The numbers estimate the layout's memory in bytes.
-            _cache_budget.keep(self._layouts, len(data), layout, 300 + 50 * len(field_caches) + len(unset))
+            _cache_budget.keep(self._layouts, layout_key, layout, 300 + 50 * len(field_caches) + len(unset))
             return "".join(map(getitem, field_caches, slice_fields(data))) + unset
         except _WRONG_LAYOUT_ERRORS:
             raise _NeedsNormalEncoder from None

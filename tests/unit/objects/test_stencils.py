@@ -91,6 +91,20 @@ def test_the_pods_of_a_workload_need_no_step_for_each_field():
     assert later == 6, "each of a pod's three parts counts twice"
 
 
+def test_pods_of_one_length_with_different_layouts_do_not_fill_the_caches():
+    memory = text._cache_budget
+    memory.keep({}, 0, 0, text.MEMORY_BYTES_MAX)
+    pods = [
+        core.Pod(metadata={"name": "web"}, spec={"nodeName": node}, status={"hostIP": address})
+        for node, address in (("n9", "10.0.0.10"), ("n10", "10.0.0.9"))
+    ]
+    sizes = []
+    for pod in pods * 10:
+        assert json.loads(text.json_of(core.Pod, pod.SerializeToString())) == served_json(pod)
+        sizes.append(memory.size)
+    assert sizes[-1] == sizes[10]
+
+
 def test_damaged_metadata_is_refused_however_often_it_comes():
     rng, data = random.Random(0), metadata().SerializeToString()
     for _ in range(2000):
