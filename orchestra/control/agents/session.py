@@ -133,6 +133,8 @@ class AgentSession:
         # pods. A Receipt confirms that the agent's pod reports are stored, and that the agent has been sent
         # these versions. A new leader that computes the same hash need not send the pods again.
         self.receipt = 0, b""
+        # The revision of the pods' informer at which that hash was last found to be current.
+        self.receipt_revision = 0
         # The last explanation that the agent was sent of why its node has no pod CIDRs.
         self.why_no_cidrs = ""
         # From the agent's Goodbye: within how many seconds the restarted agent will connect. It is None if no

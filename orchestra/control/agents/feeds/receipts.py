@@ -58,11 +58,16 @@ class Receipts:
         # `synced` means that the agent has applied the snapshot, and `is_idle` that all reports are written.
         if not session.synced or not session.pod_reports.is_idle or session.outbox.has_updates:
             return
-        digest = self._digest(session.node)
         # `session.receipt` is the last receipt that was sent in this session.
-        if session.receipt != (id_, digest) and not self._may_lack_pods(session.node):
+        if session.receipt[0] == id_ and session.receipt_revision == self._pods.revision:
+            return
+        digest = self._digest(session.node)
+        if session.receipt != (id_, digest):
+            if self._may_lack_pods(session.node):
+                return
             session.receipt = id_, digest
             session.outbox.send(agent.MasterMessage(receipt=agent.Receipt(id=id_, digest=digest)))
+        session.receipt_revision = self._pods.revision
 
     def is_valid(self, register: agent.Register) -> bool:
         """Whether a registering agent's receipt and its count of pods match its node's current pods."""

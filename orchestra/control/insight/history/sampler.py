@@ -44,6 +44,8 @@ class UsageSampler:
         self._interval_seconds = interval_seconds
         # The current round's sums for workloads, namespaces and the cluster.
         self._sums: dict[SeriesSubject, UsageSample] = {}
+        # The results of `_workload_of` in the current round.
+        self._workloads: dict[ObjectName, SeriesSubject] = {}
 
     async def run(self) -> None:
         """Samples until it is cancelled."""
@@ -61,6 +63,7 @@ class UsageSampler:
         """Makes one round over all nodes."""
         loop = asyncio.get_running_loop()
         self._sums = {}
+        self._workloads = {}
         began = loop.time()
         for number, nodes in enumerate(
             batches(self._hub.informers.of(kinds.NODE).names(), _NODES_PER_SECOND)
@@ -68,9 +71,13 @@ class UsageSampler:
             # One batch per second.
             await asyncio.sleep(began + number - loop.time())
             await asyncio.gather(*map(self._sample_node, nodes))
+        for workload in dict.fromkeys(self._workloads.values()):
+            # This lets other tasks run if this `for` loop has blocked the event loop for too long.
+            await yield_if_due()
+            _, namespace, _ = workload
+            self._add_to((kinds.NAMESPACE.kind, "", namespace), self._sums[workload])
         now = self._now()
         for subject, total in self._sums.items():
-            # This lets other tasks run if this `for` loop has blocked the event loop for too long.
             await yield_if_due()
             self._history.series.add(subject, pack(total._replace(time=now)))
         self._sums = {}
@@ -101,22 +108,35 @@ class UsageSampler:
             elif pods.revision_of((reading.namespace, reading.name)) is not None:
                 # The pod has a resourceVersion in the informer's cache, so it still exists. The node's
                 # `restarts` is the sum of its pods' container restarts since the last reading.
-                node_sample = node_sample._replace(restarts=node_sample.restarts + sample.restarts)
+                if sample.restarts:
+                    node_sample = node_sample._replace(restarts=node_sample.restarts + sample.restarts)
                 self._add_pod(reading, sample)
         self._history.series.add((kinds.NODE.kind, "", node), pack(node_sample))
         self._add_to(CLUSTER, node_sample)
 
     def _add_pod(self, reading: metrics.Reading, sample: UsageSample) -> None:
         namespace = reading.namespace
-        informers = self._hub.informers
-        self._history.series.add((POD_KIND, namespace, reading.name), pack(sample))
-        self._add_to((kinds.NAMESPACE.kind, "", namespace), sample)
+        subject = (POD_KIND, namespace, reading.name)
+        # In a large cluster, most pods have no series.
+        if self._history.series.has_room_for(subject):
+            self._history.series.add(subject, pack(sample))
         owner = ObjectName(namespace, reading.owner_name, reading.owner_kind, reading.owner_group)
-        # `owner.workload` is the owner's kind if that is a built-in workload, and otherwise None.
-        if owner.workload and informers.of(owner.workload).revision_of((namespace, owner.name)) is not None:
-            # The Deployment of a ReplicaSet, the CronJob of a Job, or else the owner itself.
-            top_level = application_of(owner, informers.find)
-            self._add_to((top_level.kind, namespace, top_level.name), sample)
+        # A workload's sum is added to that of its namespace at the end of the round.
+        self._add_to(self._workload_of(owner) or (kinds.NAMESPACE.kind, "", namespace), sample)
+
+    def _workload_of(self, owner: ObjectName) -> SeriesSubject | None:
+        """Returns the top-level workload of a pod's owner, or None if the owner is no existing workload."""
+        if (subject := self._workloads.get(owner)) is not None:
+            return subject
+        informers = self._hub.informers
+        # This is the owner's kind if that is a built-in workload, and otherwise None.
+        kind = owner.workload
+        if kind is None or informers.of(kind).revision_of((owner.namespace, owner.name)) is None:
+            return None
+        # The Deployment of a ReplicaSet, the CronJob of a Job, or else the owner itself.
+        top_level = application_of(owner, informers.find)
+        subject = self._workloads[owner] = (top_level.kind, owner.namespace, top_level.name)
+        return subject
 
     def _add_to(self, subject: SeriesSubject, sample: UsageSample) -> None:
         before = self._sums.get(subject)

@@ -209,15 +209,23 @@ class SeriesStore:
             table.move_to_end(subject, last=False)
             self.newest = max(self.newest, series.newest)
 
+    def _table_and_limit(self, subject: SeriesSubject) -> tuple[OrderedDict[SeriesSubject, UsageSeries], int]:
+        return (self._pods, POD_SERIES_MAX) if subject[0] == POD_KIND else (self._others, OTHER_SERIES_MAX)
+
+    def has_room_for(self, subject: SeriesSubject) -> bool:
+        """Whether `add` would keep samples of this subject."""
+        table, limit = self._table_and_limit(subject)
+        if subject in table or len(table) < limit or subject == CLUSTER:
+            return True
+        return next(iter(table.values())).newest < self.newest - _ENDED_SECONDS
+
     def add(self, subject: SeriesSubject, packed: bytes) -> None:
         """Adds packed samples to the series of a subject."""
-        is_pod = subject[0] == POD_KIND
-        table = self._pods if is_pod else self._others
-        limit = POD_SERIES_MAX if is_pod else OTHER_SERIES_MAX
+        table, limit = self._table_and_limit(subject)
         if (series := table.get(subject)) is None:
+            if not self.has_room_for(subject):
+                return
             if len(table) >= limit and subject != CLUSTER:
-                if next(iter(table.values())).newest >= self.newest - _ENDED_SECONDS:
-                    return
                 table.popitem(last=False)
             series = table[subject] = UsageSeries()
         series.add(packed)
