@@ -41,8 +41,8 @@ async def count_up(
             best = found
             advanced = now
         elif now - advanced > stall_s:
-            raise Stalled(f"{found} of {wanted} {what}, and no more than {best} for {stall_s:g} s")
+            raise Stalled(f"{found:d} of {wanted} {what}, and no more than {best:d} for {stall_s:g} s")
         if now - said > _SAY_SECONDS:
             said = now
-            say(f"{found} of {wanted} {what}")
+            say(f"{found:d} of {wanted} {what}")
         await asyncio.sleep(_COSTLY_LOOK_SECONDS if costly else _LOOK_SECONDS)
