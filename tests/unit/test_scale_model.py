@@ -22,14 +22,16 @@ def test_the_largest_workload_has_the_stated_mix() -> None:
 
 
 def test_a_prediction_does_not_look_at_the_size_that_checks_it() -> None:
-    (figure,) = checked({50: {"memory": 115, "idle_cpu": 1}, 500: {"memory": 250}, 5000: {"memory": 2050}})
+    (figure,) = checked(
+        {50: {"memory": 115, "handover_cpu": 1}, 500: {"memory": 250}, 5000: {"memory": 2050}}
+    )
     assert (figure.value, figure.anchor_value) == (pytest.approx(1600), 2050)
     assert figure.notes["at_100000_nodes"] == 40_050
 
 
 def test_noise_gives_no_negative_cost() -> None:
     assert LAWS["fill_cpu"].fit((50, 3.0), (500, 15.0)) == (0.001, 0.0)
-    assert LAWS["idle_cpu"].fit((50, 0.1), (500, 5.0)) == (0.0, 0.01)
+    assert LAWS["handover_cpu"].fit((50, 0.1), (500, 5.0)) == (0.0, 0.01)
 
 
 def test_an_earlier_long_turn_does_not_count_for_a_later_phase() -> None:

@@ -47,11 +47,11 @@ class Law:
         return sum(each * _TERMS[term](nodes) for each, term in zip(coefficients, self.terms, strict=True))
 
 
-# Those of processor time and memory are of the master that uses most, which is the leader.
+# Each quantity is that of the master that uses most. An idle cluster's CPU use follows no such law, because
+# heartbeats and pings become less frequent as a cluster grows.
 LAWS: Mapping[str, Law] = {
     "join_cpu": Law("s", ("per_node", "per_pair_of_nodes")),
     "fill_cpu": Law("s", ("per_pod", "per_node_and_change")),
-    "idle_cpu": Law("%", ("fixed", "per_node")),
     "handover_cpu": Law("s", ("fixed", "per_node")),
     "power_cpu": Law("s", ("fixed", "per_pod")),
     "memory_without_pods": Law("MB", ("fixed", "per_node")),

@@ -103,7 +103,7 @@ class Phases:
             cpu_s, mb = (
                 max(column) for column in zip(*(each[:2] for each in reading.control_plane), strict=True)
             )
-            found[f"{phase}_cpu"] = cpu_s / reading.seconds * 100 if phase == "idle" else cpu_s
+            found[f"{phase}_cpu"] = cpu_s
             if phase in ("join", "fill"):
                 found["memory" if phase == "fill" else "memory_without_pods"] = mb
         return {name: value for name, value in found.items() if name in LAWS}
