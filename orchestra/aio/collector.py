@@ -34,6 +34,8 @@ _MIN_CPU_SECONDS: Final = 0.01
 _IDLE_INTERVAL_SECONDS: Final = 1.0
 # An idle process returns its free memory to the system, if it has used this much CPU time since it last did.
 _RELEASE_CPU_SECONDS: Final = 0.5
+# The same for a busy process. A leader that serves a few operators is never idle.
+_BUSY_RELEASE_CPU_SECONDS: Final = 5.0
 # The oldest generation is collected, and its survivors may be frozen, when it may be larger than this.
 _OLD_OBJECTS_MAX: Final = 10_000
 # A threshold that is never reached.
@@ -104,7 +106,8 @@ class CycleCollector:
         if not is_idle:
             self.step()
             self._cpu_time_at_last_step = time.process_time()
-        elif cpu_time - self._cpu_time_at_last_release >= _RELEASE_CPU_SECONDS:
+        release_after = _RELEASE_CPU_SECONDS if is_idle else _BUSY_RELEASE_CPU_SECONDS
+        if cpu_time - self._cpu_time_at_last_release >= release_after:
             self._cpu_time_at_last_release = cpu_time
             release_memory_soon()
 
