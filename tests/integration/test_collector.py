@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 PROGRAM = """
 import asyncio, gc, sys
 from orchestra.aio.collector import CycleCollector
@@ -87,3 +89,30 @@ asyncio.run(main())
 def test_no_other_thread_can_find_its_objects_held_by_the_collector():
     ended = subprocess.run([sys.executable, "-c", HOLDING], capture_output=True, text=True, check=False)
     assert ended.returncode == 0, ended.stderr
+
+
+# Every tenth buffer stays, so that glibc cannot return the others by shrinking its heap.
+BUSY = """
+import asyncio, resource, time
+from orchestra.aio.collector import CycleCollector
+
+def resident_bytes():
+    with open("/proc/self/statm") as file:
+        return int(file.read().split()[1]) * resource.getpagesize()
+
+async def main():
+    with CycleCollector():
+        buffers = [bytes([number % 256]) * 50_000 for number in range(2000)]
+        buffers = buffers[::-10]
+        before = resident_bytes()
+        while resident_bytes() > before - 50_000_000:
+            assert time.process_time() < 20
+            await asyncio.sleep(0)
+
+asyncio.run(main())
+"""
+
+
+@pytest.mark.exhaustive
+def test_a_process_that_is_never_idle_returns_its_free_memory():
+    subprocess.run([sys.executable, "-c", BUSY], check=True)
