@@ -260,6 +260,8 @@ class Scheduler:
         if self._has_run:
             self._start_over()
         self._has_run = True
+        await self._apply_changes()
+        self._queue.start_backlog()
         self._wake.set()
         # SCHEDULER is the user in whose name the writes are made.
         await run_workers(self._run_round, count=1, author=SCHEDULER)

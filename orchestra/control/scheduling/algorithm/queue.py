@@ -7,6 +7,9 @@ As in kube-scheduler, a queued pod is in one of three states:
 - unschedulable: it could not be placed. It is retried when the scheduler reports a change that may help, and
   after UNSCHEDULABLE_LIMIT_MS in any case.
 
+The "backlog" is the pods that are active when a scheduler starts. It may have thousands that the previous
+leader has already found unschedulable, so it pauses after every few failures, and newer pods get their turn.
+
 A pod's "key" is its namespace/name. Items are not removed from the middle of the heaps. Instead each item
 carries a "stamp", and is ignored unless that equals the current stamp of its pod's entry.
 """
@@ -24,6 +27,12 @@ UNSCHEDULABLE_LIMIT_MS = 300_000
 # size is _BURST_SECONDS times the rate.
 RETRIES_PER_SECOND = 200
 _BURST_SECONDS = 5
+# The backlog pauses for BACKLOG_PAUSE_MS after this many pods were unschedulable. Pods that fit do not count.
+BACKLOG_FAILURES = 128
+BACKLOG_PAUSE_MS = 80
+
+# A heap of (-priority, arrival, key, stamp).
+_PodHeap = list[tuple[int, int, str, int]]
 
 
 @dataclass(slots=True)
@@ -52,8 +61,12 @@ class SchedulingQueue:
 
     def __init__(self) -> None:
         self._entries: dict[str, _Entry] = {}
-        # A heap of (-priority, arrival, key, stamp).
-        self._active: list[tuple[int, int, str, int]] = []
+        # The active pods, except those of the backlog.
+        self._active: _PodHeap = []
+        self._backlog: _PodHeap = []
+        # How many pods were unschedulable while there was a backlog, and when its last pause ends.
+        self._backlog_failures = 0
+        self._backlog_resumes_ns = 0
         # A heap of (due_ns, key, stamp), for the pods that are in back-off or unschedulable.
         self._timed: list[tuple[int, str, int]] = []
         # The keys of the unschedulable pods that `retry_unschedulable` retries, as an ordered set.
@@ -93,6 +106,11 @@ class SchedulingQueue:
         entry = self._entries.get(key)
         return entry is not None and entry.stamp == stamp
 
+    def start_backlog(self) -> None:
+        """Makes the active pods the backlog. Call it once, before the first `pop`."""
+        self._backlog = self._active
+        self._active = []
+
     def put_back(self, key: str) -> None:
         """Undoes the `pop` of a pod."""
         self._activate(self._entries[key])
@@ -127,13 +145,18 @@ class SchedulingQueue:
             entry = self._entries.get(key)
             if entry is not None and entry.stamp == stamp:
                 self._activate(entry)
-        while self._active:
-            _, _, key, stamp = heapq.heappop(self._active)
+        while heap := self._heap_of_next_pod(now_ns):
+            _, _, key, stamp = heapq.heappop(heap)
             entry = self._entries.get(key)
             if entry is not None and entry.stamp == stamp:
                 self._restamp(entry)
                 return key
         return None
+
+    def _heap_of_next_pod(self, now_ns: int) -> _PodHeap:
+        if not self._backlog or now_ns < self._backlog_resumes_ns:
+            return self._active
+        return self._active if self._active and self._active[0] < self._backlog[0] else self._backlog
 
     def failed(self, key: str, now_ns: int, *, unschedulable: bool, caller_retries: bool = False) -> None:
         """Records a failed attempt, and doubles the pod's back-off.
@@ -155,6 +178,11 @@ class SchedulingQueue:
             if not caller_retries:
                 self._unschedulable[key] = None
             self._activate_at(entry, now_ns + UNSCHEDULABLE_LIMIT_MS * NS_PER_MS)
+            # Failures during a pause must not extend it, or other pods could starve the backlog.
+            if self._backlog and now_ns >= self._backlog_resumes_ns:
+                self._backlog_failures += 1
+                if self._backlog_failures % BACKLOG_FAILURES == 0:
+                    self._backlog_resumes_ns = now_ns + BACKLOG_PAUSE_MS * NS_PER_MS
         else:
             self._activate_at(entry, entry.backoff_end_ns)
 
@@ -205,6 +233,8 @@ class SchedulingQueue:
             times.append(self._timed[0][0])
         if self._retry_requests:
             times.append(self._next_retry_ns)
+        if self._backlog:
+            times.append(self._backlog_resumes_ns)
         return min(times, default=None)
 
     def _restamp(self, entry: _Entry) -> None:

@@ -2,6 +2,8 @@
 
 from orchestra.base.units import NS_PER_MS
 from orchestra.control.scheduling.algorithm.queue import (
+    BACKLOG_FAILURES,
+    BACKLOG_PAUSE_MS,
     BACKOFF_INITIAL_MS,
     UNSCHEDULABLE_LIMIT_MS,
     SchedulingQueue,
@@ -67,3 +69,41 @@ def test_removed_pods_are_not_scheduled() -> None:
     queue.retry_unschedulable(0)
     assert queue.pop(1 << 62) is None
     assert len(queue) == 0
+
+
+def queue_with_backlog(size):
+    queue = SchedulingQueue()
+    for number in range(size):
+        queue.add(f"old-{number}")
+    queue.start_backlog()
+    return queue
+
+
+def fail_all_that_are_due(queue, now_ns):
+    keys = []
+    while key := queue.pop(now_ns):
+        queue.failed(key, now_ns, unschedulable=True)
+        keys.append(key)
+    return keys
+
+
+def test_a_backlog_of_pods_that_fit_keeps_its_order_and_never_pauses():
+    queue = queue_with_backlog(1000)
+    queue.add("new")
+    queue.add("urgent", priority=1)
+    queue.remove("old-0")
+    old = [f"old-{number}" for number in range(1, 1000)]
+    assert list(iter(lambda: queue.pop(0), None)) == ["urgent", *old, "new"]
+    assert queue.next_ns() is None
+
+
+def test_a_backlog_of_unschedulable_pods_pauses_for_new_pods_but_is_not_starved_by_them():
+    queue = queue_with_backlog(BACKLOG_FAILURES + 1)
+    assert len(fail_all_that_are_due(queue, 0)) == BACKLOG_FAILURES
+    new = [f"new-{number}" for number in range(1000)]
+    for key in new:
+        queue.add(key)
+    assert fail_all_that_are_due(queue, 1 * MS) == new
+    assert queue.next_ns() == BACKLOG_PAUSE_MS * MS
+    assert fail_all_that_are_due(queue, BACKLOG_PAUSE_MS * MS) == [f"old-{BACKLOG_FAILURES}"]
+    assert queue.next_ns() == UNSCHEDULABLE_LIMIT_MS * MS
