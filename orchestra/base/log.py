@@ -58,6 +58,9 @@ class _Formatter(logging.Formatter):
 
 def _quoted_if_needed(value: object) -> str:
     text = str(value)
+    if not text and isinstance(value, BaseException):
+        # The TimeoutError of `asyncio.timeout`, for example, has no message.
+        return type(value).__name__
     return repr(text) if not text or any(c in ' "\n=' for c in text) else text
 
 
