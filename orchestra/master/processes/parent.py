@@ -182,7 +182,8 @@ class Parent:
     async def _serve_child(self, process: ChildProcess, service: ParentService) -> None:
         """Puts a child into service once it is ready, and then calls its `exchange` periodically."""
         # `service.is_ready` is a future. Its result is the control plane's address, or "" for an API child.
-        address = await service.is_ready
+        # Other tasks wait for it too, so cancelling this one must not cancel the future.
+        address = await asyncio.shield(service.is_ready)
         log.info("a process is ready", name=process.name, pid=process.pid)
         process.link.notify("update_settings", self._parts.live.value)
         process.is_ready = True
