@@ -357,5 +357,5 @@ async def _wait_writable(objects: ObjectStore, keys: MasterKeys, network: Master
             # `guarded` returns the ObjectStore for Orchestra's own writes, here without extra preconditions.
             await objects.guarded(guards=()).ensure_namespaces()
     except (ApiError, TimeoutError) as error:
-        why = str(error) or "no majority of masters answers"
+        why = str(error) or "no majority of masters answers, or this one is still applying its log"
         log.warning("the store is not writable yet", why=why)

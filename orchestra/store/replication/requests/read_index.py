@@ -13,11 +13,16 @@ used. So reads succeed even if a distant leader answers more slowly than request
 import asyncio
 from collections import deque
 from collections.abc import Sequence
-from typing import Protocol
+from typing import Final, Protocol
 
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.raft.model import ReadState
 from orchestra.store.replication.requests.proposals import MAX_WAITING
+
+_NO_MAJORITY: Final = (
+    "the read timed out: no majority of masters answers. Check `orchestra cluster-info`, then retry"
+)
+_BEHIND: Final = "the read timed out: this master is still applying earlier writes. Retry in a moment"
 
 
 class _Core(Protocol):
@@ -177,13 +182,11 @@ class ReadQueue:
 
     def expire(self, now: float) -> None:
         """Fails reads whose deadline has passed."""
-        reason = (
-            "the read timed out: no majority of masters answers. Check `orchestra cluster-info`, then retry"
-        )
         expired = [reader for reader in self._requested if reader.deadline <= now]
         for reader in self._dequeue(len(expired)):
-            reader.fail(reason)
+            reader.fail(_NO_MAJORITY)
         for readers in (self._new, *(readers for _, readers in self._awaiting_apply)):
+            reason = _NO_MAJORITY if readers is self._new else _BEHIND
             while readers and readers[0].deadline <= now:
                 readers.pop(0).fail(reason)
         while self._awaiting_apply and not self._awaiting_apply[0][1]:

@@ -74,3 +74,14 @@ async def test_expired_reads_fail_and_later_ones_are_answered() -> None:
     reads.handle_answers([ReadState(core.ids[1], 1)], applied_index=1)
     assert done(late) == [True]
     assert len(reads) == 0
+
+
+async def test_a_read_that_expires_on_a_member_that_is_behind_does_not_blame_the_others():
+    reads = ReadQueue(first_id=1, timeout_seconds=0.0, resend_seconds=60.0)
+    core = Asked()
+    answer = reads.add()
+    reads.send_request(core)
+    reads.handle_answers([ReadState(core.ids[0], 900)], applied_index=7)
+    reads.expire(asyncio.get_running_loop().time())
+    with pytest.raises(StoreUnavailable, match="still applying earlier writes"):
+        await answer
