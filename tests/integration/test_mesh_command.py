@@ -92,13 +92,13 @@ async def test_the_mesh_outlives_its_leader_and_loses_a_revoked_masters_machine(
         await until(lambda: vm.mesh is not before and vm.mesh == before)
         members = (await client.members()).members
         stolen = [each for each in members if not each.leader][-1]
-        # Both arrive over loopback like all others, and so join the largest site on the masters' network.
+        # Both arrive over loopback from other networks, as through a proxy. So each gets a site of its own.
         own = Member(stolen.name, "10.2.0.1/24", "", cluster.server)
         other = Member("other", "10.3.0.1/24", "", cluster.server)
         async with running([own, other], members[0].api_address):
             await until(lambda: {own.name, other.name} <= set(vm.member_names))
             for name in (own.name, other.name):
-                assert (await client.get(NODE, "", name)).metadata.labels[SITE_LABEL] == "home"
+                assert (await client.get(NODE, "", name)).metadata.labels[SITE_LABEL] == name
             for each in members:
                 async with patient_client(each.api_address) as direct:
                     assert len((await direct.mesh_status()).members) == 6
