@@ -81,7 +81,12 @@ class Laptop:
         return said
 
     async def releases(self):
-        rows = [line.split() for line in (await self.type("orchestra fleet status")).splitlines()[1:]]
+        # The hosts share one disk with other tests, and a master reports a slow sync for a minute.
+        status = await until(
+            lambda: self.type("orchestra fleet status || echo failed"), lambda said: "SlowDisk" not in said
+        )
+        assert not status.endswith("failed\n"), status
+        rows = [line.split() for line in status.splitlines()[1:]]
         return {row[0]: re.match(r"[\d.]*\d", row[2])[0] for row in rows}
 
     async def upgrade(self, version, flags="", edits=None, code=0):
