@@ -1,6 +1,7 @@
 """What becomes of a node's pods when its machine, its agent or its masters go."""
 
 import asyncio
+import os
 import shutil
 import time
 from dataclasses import replace
@@ -16,10 +17,12 @@ from orchestra_agent.agent import Agent
 from orchestra_agent.daemon.cleanup import stop_leftovers
 from orchestra_agent.masters.session.registration import boot_time_ns
 from orchestra_agent.pods.worker_factory import new_worker
+from orchestra_agent.volumes.directory import PodDirectory
 from tests.integration.api_master import serving
 from tests.integration.cuttable import Cuttable
 from tests.integration.machine import exists
 from tests.integration.test_agent import is_running, killed, main_of, pod, running, said, seen, settings
+from tests.needs import needs_root
 from tests.waiting import until
 
 HOUR_MS = 3_600_000
@@ -74,6 +77,29 @@ async def test_a_node_that_was_restarted_starts_its_pods_without_a_master(tmp_pa
                 lambda: sorted(agent.pods()), lambda found: found == ["default/once", "default/stays"]
             )
     assert lines(marks).count("once sesame") == 1
+
+
+@needs_root
+async def test_power_cuts_leave_no_old_layers_and_only_the_previous_log(tmp_path: Path) -> None:
+    async with serving() as master:
+        given = settings(master, tmp_path, runtime="namespaces", stop_pods_on_exit=False)
+        created = await master.client.create(pod("p", ["sh", "-c", "echo hello; exec sleep 1000"]))
+        directory = PodDirectory.of(given.data_dir, created)
+        name = created.spec.containers[0].name
+        for run in (1, 2):
+            async with running(given) as agent:
+                await seen(
+                    master, "p", lambda p, run=run: is_running(p) and main_of(p).restartCount == run - 1
+                )
+                await said(master, "p", b"hello")
+                await agent.parts.store.flush()
+            await rebooted(given.data_dir)
+            assert directory.layer(name, run).exists()
+            os.utime(directory.log(name, run), (0, 0))
+        async with running(replace(given, stop_pods_on_exit=True)):
+            await until(lambda: not directory.log(name, 1).exists())
+            assert directory.log(name, 2).exists()
+            assert list(directory.scratch.iterdir()) == [directory.layer(name, 3)]
 
 
 async def test_a_finished_pod_does_not_run_again_when_a_power_cut_has_lost_its_status(tmp_path: Path) -> None:

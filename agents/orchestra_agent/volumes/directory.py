@@ -20,7 +20,9 @@ that has its own tmpfs at DATA_DIR/spawner. Unlike Kubernetes, Orchestra can run
 A pod's logs are *published* if they are stored in that folder, instead of in the pod's directory.
 """
 
+import contextlib
 import os
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -35,6 +37,9 @@ from orchestra_agent.volumes.view_mounts import remove_views
 
 # The pod's name is truncated to this length, so that the directory's name stays within 255 bytes.
 _POD_NAME_LENGTH_MAX = 120
+# A log is kept for at least this long after its last line, so that log shippers find it even if the container
+# restarts in quick succession. It is the interval of the kubelet's garbage collection.
+_LOG_AGE_SECONDS_MIN = 60
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,11 +148,30 @@ class PodDirectory:
         return 1 if self.logs.is_symlink() else 0
 
     def link_log_for_shippers(self, container: str, run: int, container_id: str) -> None:
-        """Adds a run's log to the symlinks in /var/log/containers, and removes the pod's dangling ones."""
+        """Adds a run's log to the symlinks in /var/log/containers."""
         if (folder := node_logs.published_folder(self.logs)) is not None:
             node_logs.add_container_link(folder, container, self.log(container, run).name, container_id)
-            if run > 1:
-                node_logs.remove_container_links(folder)
+
+    def remove_runs_before(self, container: str, run: int) -> None:
+        """Removes the files of a container's earlier runs, except the previous run's log. It blocks.
+
+        A writable layer is normally deleted when its run exits, but a power cut leaves it behind. Files that
+        cannot be removed are left for the next call.
+        """
+        with contextlib.suppress(OSError):
+            for layer in list(self.scratch.iterdir()):
+                name, _, number = layer.name.rpartition(".")
+                if name == container and number.isdecimal() and int(number) < run:
+                    remove_tree(layer)
+        previous_number = run - 1 - self.log_offset
+        with contextlib.suppress(OSError):
+            for file in list((self.logs / container).iterdir()):
+                # The name is N.log, or that of a rotated part, such as N.log.1.
+                number = file.name.partition(".")[0]
+                if number.isdecimal() and int(number) < previous_number and not _is_recent(file):
+                    file.unlink()
+        if (folder := node_logs.published_folder(self.logs)) is not None:
+            node_logs.remove_container_links(folder)
 
     def disk_use(self) -> DiskUse:
         """Returns the bytes and the inodes that the pod's files use, including its logs. It blocks."""
@@ -179,6 +203,11 @@ class PodDirectory:
         node_logs.unpublish(self.logs)
         remove_views(KubeletRoot.of(self.data_dir), uid=self.path.name.rpartition("_")[2])
         remove_tree(self.path)
+
+
+def _is_recent(log_file: Path) -> bool:
+    # After a boot without a real-time clock, old files seem to be from the future.
+    return abs(time.time() - log_file.lstat().st_mtime) < _LOG_AGE_SECONDS_MIN
 
 
 def remove_orphaned_directories(data_dir: Path, uids: Callable[[], set[str]]) -> None:

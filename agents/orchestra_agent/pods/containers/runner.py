@@ -120,7 +120,7 @@ class ContainerRunner:
         return container_of(self.pod, name)
 
     async def start(self, instruction: instructions.StartContainer) -> None:
-        """Starts a container, and sends Started or StartFailed."""
+        """Starts a container, sends Started or StartFailed, and removes the files of its earlier runs."""
         # Wait for the first attempt to get the pod's ServiceAccount token.
         await self._tokens.first_attempt_done.wait()
         name = self.name(instruction.container, instruction.run)
@@ -137,6 +137,7 @@ class ContainerRunner:
             await self._send(
                 events.StartFailed(instruction.container, instruction.run, error.reason, str(error))
             )
+            return
         # NotKnownYet: the container needs a ConfigMap or Secret, and the agent's cache has not synced yet.
         except (
             DeviceFailure,
@@ -149,6 +150,7 @@ class ContainerRunner:
             await self._send(
                 events.StartFailed(instruction.container, instruction.run, events.CONFIG_ERROR, str(error))
             )
+            return
         except RuntimeLost:
             # The spawner has died, and all containers with it. The agent will restart.
             raise
@@ -186,6 +188,10 @@ class ContainerRunner:
             self._directory.link_log_for_shippers(instruction.container, instruction.run, run_id)
             if docker is not None:
                 docker.started()
+        # The failures that have returned above do not count as runs, so they make no log obsolete.
+        if instruction.run > 1:
+            remove = self._directory.remove_runs_before
+            await asyncio.to_thread(remove, instruction.container, instruction.run)
 
     def _docker_start(self, container: str) -> "DockerStart | None":
         """Returns what applies the container's Docker options, if it has any. Raises: SecurityFailure."""

@@ -1,6 +1,9 @@
 """Logs lie where shippers look, and an agent removes only its own."""
 
 import os
+import time
+
+import pytest
 
 from orchestra.pb import core, meta
 from orchestra_agent.volumes.directory import PodDirectory
@@ -45,3 +48,28 @@ def test_hard_links_count_once_towards_disk_use(tmp_path):
     before = directory.disk_use()
     (tmp_path / "link").hardlink_to(tmp_path / "file")
     assert directory.disk_use() == before
+
+
+@pytest.mark.parametrize("is_published", [True, False])
+@pytest.mark.parametrize("written_at", [0, 2**32], ids=["long ago", "in the future"])
+def test_a_restart_keeps_only_the_previous_log_and_recent_ones(tmp_path, is_published, written_at):
+    if not is_published:
+        (tmp_path / "log").touch()
+    directory = started(tmp_path, "a")
+    logs = {run: directory.log("c", run) for run in range(1, 13)}
+    for file in (*logs.values(), logs[2].with_suffix(".log.1"), logs[11].with_suffix(".log.1")):
+        file.touch()
+        os.utime(file, (written_at, written_at))
+    os.utime(logs[9], (time.time(), time.time()))
+    directory.remove_runs_before("c", 12)
+    assert set(logs[1].parent.iterdir()) == {logs[9], logs[11], logs[11].with_suffix(".log.1"), logs[12]}
+    if is_published:
+        assert os.listdir(tmp_path / "log/containers") == []
+
+
+def test_a_restart_removes_only_the_containers_own_earlier_layers(tmp_path):
+    directory = started(tmp_path, "a")
+    for name in ("c.1", "c.9", "c.10", "c.kept", "c-2.1"):
+        (directory.scratch / name / "upper").mkdir(parents=True)
+    directory.remove_runs_before("c", 10)
+    assert set(os.listdir(directory.scratch)) == {"c.10", "c.kept", "c-2.1"}
