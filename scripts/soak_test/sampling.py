@@ -44,7 +44,7 @@ RESOURCES = {
     "nftables-rules": Resource("nftables rules, chains and sets", 3),
     "nftables-elements": Resource("Elements of nftables sets and maps", 3),
     "disk": Resource("Disk, without images, volumes and logs (MiB)", 2),
-    "files": Resource("Files and folders, without the content of images and volumes", 10),
+    "files": Resource("Files and folders, without the content of images and volumes", 1),
     # It grows until a snapshot, which may take longer than the run. Its files are then deleted.
     "write-ahead-log": Resource("Disk for the write-ahead log (MiB)", None, limit=_WAL_BYTES_MAX / _MIB),
     # A node remembers its last 256 deleted volumes (`known_volumes.py`), besides the few that exist.
