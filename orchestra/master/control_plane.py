@@ -260,6 +260,7 @@ class ControlPlane:
         for informer in self.informers:
             await informer.clear()
         self.scheduler.release()
+        self.recorder.release()
 
     def _report_unreadable(self, error: UnreadableObject) -> None:
         log.warning("an object cannot be read", why=error)

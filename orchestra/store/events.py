@@ -172,6 +172,11 @@ class EventRecorder:
         """Returns how many events have been written or lost, and how many are waiting."""
         return RecorderStatus(**self._counts, queued=len(self._queue))
 
+    def release(self) -> None:
+        """Frees the memory of past events, after `run` has stopped."""
+        self._recent.clear()
+        self._buckets.clear()
+
     def for_component(self, component: str) -> "ComponentRecorder":
         """A recorder under another component's name, which shares this one's queue and counts."""
         return ComponentRecorder(self, component)

@@ -126,7 +126,8 @@ class SchedulerCache:
         if known_uid is not None and (pod is None or pod.metadata.uid != known_uid):
             self._forget(key, known_uid)
         if pod is None:
-            trim_shape_caches(len(self.uids))
+            if trim_shape_caches(len(self.uids)):
+                self.view.topology.drop_empty_counters()
             return
         # `setdefault` reuses the stored string, so that memory holds each uid only once.
         uid = self.uids.setdefault(key, pod.metadata.uid)

@@ -228,14 +228,16 @@ def _interned(shape: PodShape) -> PodShape:
 _interned_placed = lru_cache(1024)(_interned.__wrapped__)
 
 
-def trim_shape_caches(pod_count: int) -> None:
-    """Empties the caches if most of their shapes must be those of deleted pods.
+def trim_shape_caches(pod_count: int) -> bool:
+    """Empties the caches if most of their shapes must be those of deleted pods. Returns whether it did.
 
     Each run of a CronJob adds shapes, so even a tiny cluster would otherwise fill the caches, to about 16 MB.
     """
-    if _cached_shape.cache_info().currsize > _SPARE_SHAPES + _SHAPES_PER_POD * pod_count:
-        for cache in (_cached_shape, _interned, _interned_placed):
-            cache.cache_clear()
+    if _cached_shape.cache_info().currsize <= _SPARE_SHAPES + _SHAPES_PER_POD * pod_count:
+        return False
+    for cache in (_cached_shape, _interned, _interned_placed):
+        cache.cache_clear()
+    return True
 
 
 def without_inter_pod_rules(shape: PodShape) -> PodShape:

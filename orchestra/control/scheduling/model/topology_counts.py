@@ -260,6 +260,12 @@ class TopologyIndex:
             if within != ALL_NODES:
                 self._drop((query, key, within))
 
+    def drop_empty_counters(self) -> None:
+        """Drops the counters without pods. Deleted workloads leave them, and they are cheap to rebuild."""
+        for cache_key, counter in list(self._counters.items()):
+            if not counter.groups and not counter.uncounted:
+                self._drop(cache_key)
+
     def _drop(self, cache_key: tuple[PodQuery, str, NodeSet]) -> None:
         counter = self._counters.pop(cache_key)
         self._counter_index.remove(counter, counter.query.tags())

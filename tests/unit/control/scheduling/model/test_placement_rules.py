@@ -215,3 +215,17 @@ def test_pods_that_move_together_may_need_each_other_in_any_order():
     web.metadata.uid, db.metadata.uid = "web", "db"
     assert why_unplaced([web, db], in_zone("a1"), [], cluster=cycle) == ""
     assert "pod affinity" in why_unplaced([web], in_zone("a1"), [], cluster=cycle)
+
+
+def test_only_the_counters_of_deleted_workloads_are_dropped():
+    view = with_pods([("a1", replace(WEB, owner="goes")), ("b1", replace(WEB, owner="stays"))]).view
+
+    def counter(owner):
+        return view.topology.counter(topology_counts.PodQuery(owner=owner), ZONE)
+
+    before = {owner: counter(owner) for owner in ("goes", "stays")}
+    view.release("0")
+    view.topology.drop_empty_counters()
+    assert list(view.topology._counters.values()) == [before["stays"]]
+    view.place("again", "a2", replace(WEB, owner="goes"))
+    assert counter("goes").counts == {"a": 1}
