@@ -49,6 +49,9 @@ MAX_LAG_BYTES: Final = 4 << 20
 # A feed keeps the kind's newest changes up to this weight. A watch can resume from them even if writes of
 # other kinds have caused the store's history to be compacted.
 RECENT_BYTES: Final = 256 * 1024
+# A new change also pushes out those that are older than this, which is how long Kubernetes keeps its history.
+# Otherwise each of a hundred kinds that rarely change would fill its RECENT_BYTES in the course of days.
+RECENT_SECONDS: Final = 300.0
 # A feed outlives its last watcher by this long, in case the client reconnects.
 LINGER_SECONDS: Final = 60.0
 # All watchers get a bookmark once the store has advanced by BOOKMARK_EVENTS revisions since the last
@@ -192,8 +195,9 @@ class KindFeed:
         self._cache = cache
         # The groups by their filters. `candidates(change)` returns those whose filter may match a change.
         self._groups: WatcherIndex[_WatcherGroup] = WatcherIndex(kind, cache.events.decoder)
-        # Every change of the kind after `_recent_since` is in `_recent`.
-        self._recent: deque[Event] = deque()
+        # Every change of the kind after `_recent_since` is in `_recent`, with the event loop time at which
+        # the feed has read it.
+        self._recent: deque[tuple[float, Event]] = deque()
         self._recent_since = self.revision
         self._recent_bytes = 0
         # The weight of all changes read so far, and its value at the last sweep (search for lagging cursors).
@@ -234,7 +238,7 @@ class KindFeed:
     def _recent_events_after(self, revision: int, object_filter: Filter) -> list[ObjectEvent]:
         keys = object_filter.keys()
         event_of = self._cache.events.of
-        changes = [c for c in self._recent if c.kv.mod_revision > revision and in_range(c.kv.key, *keys)]
+        changes = [c for _, c in self._recent if c.kv.mod_revision > revision and in_range(c.kv.key, *keys)]
         return [event for change in changes if (event := event_of(change, object_filter)) is not None]
 
     def leave(self, cursor: Cursor, group: _WatcherGroup) -> None:
@@ -280,6 +284,7 @@ class KindFeed:
         event_of = self._cache.events.of
         new_events: dict[_WatcherGroup, list[ObjectEvent]] = {}
         revision = weight = filters_evaluated = 0
+        now = self._loop.time()
         for change in batch.events:
             if change.kv.mod_revision != revision and (
                 weight >= BATCH_BYTES or filters_evaluated >= _ITERATION_FILTERS
@@ -290,21 +295,22 @@ class KindFeed:
                 weight = 0
                 filters_evaluated = 0
             revision = change.kv.mod_revision
-            weight += self._add_recent(change)
+            weight += self._add_recent(change, now)
             for group in self._groups.candidates(change):
                 filters_evaluated += 1
                 if (event := event_of(change, group.object_filter)) is not None:
                     new_events.setdefault(group, []).append(event)
         await self._publish(new_events, batch.revision)
 
-    def _add_recent(self, change: Event) -> int:
+    def _add_recent(self, change: Event, now: float) -> int:
         """Adds a change to the recent ones, and returns its weight."""
         weight = weight_of(change)
         self._total_weight += weight
-        self._recent.append(change)
+        self._recent.append((now, change))
         self._recent_bytes += weight
-        while self._recent_bytes > RECENT_BYTES:
-            oldest = self._recent.popleft()
+        expired_before = now - RECENT_SECONDS
+        while self._recent and (self._recent_bytes > RECENT_BYTES or self._recent[0][0] < expired_before):
+            _, oldest = self._recent.popleft()
             self._recent_bytes -= weight_of(oldest)
             self._recent_since = oldest.kv.mod_revision
         return weight
