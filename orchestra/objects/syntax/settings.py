@@ -52,7 +52,8 @@ def _invisible_characters(text: str) -> Iterator[tuple[int, str]]:
         return
     for token in yaml.scan(text, Loader=yaml.SafeLoader):
         if isinstance(token, yaml.ScalarToken) and token.plain:
-            assert token.start_mark and token.end_mark
+            assert token.start_mark is not None
+            assert token.end_mark is not None
             for offset, line in enumerate(text[token.start_mark.index : token.end_mark.index].split("\n")):
                 if character := invisible.around_value(line.strip(" ")):
                     yield token.start_mark.line + offset + 1, character

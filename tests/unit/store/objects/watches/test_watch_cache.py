@@ -189,6 +189,23 @@ async def test_a_quiet_kind_resumes_from_a_compacted_revision(objects: ObjectSto
     assert asyncio.all_tasks() == {asyncio.current_task()}, "a feed without watchers ends"
 
 
+async def test_a_new_change_pushes_out_the_old_ones(objects: ObjectStore, store, watches) -> None:
+    start = store.revision
+    Reader(watches.enter_context(objects.watch(POD, revision=start)))
+    await _settle()
+    await objects.create(pod("old"))
+    after_old = store.revision
+    await asyncio.sleep(watch_cache.RECENT_SECONDS + 1)
+    await objects.create(pod("new"))
+    await _settle()
+    await _write_elsewhere(store, 10)
+    await store.compact(store.revision)
+    with objects.watch(POD, revision=after_old) as resumed:
+        assert [event.obj.metadata.name for event in (await anext(resumed)).events] == ["new"]
+    with pytest.raises(Expired), objects.watch(POD, revision=start) as too_old:
+        await anext(too_old)
+
+
 async def test_a_damaged_object_ends_only_the_watches_that_must_read_it(objects, store, watches) -> None:
     picky, plain = (
         Reader(watches.enter_context(objects.watch(POD, initial=False, **each)))
