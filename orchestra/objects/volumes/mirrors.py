@@ -110,8 +110,11 @@ class Mirror:
     superseded: list[str] = field(default_factory=list)
     # The link in which the primary uses its copy even if that is inconsistent, because a user has said so.
     forced_link: int = 0
-    # Whether the primary should compare the copies now, and the Unix time at which they were last compared.
+    # Whether both nodes must be prepared for a comparison of the copies, by detaching a disk that fails.
     wants_verification: bool = False
+    # Whether both have reported that they are, so that the primary should compare the copies now.
+    may_verify: bool = False
+    # The Unix time at which the copies were last compared.
     verified_at: int = 0
     # The time of the store's last restore from a backup after which both nodes have confirmed this record, in
     # nanoseconds since the epoch. If the store has been restored since, the record may be out of date.

@@ -128,6 +128,20 @@ def marks_errors_during_a_comparison(patches: Patches) -> None:
     patches.attribute(steps, "_error_policy", lambda view, device: None)
 
 
+@_bug("disk_error", "verify", "restart_agent", "partition")
+def compares_without_the_peer(patches: Patches) -> None:
+    """The master allows a comparison before the peer has prepared for it."""
+    original = arbiter._verify
+
+    def verify(situation: arbiter.Situation) -> arbiter.Change | None:
+        change = original(replace(situation, lost_for_ns={}))
+        if change is None or situation.mirror.wants_verification:
+            return change
+        return replace(change, mirror=replace(change.mirror, may_verify=True))
+
+    patches.attribute(arbiter, "_verify", verify)
+
+
 @_bug("disk_error")
 def lets_an_inconsistent_primary_thaw(patches: Patches) -> None:
     """The resource lacks the option --on-no-data-accessible."""

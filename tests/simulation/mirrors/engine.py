@@ -107,8 +107,8 @@ class Engine:
         # The writes that wait for the peer, and those that were submitted during a suspension.
         self.in_flight: list[Write] = []
         self.postponed: list[Write] = []
-        # The state of the connection at the last failed write that left the metadata consistent, or "".
-        self.unrecorded_error = ""
+        # Whether a failed write has left the metadata consistent.
+        self.has_unrecorded_error = False
         # drbdmeta apply-al, and drbd_adm_attach.
         if copy.was_primary:
             copy.bitmap.update(copy.active)
@@ -273,14 +273,13 @@ class Engine:
             self.copy.blocks[block] = value
             return True
         self.environment.counters["disk error"] += 1
-        connection = self.connection
         if self.detaches_on_error or self.copy.fault is Fault.DATA_AND_METADATA:
             self.change(disk=DISKLESS)
         else:
             self.copy.bitmap.add(block)
             self.change(disk=INCONSISTENT)
         if self.copy.is_consistent:
-            self.unrecorded_error = connection
+            self.has_unrecorded_error = True
         return False
 
     def finish(self, write: Write) -> None:

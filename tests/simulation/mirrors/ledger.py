@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING
 
 from orchestra_agent.volumes.mirrors.drbd_status import DISKLESS, UP_TO_DATE, Device
 from tests.simulation.mirrors.disk import BLOCKS, Copy
-from tests.simulation.mirrors.engine import VERIFY_TARGET, Engine, Write
+from tests.simulation.mirrors.engine import Engine, Write
 
 if TYPE_CHECKING:
     from tests.simulation.mirrors.node import Node
@@ -38,10 +38,7 @@ class Violation(AssertionError):
 def _is_error_unrecorded(engine: Engine) -> bool:
     """Whether a failed write has left a copy consistent, in a way that is a known risk."""
     # DRBD has given up the disk: the metadata could not be written either, or `steps.py` has asked for that.
-    if engine.disk == DISKLESS:
-        return bool(engine.unrecorded_error)
-    # The primary has begun a comparison before the peer's agent has taken the step DETACH_ON_ERROR.
-    return engine.unrecorded_error == VERIFY_TARGET
+    return engine.disk == DISKLESS and engine.has_unrecorded_error
 
 
 class Ledger:

@@ -203,7 +203,7 @@ class Agent:
         if self._is_connecting and device and (device.is_connected or device.connection == STAND_ALONE):
             self._is_connecting = False
             self._refusals = 0 if device.is_connected else self._refusals + 1
-        if not record.mirror.wants_verification:
+        if not record.mirror.may_verify:
             self._verified_link = 0
         elif device is not None and device.is_verifying:
             self._verified_link = record.mirror.link

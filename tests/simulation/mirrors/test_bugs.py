@@ -12,6 +12,7 @@ LIKELY_SEEDS = {
     "connects_again_after_a_reboot": 2,
     "keeps_writing_after_a_disk_error": 3,
     "marks_errors_during_a_comparison": 10,
+    "compares_without_the_peer": 136,
     "lets_an_inconsistent_primary_thaw": 35,
     "keeps_the_state_for_a_new_peer": 5,
 }

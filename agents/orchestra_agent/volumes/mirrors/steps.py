@@ -156,7 +156,7 @@ def _primary_action(view: NodeView, device: Device) -> Action | None:
         if view.is_in_use:
             return None
         return Action.UNMOUNT if view.is_mounted else Action.DEMOTE
-    if mirror.wants_verification and not view.has_begun_verification and device.is_synced:
+    if mirror.may_verify and view.is_current and not view.has_begun_verification and device.is_synced:
         return Action.VERIFY
     return None if view.is_mounted else Action.MOUNT
 
@@ -173,7 +173,10 @@ def _error_policy(view: NodeView, device: Device) -> Action | None:
     must_detach = is_planned or device.is_verifying or device.is_resyncing
     if device.disk == DISKLESS or must_detach == view.detaches_on_error:
         return None
-    return Action.DETACH_ON_ERROR if must_detach else Action.MARK_ON_ERROR
+    if must_detach:
+        return Action.DETACH_ON_ERROR
+    # The record on the node's disk may be older than one under which an earlier agent process has prepared.
+    return Action.MARK_ON_ERROR if view.is_current else None
 
 
 def _promotion(view: NodeView, device: Device) -> Action | None:

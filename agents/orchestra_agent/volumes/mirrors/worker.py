@@ -162,7 +162,7 @@ class MirrorWorker:
         if self._is_connecting and device and (is_connected or device.connection == STAND_ALONE):
             self._is_connecting = False
             self._refusals = 0 if is_connected else self._refusals + 1
-        if not mirror.wants_verification:
+        if not mirror.may_verify:
             self._verified_link = 0
         elif device is not None and device.is_verifying:
             self._verified_link = mirror.link

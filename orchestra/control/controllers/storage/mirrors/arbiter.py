@@ -141,7 +141,7 @@ def _next_link(situation: Situation) -> Mirror:
     mirror = situation.mirror
     used_links = (situation.report(node).used_link for node in (situation.primary, mirror.peer))
     link = max(mirror.link, *used_links) + 1
-    return replace(mirror, state=ALONE, link=link, endpoints={}, wants_verification=False)
+    return replace(mirror, state=ALONE, link=link, endpoints={}, wants_verification=False, may_verify=False)
 
 
 def needs_failover(situation: Situation) -> bool:
@@ -298,7 +298,7 @@ def _hand_over(situation: Situation) -> Change | None:
     if not situation.wants_handover or why_peer_cannot_take_over(situation):
         return None
     if mirror.state == IN_SYNC and condition == MirrorReport.SYNCED:
-        return Change(replace(mirror, state=HANDOVER, wants_verification=False), situation.primary)
+        return Change(replace(mirror, state=HANDOVER, may_verify=False), situation.primary)
     if mirror.state == HANDOVER and condition == MirrorReport.RELEASED:
         changed = replace(mirror, state=IN_SYNC, peer=situation.primary, peer_since_link=0)
         message = f"The volume is now used on node {mirror.peer}, and mirrored on node {situation.primary}"
@@ -307,17 +307,27 @@ def _hand_over(situation: Situation) -> Change | None:
 
 
 def _verify(situation: Situation) -> Change | None:
-    """Begins or ends a comparison of the copies. One that finds differences ends in `_close_link`."""
+    """Takes the next step in a comparison of the copies. One that finds differences ends in `_close_link`.
+
+    DRBD declares both disks up to date for a comparison, even one that has just failed a write. So the peer
+    must be prepared (`wants_verification`) from before the primary may start (`may_verify`), until the
+    primary has reported on a record that no longer allows that.
+    """
     mirror = situation.mirror
     report = situation.report(situation.primary)
     if mirror.state != IN_SYNC or report.condition != MirrorReport.SYNCED:
         return None
-    if mirror.wants_verification and report.HasField("differing_bytes"):
-        changed = replace(mirror, wants_verification=False, verified_at=situation.wall_seconds)
+    if mirror.may_verify:
+        if not report.HasField("differing_bytes"):
+            return None
+        changed = replace(mirror, may_verify=False, verified_at=situation.wall_seconds)
         event = VolumeEvent("Normal", "VolumeVerified", "The volume's two copies are identical")
         return Change(changed, situation.primary, event)
-    if not mirror.wants_verification and situation.is_verification_due:
-        return Change(replace(mirror, wants_verification=True), situation.primary)
+    is_wanted = situation.is_verification_due and mirror.peer not in situation.lost_for_ns
+    if is_wanted != mirror.wants_verification:
+        return Change(replace(mirror, wants_verification=is_wanted), situation.primary)
+    if is_wanted and mirrors.is_copy_intact(mirror, situation.report(mirror.peer)):
+        return Change(replace(mirror, may_verify=True), situation.primary)
     return None
 
 

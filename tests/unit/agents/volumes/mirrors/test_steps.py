@@ -74,8 +74,22 @@ def test_a_node_waits_and_reports(given, reported):
     assert condition(given) == reported
 
 
+def test_a_comparison_begins_only_when_a_current_record_allows_it():
+    preparing = view("a", IN_SYNC, SYNCED, record={"wants_verification": True}, detaches_on_error=True)
+    assert next_action(preparing) is None
+    allowed = replace(preparing, mirror=replace(preparing.mirror, may_verify=True))
+    assert next_action(allowed) is Action.VERIFY
+    assert next_action(replace(allowed, is_current=False)) is None
+
+
+def test_a_restarted_peer_stays_prepared_until_it_has_a_current_record():
+    restarted = view("b", IN_SYNC, SECONDARY, detaches_on_error=None)
+    assert next_action(replace(restarted, is_current=False)) is None
+    assert next_action(restarted) is Action.MARK_ON_ERROR
+
+
 def test_a_disk_error_detaches_the_disk_while_drbd_would_ignore_it():
-    verifying = {"wants_verification": True}
+    verifying = {"wants_verification": True, "may_verify": True}
     assert next_action(view("a", IN_SYNC, SYNCED, record=verifying)) is Action.DETACH_ON_ERROR
     assert next_action(view("a", IN_SYNC, SYNCED, record=verifying, detaches_on_error=True)) is Action.VERIFY
     assert next_action(view("b", IN_SYNC, replace(SECONDARY, connection="VerifyT"))) is Action.DETACH_ON_ERROR

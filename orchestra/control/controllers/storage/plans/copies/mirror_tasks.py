@@ -119,6 +119,7 @@ def _next_record(observed: VolumeObserved, mirror: Mirror, primary: str, superse
         former_peers=sorted(set(mirror.former_peers) - superseded - {primary}),
         superseded=sorted({*mirror.superseded, *superseded} - {""}),
         wants_verification=False,
+        may_verify=False,
     )
 
 
