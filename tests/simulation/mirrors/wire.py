@@ -136,6 +136,10 @@ def synchronize(source: Engine) -> bool:
     if source.connection == BITMAP_SOURCE:
         _begin_resynchronization(source, target)
     elif source.connection == SYNC_SOURCE:
+        # A target requests no block that an unfinished write holds in its activity log (drbd_try_rs_begin_io).
+        next_block = min(source.copy.bitmap | target.copy.bitmap, default=None)
+        if any(write.block == next_block for write in target.in_flight):
+            return False
         _copy_block(source, target)
     elif source.connection == VERIFY_SOURCE:
         busy = {write.block for write in (*source.in_flight, *target.in_flight)}
