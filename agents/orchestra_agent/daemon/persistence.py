@@ -10,7 +10,6 @@ from typing import Final
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.records import dataclass
-from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.daemon.local_store import NodeStateStore, StoredState
 from orchestra_agent.daemon.updates import UpdateHandler
 from orchestra_agent.masters.session.master_session import MasterSession
@@ -56,8 +55,7 @@ class Persistence:
         if stored.configs:
             self.configs.load(stored.configs)
         self.configs.subscribe(lambda _: self.store.save_configs(self.configs.dump))
-        # The volumes are stored as `Orders`, the protobuf message in which a master sends updates to a node.
-        self.volumes.handle(wire.Orders.FromString(stored.volumes))
+        self.volumes.load(stored.volumes)
         self.volumes.subscribe(lambda: self.store.save_volumes(self.volumes.dump))
         supervisor.start("store", self.store.run)
         supervisor.start("store-services", self._store_services)

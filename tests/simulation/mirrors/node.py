@@ -101,6 +101,8 @@ class Agent:
         # The catalog's object and its `last_known` one.
         self._record = node.cached
         self._known = node.saved
+        if self._is_outdated():
+            self._record = self._known
         self._is_current = False
         self._action: Iterator[None] | None = self._load()
         self._report: MirrorReport | None = None
@@ -144,7 +146,7 @@ class Agent:
             self._known = record
 
     def _is_outdated(self) -> bool:
-        if not self._is_current or self._record is None or self._known is None:
+        if self._record is None or self._known is None:
             return False
         return self._known.version > self._record.version
 

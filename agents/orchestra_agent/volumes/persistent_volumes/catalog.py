@@ -107,11 +107,11 @@ class VolumeCatalog:
         """Whether the master lists an older version of a volume than this node knows.
 
         The node reports its newer object to the master, and leaves the volume alone until the master has
-        caught up.
+        caught up. That also holds while the node reconnects, and still has the previous session's list.
         """
         listed = self.volumes.get(name)
         known = self.last_known.get(name)
-        if not self.is_current or listed is None or known is None or name in self.erased:
+        if listed is None or known is None or name in self.erased:
             return False
         return version_of(known) > version_of(listed)
 
@@ -183,8 +183,20 @@ class VolumeCatalog:
             return False
         return True
 
+    def load(self, saved: bytes) -> None:
+        """Adds the objects that `dump` has serialized. Call it after `last_known` has been filled.
+
+        The two are saved separately. Where `last_known` has a newer object, the node uses that one.
+        """
+        for order in wire.Orders.FromString(saved).orders:
+            self._apply_update(order)
+        for name, known in self.last_known.items():
+            if self.is_outdated(name) and self.volumes[name].metadata.uid == known.metadata.uid:
+                self.volumes[name] = known
+        self._notify()
+
     def dump(self) -> bytes:
-        """Serializes the objects as a batch for `handle`, to be saved on the node's disk.
+        """Serializes the objects for `load`, to be saved on the node's disk.
 
         VolumeAttachments are left out, because a volume may be detached while the node is down.
         """
