@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from orchestra.objects.volumes.mirrors import HANDOVER
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport
 from orchestra_agent.volumes.mirrors import steps
-from orchestra_agent.volumes.mirrors.drbd_status import CONNECTED, DISKLESS, STAND_ALONE, Device
+from orchestra_agent.volumes.mirrors.drbd_status import CONNECTED, STAND_ALONE, Device
 from orchestra_agent.volumes.mirrors.steps import Action, CopyLabel, NodeView
 from tests.simulation.mirrors.disk import BLOCKS, Copy
 from tests.simulation.mirrors.engine import Engine, Network, Refused, Write
@@ -262,7 +262,7 @@ class Agent:
 
     def _load(self) -> Iterator[None]:
         engine = self._node.engine
-        if engine is not None and engine.disk == DISKLESS and not engine.is_primary:
+        if engine is not None and steps.is_half_configured(engine.status()):
             yield from self._take_down()
 
     def _carry_out(self, action: Action, view: NodeView) -> Iterator[None]:

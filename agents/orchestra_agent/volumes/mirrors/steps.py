@@ -100,6 +100,15 @@ class NodeView:
         return not self.mirror.is_in_sync and self.is_link_unused
 
 
+def is_half_configured(device: Device) -> bool:
+    """Whether an earlier agent process has died during ATTACH or TAKE_DOWN, and left this device.
+
+    A device without a disk that still has its link is that of a peer whose disk has failed. It must stay
+    until the record says that the peer is out of date. Attached again, its copy would look intact.
+    """
+    return device.disk == DISKLESS and not device.is_primary and device.connection == STAND_ALONE
+
+
 def next_action(view: NodeView) -> Action | None:
     """Returns what the node has to do now, or None if it has to wait."""
     mirror = view.mirror

@@ -133,8 +133,7 @@ class MirrorWorker:
             self._label = await asyncio.to_thread(self.files.read_label)
         self.mounter.is_mounted = file_system.is_mounted(self.files.mount_point)
         device = self._device()
-        if device is not None and device.disk == DISKLESS and not device.is_primary:
-            # That process has died in the middle of ATTACH or TAKE_DOWN, or the disk of a peer has failed.
+        if device is not None and steps.is_half_configured(device):
             await self._take_down()
 
     def _device(self) -> Device | None:

@@ -7,7 +7,14 @@ import pytest
 from orchestra.objects.volumes.mirrors import ALONE, HANDOVER, IN_SYNC, LINKING, Mirror
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport as Report
 from orchestra_agent.volumes.mirrors.drbd_status import Device
-from orchestra_agent.volumes.mirrors.steps import Action, CopyLabel, NodeView, condition, next_action
+from orchestra_agent.volumes.mirrors.steps import (
+    Action,
+    CopyLabel,
+    NodeView,
+    condition,
+    is_half_configured,
+    next_action,
+)
 
 SYNCED = Device("Connected", True, "UpToDate", "UpToDate")
 SECONDARY = replace(SYNCED, is_primary=False)
@@ -72,6 +79,13 @@ def test_the_next_action(given, action):
 def test_a_node_waits_and_reports(given, reported):
     assert next_action(given) is None
     assert condition(given) == reported
+
+
+def test_a_restarted_peer_does_not_forget_that_its_disk_has_failed():
+    failed = replace(SECONDARY, disk="Diskless")
+    assert not is_half_configured(failed)
+    assert next_action(view("b", IN_SYNC, failed)) is None
+    assert is_half_configured(replace(failed, connection="StandAlone"))
 
 
 def test_a_comparison_begins_only_when_a_current_record_allows_it():
