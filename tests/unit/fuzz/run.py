@@ -1,10 +1,11 @@
-"""Fuzzes one target, guided by coverage: python -m tests.unit.fuzz.run TARGET SECONDS FOLDER.
+"""Fuzzes targets, guided by coverage: python -m tests.unit.fuzz.run SECONDS FOLDER TARGET...
 
-FOLDER keeps the inputs that led somewhere new, for the next run, and the one that failed.
+FOLDER/TARGET keeps the inputs that led somewhere new, for the next run, and the one that failed.
 """
 
 import logging
 import sys
+from multiprocessing import get_context
 from pathlib import Path
 
 import atheris
@@ -18,12 +19,31 @@ with atheris.instrument_imports(include=["orchestra", "orchestra_agent", "joserf
     from tests.unit.fuzz import decoders
     from tests.unit.fuzz.ingress_proxy import targets as ingress_proxy
 
-if __name__ == "__main__":
-    target, seconds, folder = sys.argv[1:]
+
+def _fuzz(target: str, seconds: str, folder: Path) -> None:
     run, seeds = (decoders.TARGETS | ingress_proxy.TARGETS).get(target) or (TARGETS[target], ())
+    folder.mkdir(parents=True, exist_ok=True)
     for number, seed in enumerate(seeds):
-        Path(folder, f"seed-{number}").write_bytes(seed)
+        (folder / f"seed-{number}").write_bytes(seed)
     logging.disable(logging.WARNING)
     options = [f"-max_total_time={seconds}", "-max_len=4096", "-timeout=20", "-rss_limit_mb=1024"]
-    atheris.Setup([sys.argv[0], *options, f"-artifact_prefix={folder}/failed-", folder], run)
+    atheris.Setup([sys.argv[0], *options, f"-artifact_prefix={folder}/failed-", str(folder)], run)
     atheris.Fuzz()
+
+
+def main(seconds: str, folder: str, *targets: str) -> None:
+    """Forks for each target, because the fuzzer ends its process, and instrumenting takes about a minute."""
+    failed = []
+    for target in targets:
+        print(f"fuzz: {target} for {seconds} s", flush=True)
+        child = get_context("fork").Process(target=_fuzz, args=(target, seconds, Path(folder, target)))
+        child.start()
+        child.join()
+        if child.exitcode:
+            failed.append(target)
+    if failed:
+        sys.exit(f"fuzz: these targets have failed: {' '.join(failed)}")
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
