@@ -19,6 +19,7 @@ _SEEDS_PER_STEP = {"group": 200, "cluster": 25, "attachments": 25, "mirrors": 25
 # The default run plays each scripted scenario of tests/simulation with seed 1.
 _SCENARIO_SEEDS = "2..3"
 _FUZZ_SECONDS = 60
+_FUZZ_TARGETS_PER_STEP = 8
 _COST_FUZZ_SECONDS = 600
 # The areas of the conformance suite that get a step of their own. One more step has all other specs.
 _CONFORMANCE_AREAS = ("sig-api-machinery", "sig-apps", "sig-node", "sig-storage")
@@ -59,7 +60,6 @@ def all_stages() -> list[Stage]:
     cert_manager = "tests/integration/kubernetes/operators/cert_manager.py"
     device_plugins = "tests/integration/agents/devices/real_plugins.py"
     chaos = [Step(name, f"./scripts/chaos {name}") for name in SCENARIOS]
-    fuzz = [Step(name, f"./scripts/fuzz {_FUZZ_SECONDS} {name}") for name in _fuzz_targets()]
 
     def pytest_stage(name: str, command: str, *, needs_root: bool = False) -> Stage:
         steps = [Step("all", command)]
@@ -89,7 +89,7 @@ def all_stages() -> list[Stage]:
             needs_root=True,
         ),
         Stage("chaos", chaos, needs_root=True, debian_groups=["network"]),
-        Stage("fuzz", fuzz, summarize_fuzzing),
+        Stage("fuzz", _fuzz_steps(), summarize_fuzzing),
         Stage("fuzz-costs", [Step("all", f"./scripts/fuzz-costs --known --seconds {_COST_FUZZ_SECONDS}")]),
         official_stage("conformance", split_specs("--masters 1", _CONFORMANCE_AREAS)),
         official_stage("conformance-3-masters", split_specs("--masters 3", _CONFORMANCE_AREAS)),
@@ -117,8 +117,11 @@ def all_stages() -> list[Stage]:
     ]
 
 
-def _fuzz_targets() -> list[str]:
-    return subprocess.check_output([ROOT / "scripts/fuzz", "--list"], text=True).split()
+def _fuzz_steps() -> list[Step]:
+    targets = subprocess.check_output([ROOT / "scripts/fuzz", "--list"], text=True).split()
+    size = _FUZZ_TARGETS_PER_STEP
+    groups = [targets[first : first + size] for first in range(0, len(targets), size)]
+    return [Step(group[0], f"./scripts/fuzz {_FUZZ_SECONDS} {' '.join(group)}") for group in groups]
 
 
 def _simulation_steps(world: str) -> list[Step]:
