@@ -149,6 +149,8 @@ def read_mirror(volume: storage.PersistentVolume) -> Mirror:
     mirror = Mirror(**values)
     if mirror.state not in _STATES:
         raise _damaged(volume, "state is invalid")
+    if not mirror.serial or not mirror.link:
+        raise _damaged(volume, "serial and link must be at least 1")
     return mirror
 
 
