@@ -4,8 +4,8 @@ FOLDER/TARGET keeps the inputs that led somewhere new, for the next run, and the
 """
 
 import logging
+import os
 import sys
-from multiprocessing import get_context
 from pathlib import Path
 
 import atheris
@@ -36,10 +36,12 @@ def main(seconds: str, folder: str, *targets: str) -> None:
     failed = []
     for target in targets:
         print(f"fuzz: {target} for {seconds} s", flush=True)
-        child = get_context("fork").Process(target=_fuzz, args=(target, seconds, Path(folder, target)))
-        child.start()
-        child.join()
-        if child.exitcode:
+        # libFuzzer saves a failed input in an exit handler, which a child of `multiprocessing` would skip.
+        if not os.fork():
+            _fuzz(target, seconds, Path(folder, target))
+            return
+        _, status = os.wait()
+        if status:
             failed.append(target)
     if failed:
         sys.exit(f"fuzz: these targets have failed: {' '.join(failed)}")
