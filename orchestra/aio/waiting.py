@@ -33,6 +33,22 @@ async def first_of(*waits: Awaitable[object]) -> None:
         del waits, tasks, done, task
 
 
+def cancel_and_forget(task: asyncio.Task[T]) -> None:
+    """Cancels a task whose result nobody needs.
+
+    A cancelled task keeps its traceback until its result is read. If the task's frames refer to the object
+    that holds the task, that is a reference cycle, which a master frees only rarely (see `CycleCollector`).
+    """
+    if task.cancel():
+        task.add_done_callback(_drop_cancellation)
+
+
+def _drop_cancellation(task: asyncio.Task[T]) -> None:
+    if task.cancelled():
+        with suppress(asyncio.CancelledError):
+            task.result()
+
+
 async def follow_clock_jumps(clock: Clock, on_jump: Callable[[], None]) -> None:
     """Calls `on_jump` soon after the wall clock was set or the machine was suspended. Never returns.
 

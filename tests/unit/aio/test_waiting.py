@@ -6,7 +6,7 @@ import weakref
 
 import pytest
 
-from orchestra.aio.waiting import first_of
+from orchestra.aio.waiting import cancel_and_forget, first_of
 
 
 async def test_the_first_to_end_cancels_the_others():
@@ -28,6 +28,28 @@ async def test_it_raises_what_the_first_raises():
 
     with pytest.raises(ValueError, match="broken"):
         await first_of(asyncio.get_running_loop().create_future(), fail())
+
+
+async def test_the_holder_of_a_forgotten_task_is_freed_without_the_cycle_collector():
+    class Holder:
+        async def run(self):
+            await first_of(self.receive())
+
+        async def receive(self):
+            await asyncio.Event().wait()
+
+    holder = Holder()
+    holder.task = asyncio.create_task(holder.run())
+    reference = weakref.ref(holder)
+    await asyncio.sleep(1)
+    gc.disable()
+    try:
+        cancel_and_forget(holder.task)
+        del holder
+        await asyncio.sleep(1)
+        assert reference() is None
+    finally:
+        gc.enable()
 
 
 async def test_a_failed_wait_is_freed_without_the_cycle_collector():

@@ -14,7 +14,7 @@ from functools import partial
 
 from orchestra.aio.pipes import PIPE_CHUNK_BYTES, Pipe
 from orchestra.aio.racing import first_to_succeed
-from orchestra.aio.waiting import first_of
+from orchestra.aio.waiting import cancel_and_forget, first_of
 from orchestra.api.requests.tunnel import ByteStream
 from orchestra.base.errors import ApiError, Unavailable
 from orchestra.security.access.calls import CALLER, MasterCaller
@@ -76,7 +76,7 @@ class BackgroundConnection:
     def close(self) -> None:
         """Closes the connection."""
         self._inbox.discard()
-        self.task.cancel()
+        cancel_and_forget(self.task)
 
     def _on_task_done(self, _: object) -> None:
         self._inbox.end()

@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 from urllib.parse import quote, urlencode
 
+from orchestra.aio.waiting import cancel_and_forget
 from orchestra.base.errors import ApiError, Unavailable
 from orchestra.base.records import dataclass
 from orchestra.control.controllers.autoscaling.plans.behavior import SYNC_SECONDS
@@ -91,7 +92,7 @@ class AdapterPoller:
                 self._unstarted.put_nowait((key, metric_query))
         for poll in before.values():
             if poll.task is not None:
-                poll.task.cancel()
+                cancel_and_forget(poll.task)
         return {index: found for index, each in queries.items() if (found := polls[each].reading)}
 
     async def run(self) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from typing import Any, Final, Self
 
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.aio.waiting import cancel_and_forget
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.kinds import LEASE, NODE
 from orchestra.objects.nodes import LEASE_NAMESPACE
@@ -231,6 +232,10 @@ class LeaseWatch:
         self._stored.close()
         for source in self._sources:
             source.watch.close()
-            if source.reading is not None and not source.reading.cancel() and not source.reading.cancelled():
+            if source.reading is None:
+                continue
+            if not source.reading.done():
+                cancel_and_forget(source.reading)
+            elif not source.reading.cancelled():
                 # Marks an error as retrieved, so that asyncio does not log it.
                 source.reading.exception()
