@@ -107,6 +107,10 @@ class _TokenBucket:
         self.refilled_at_ns = now_ns
         return self.tokens >= 1
 
+    def is_full(self, now_ns: int) -> bool:
+        """Whether an object's bucket has all its tokens again, even at the slowest rate of refilling."""
+        return self.tokens + (now_ns - self.refilled_at_ns) / NS_PER_SECOND / REFILL_SECONDS >= BURST
+
 
 @dataclass(frozen=True, slots=True)
 class RecorderStatus:
@@ -154,6 +158,7 @@ class EventRecorder:
         # Both are in least-recently-used order. `_buckets` has the rate limits of objects and of groups.
         self._recent: OrderedDict[str, _Recorded] = OrderedDict()
         self._buckets: OrderedDict[str, _TokenBucket] = OrderedDict()
+        self._buckets_swept_ns = objects.clock.monotonic_ns()
         self._routine_bucket = _TokenBucket(ROUTINE_BURST, objects.clock.monotonic_ns())
         # By namespace and name, so that an event that repeats while it is queued is written only once.
         self._queue: OrderedDict[tuple[str, str], core.Event] = OrderedDict()
@@ -303,6 +308,11 @@ class EventRecorder:
 
     def _take_token(self, bucket_key: str, refill_s: int, now_ns: int) -> bool:
         """Takes a token from the bucket with this key. Returns False if the bucket is empty."""
+        if now_ns - self._buckets_swept_ns >= REFILL_SECONDS * NS_PER_SECOND:
+            self._buckets_swept_ns = now_ns
+            # A full bucket is the same as a new one. Most belong to deleted objects.
+            for key in [key for key, each in self._buckets.items() if each.is_full(now_ns)]:
+                del self._buckets[key]
         bucket = self._buckets.get(bucket_key)
         if bucket is None:
             bucket = self._buckets[bucket_key] = _TokenBucket(BURST, now_ns)

@@ -142,6 +142,17 @@ async def test_events_of_one_object_are_rate_limited(
     assert len(await _events(objects)) == BURST + 1
 
 
+async def test_a_rate_limit_is_forgotten_once_it_has_refilled(
+    objects: ObjectStore, recorder: EventRecorder, clock: ManualClock
+) -> None:
+    quiet, noisy, later = [await objects.create(pod(name)) for name in ("quiet", "noisy", "later")]
+    for each in (quiet, noisy, noisy):
+        recorder.record(each, "Warning", "Tested", "said")
+    clock.advance(events.REFILL_SECONDS)
+    recorder.record(later, "Warning", "Tested", "said")
+    assert list(recorder._buckets) == [f"{each.metadata.uid}/Warning" for each in (noisy, later)]
+
+
 async def test_a_full_queue_drops_the_oldest_events(objects: ObjectStore) -> None:
     recorder = EventRecorder(objects, "tester")
     for number in range(QUEUE_BOUND + 5):

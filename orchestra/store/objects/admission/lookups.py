@@ -8,6 +8,7 @@ The store has etcd's data model: `Compare`, `Range` and `KeyValue` correspond to
 target MOD is a key's mod_revision. `GuardedStore` is the store's client, which puts a deadline on each call.
 """
 
+import asyncio
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -22,6 +23,8 @@ from orchestra.store.objects.options import WriteOptions
 # The size limit of the cache, counted in bytes of encoded objects, and the overhead counted for each entry.
 CACHE_BYTES: Final = 1 << 20
 _ENTRY_BYTES: Final = 400
+# A new entry evicts those that are older than this, which mostly belong to deleted namespaces.
+CACHE_SECONDS: Final = 600.0
 # If `get_all` finds more objects than this, it neither caches them nor makes them a precondition. Each object
 # would need a comparison, and a transaction may have only 128.
 _COMPARED_MAX: Final = 16
@@ -44,6 +47,8 @@ class _Entry(NamedTuple):
     # These hold as long as `objects` is current.
     comparisons: Sequence[Compare]
     size: int
+    # On the event loop's clock.
+    read_at: float
 
 
 class LookupCache:
@@ -131,12 +136,16 @@ class LookupCache:
         self, key: bytes, kind: Kind, kvs: Sequence[KeyValue], comparisons: Sequence[Compare]
     ) -> _Entry:
         size = _ENTRY_BYTES + len(key) + sum(len(kv.value) for kv in kvs)
-        entry = _Entry([self._decoder.decode(kind, kv) for kv in kvs], comparisons, size)
+        now = asyncio.get_running_loop().time()
+        entry = _Entry([self._decoder.decode(kind, kv) for kv in kvs], comparisons, size, now)
         self._drop(key)
         self._entries[key] = entry
         self._bytes += size
-        while self._bytes > CACHE_BYTES:
-            self._drop(next(iter(self._entries)))
+        while self._entries:
+            oldest_key, oldest = next(iter(self._entries.items()))
+            if self._bytes <= CACHE_BYTES and now - oldest.read_at < CACHE_SECONDS:
+                break
+            self._drop(oldest_key)
         return entry
 
     def _drop(self, key: bytes) -> None:
