@@ -219,6 +219,7 @@ def restore_lost_cluster(cluster: MirrorCluster) -> str:
     cluster.machines[node].reinstall()
     _restore_master(cluster)
     cluster.control.cli("delete", "node", other)
+    cluster.control.cli("revoke", f"node/{node}")
     cluster.add_nodes(node, "c")
     _install_restic(cluster, node, "c")
     message = cluster.control.cli("snapshot", "restore-volumes", *_backups(cluster)).strip()
