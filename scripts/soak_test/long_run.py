@@ -1,8 +1,7 @@
 """The long run of `./scripts/soak`: load, changes and faults, each repeated by a thread of its own.
 
-Leaders are killed only in the first 30 % of the run. A master drops its controllers' state when it loses the
-lead, which hides leaks, and then fills their caches again, which looks like one. So one master leads from well
-before the second half, in which `levelling.py` looks for leaks.
+Leaders are killed only in the first half. A master drops its controllers' state when it loses the lead, so one
+master leads throughout the second half, in which `levelling.py` looks for leaks.
 """
 
 import itertools
@@ -32,7 +31,6 @@ _SCALING_SECONDS = 180
 _FAULT_SECONDS = 300
 # How long a machine stays off.
 _OFF_SECONDS = 20
-_LEADER_KILLS_SHARE = 0.3
 
 
 class LongRun:
@@ -177,7 +175,7 @@ class LongRun:
         if name in NODES:
             self._is_node_recovering = True
             self._step(f"reboot {name}", partial(self._reboot, name))
-        elif self._elapsed() < self._seconds * _LEADER_KILLS_SHARE:
+        elif self._elapsed() < self._seconds / 2:
             self._step(f"{name} leads", partial(_move_leader, name))
             self._is_over.wait(_OFF_SECONDS)
             self._step(f"kill the leader {name}", partial(self._reboot, name))

@@ -195,6 +195,7 @@ def test_stages_are_listed_and_unknown_ones_refused(checkout: Checkout) -> None:
 def test_the_real_stages_name_existing_files_and_have_distinct_logs() -> None:
     steps = [(stage.name, step) for stage in all_stages() for step in stage.steps]
     assert len({(stage, step.name) for stage, step in steps}) == len(steps)
-    assert any("wal_files" in step.command.split() for stage, step in steps if stage == "fuzz")
+    (fuzzing,) = [step.command for _, step in steps if "wal_files" in step.command.split()]
+    assert fuzzing.startswith("./scripts/fuzz 60 ")
     paths = {word for _, step in steps for word in step.command.split() if "/" in word}
     assert [path for path in paths if not (ROOT / path).exists()] == []
