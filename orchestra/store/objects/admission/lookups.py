@@ -23,7 +23,7 @@ from orchestra.store.objects.options import WriteOptions
 # The size limit of the cache, counted in bytes of encoded objects, and the overhead counted for each entry.
 CACHE_BYTES: Final = 1 << 20
 _ENTRY_BYTES: Final = 400
-# A new entry evicts those that are older than this, which mostly belong to deleted namespaces.
+# The maximum age of an entry, checked at each insertion. It frees the entries of deleted namespaces.
 CACHE_SECONDS: Final = 600.0
 # If `get_all` finds more objects than this, it neither caches them nor makes them a precondition. Each object
 # would need a comparison, and a transaction may have only 128.

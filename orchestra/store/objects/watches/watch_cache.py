@@ -49,8 +49,8 @@ MAX_LAG_BYTES: Final = 4 << 20
 # A feed keeps the kind's newest changes up to this weight. A watch can resume from them even if writes of
 # other kinds have caused the store's history to be compacted.
 RECENT_BYTES: Final = 256 * 1024
-# A new change also pushes out those that are older than this, which is how long Kubernetes keeps its history.
-# Otherwise each of a hundred kinds that rarely change would fill its RECENT_BYTES in the course of days.
+# The maximum age of a kept change, checked whenever a change arrives. It equals Kubernetes' compaction
+# interval. Without an age limit, even the feeds of kinds that rarely change would grow to RECENT_BYTES.
 RECENT_SECONDS: Final = 300.0
 # A feed outlives its last watcher by this long, in case the client reconnects.
 LINGER_SECONDS: Final = 60.0

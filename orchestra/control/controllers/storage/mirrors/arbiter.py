@@ -311,7 +311,7 @@ def _verify(situation: Situation) -> Change | None:
 
     DRBD declares both disks up to date for a comparison, even one that has just failed a write. So the peer
     must be prepared (`wants_verification`) from before the primary may start (`may_verify`), until the
-    primary has reported on a record that no longer allows that.
+    primary has reported on a later record without `may_verify`.
     """
     mirror = situation.mirror
     report = situation.report(situation.primary)
