@@ -12,10 +12,11 @@ import socket
 import subprocess
 import sys
 import tempfile
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from functools import partial
 from pathlib import Path
 
+from orchestra.hosts.local.process import descendants
 from scripts.official import beyond, gateway, images, results, sites, virtual_nodes
 from scripts.official.cluster import NODES, POOL, NotStarted, Terminated, cluster, raise_on_sigterm
 from scripts.official.drivers import run as drivers
@@ -195,7 +196,7 @@ def _run_part(
             except KeyboardInterrupt as interrupt:
                 # After SIGINT, Ginkgo writes the report that --resume needs. Ctrl-C has sent it already.
                 if isinstance(interrupt, Terminated):
-                    process.send_signal(signal.SIGINT)
+                    _interrupt_ginkgo(process.pid)
                 process.wait()
                 if report.exists():
                     record.add(results.read(report))
@@ -203,6 +204,13 @@ def _run_part(
     if not report.exists():
         raise NotStarted(f"the suite has written no report: see {log.name}")
     return record.add(results.read(report))
+
+
+def _interrupt_ginkgo(pid: int) -> None:
+    """Does what Ctrl-C does. Ginkgo does not pass a signal on to the processes that run the specs."""
+    for each in (pid, *descendants(pid)):
+        with suppress(ProcessLookupError):
+            os.kill(each, signal.SIGINT)
 
 
 def _cluster_for(options: argparse.Namespace, work: Path, logs: Path) -> AbstractContextManager[Path]:
