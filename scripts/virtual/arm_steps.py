@@ -12,6 +12,15 @@ from tests.images import Link, layer
 MIB = 1 << 20
 IMAGE = "box:1"
 _PROGRAMS = ("cat", "echo", "head", "httpd", "mknod", "nslookup", "sh", "uname", "wget")
+# Takes memory until it is killed, and prints the machine's available memory in KiB after each allocation.
+_LEAK = """
+taken = []
+while True:
+    taken.append(b"x" * (4 << 20))
+    print(open("/proc/meminfo").read().partition("MemAvailable:")[2].split()[0], flush=True)
+"""
+# The agent reserves 75 MiB on this machine. The kernel's figure for the available memory is an estimate.
+_AVAILABLE_MIB_MIN = 40
 
 
 def _field(node: ArmNode, name: str, path: str) -> str:
@@ -134,6 +143,15 @@ def confines(node: ArmNode) -> str:
     return "a baseline pod opens neither the node's disk nor its files, and a privileged pod opens the disk"
 
 
+def keeps_memory_reserve(node: ArmNode) -> str:
+    """A pod without a limit leaks memory"""
+    reason, output = _run(node, "leak", {"command": ["python3", "-c", _LEAK]})
+    available = [int(line) // 1024 for line in output.splitlines() if line.isdigit()]
+    expect(bool(available), f"the pod has ended as {reason}, with the output: {output}")
+    expect(min(available) >= _AVAILABLE_MIB_MIN, f"the pod has left only {min(available)} MiB available")
+    return f"the pod ends as {reason}, and at least {min(available)} MiB stay available"
+
+
 def boots_as_a_pi(node: ArmNode) -> str:
     """A power cut, and a boot without the memory controller"""
     node.power_on("cgroup_disable=memory")
@@ -143,4 +161,4 @@ def boots_as_a_pi(node: ArmNode) -> str:
     return "the node says so, and holds the same limits"
 
 
-STEPS = (joins, pulls, executes, serves, limits, confines, boots_as_a_pi)
+STEPS = (joins, pulls, executes, serves, limits, confines, keeps_memory_reserve, boots_as_a_pi)
