@@ -317,7 +317,8 @@ class Gate:
         except (ApiError, StoreUnavailable, TimeoutError) as error:
             # `not_done` tells the client that the call has had no effect, and so is safe to repeat.
             raise Unavailable(
-                "this master cannot check the caller: no majority of masters answers", not_done=True
+                "this master cannot check the caller: it is overloaded, or no majority of masters answers",
+                not_done=True,
             ) from error
 
     def log_refusal(self, method: str, source: str, error: ApiError) -> None:
