@@ -134,6 +134,8 @@ class NodeLifecycleReconciler:
             await run_in_batches(
                 [partial(self.evictions.make_unready, self._writes, observed, pod) for pod in plan.unready]
             )
+        if observed.agent is AgentState.RESTARTING:
+            await self._restore_readiness(key)
         # The plan's `condition` (Ready) and `taints` are None if they stay as they are.
         if plan.condition is not None:
             await self._write_condition(key, observed.node, plan.condition)
@@ -231,6 +233,21 @@ class NodeLifecycleReconciler:
         }
         self._taints_seen_ns[node.metadata.name] = seen
         return seen
+
+    async def _restore_readiness(self, key: str) -> None:
+        """Returns pods to their Services if their node has just counted as lost by mistake."""
+        from orchestra.control.controllers.node.plans import false_losses
+
+        wall_ns = self._clock.wall_ns()
+        change = partial(false_losses.restore_readiness, wall_ns=wall_ns)
+
+        async def restore(pod: core.Pod) -> None:
+            await unless_gone(self._writes.mutate(key, pod, change, subresource="status"))
+
+        pods = self._pods.by_index(BY_NODE, key)
+        await run_in_batches(
+            [partial(restore, pod) for pod in pods if false_losses.was_just_marked_lost(pod, wall_ns)]
+        )
 
     async def _write_condition(self, key: str, node: core.Node, condition: core.NodeCondition) -> None:
         before = lifecycle.ready_condition(node)

@@ -59,6 +59,28 @@ async def test_a_node_whose_agent_restarts_keeps_its_pods(world: World) -> None:
     assert [p.metadata.uid for p in on(world, "n1")] == [pod.metadata.uid]
 
 
+async def test_pods_are_ready_again_when_the_crash_of_their_agent_is_reported_late() -> None:
+    world = World(ControllerSettings(node_eviction_grace_ms=60_000))
+    await world.start()
+    for name in ("n1", "n2", "n3"):
+        await world.add_node(name)
+    await started(world)
+    [pod] = on(world, "n1")
+
+    def report_containers(live: core.Pod) -> None:
+        live.status.conditions.add(type="ContainersReady", status="True")
+
+    await world.objects.mutate(POD, "default", pod.metadata.name, report_containers, subresource="status")
+    instance = world.liveness.state("n1").instance
+    world.kill_node("n1")
+    await world.until(POD, "default", pod.metadata.name, lambda found: not is_ready(found))
+    world.liveness.restart_expected("n1", instance, 60, world.clock.monotonic_ns())
+    await world.until(POD, "default", pod.metadata.name, is_ready)
+    world.liveness.restart_given_up("n1", instance, world.clock.monotonic_ns())
+    await world.until(POD, "default", pod.metadata.name, lambda found: not is_ready(found))
+    await world.stop()
+
+
 async def test_eviction_slows_down_when_most_nodes_are_lost(
     world: World, settings: ControllerSettings
 ) -> None:
