@@ -32,10 +32,10 @@ def _condition(node: ArmNode, name: str, field: str = "status") -> str:
 
 
 def _run(
-    node: ArmNode, name: str, container: dict[str, object], namespace: str = "default"
+    node: ArmNode, name: str, container: dict[str, object], namespace: str = "default", **spec_fields: str
 ) -> tuple[str, str]:
     """Runs a pod to its end. Returns the reason for that, and its output."""
-    spec = {"restartPolicy": "Never", "containers": [{"name": "main", **container}]}
+    spec = {"restartPolicy": "Never", "containers": [{"name": "main", **container}], **spec_fields}
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
     node.orchestra("apply", "-n", namespace, "-f", "-", stdin=json.dumps(pod))
     path = "jsonpath={.status.containerStatuses[0].state.terminated.reason}"
@@ -145,9 +145,11 @@ def confines(node: ArmNode) -> str:
 
 def keeps_memory_reserve(node: ArmNode) -> str:
     """A pod without a limit leaks memory"""
-    reason, output = _run(node, "leak", {"command": ["python3", "-c", _LEAK]})
+    container: dict[str, object] = {"command": ["python3", "-c", _LEAK]}
+    # The agent does not evict a critical pod, so only the limit of all pods can keep the reserve.
+    reason, output = _run(node, "leak", container, priorityClassName="system-cluster-critical")
+    expect(reason == "OOMKilled", f"the pod has ended as {reason}, with the output: {output}")
     available = [int(line) // 1024 for line in output.splitlines() if line.isdigit()]
-    expect(bool(available), f"the pod has ended as {reason}, with the output: {output}")
     expect(min(available) >= _AVAILABLE_MIB_MIN, f"the pod has left only {min(available)} MiB available")
     return f"the pod ends as {reason}, and at least {min(available)} MiB stay available"
 
