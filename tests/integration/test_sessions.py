@@ -725,6 +725,39 @@ async def test_a_log_waits_for_a_ready_nodes_agent_to_reach_a_new_leader(
         await asyncio.wait([reading])
 
 
+async def test_a_log_waits_for_an_agent_that_restarts(
+    master: Master, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pod_streams, "_RECONNECT_SECONDS", DEADLINE_SECONDS)
+    await master.client.create(pod_on("n1", "web"))
+    async with agent_of(master.address) as old:
+        await joined(master, old)
+        await old.send(goodbye=agent.Goodbye(restarting=True, restart_seconds=120))
+        await old.call.done_writing()
+        assert await old.read() is None
+    await liveness_of(master, "n1", connected=False)
+    log = master.server.pod_streams.log(api.LogRequest(namespace="default", pod="web"))
+    async with contextlib.aclosing(log), agent_of(master.address) as new:
+        reading = asyncio.create_task(anext(log))
+        await joined(master, new)
+        assert not reading.done()
+        await new.until(lambda: any(each.HasField("open_log") for each in new.received))
+        reading.cancel()
+        await asyncio.wait([reading])
+
+
+async def test_a_log_does_not_wait_for_a_lost_agent(master: Master, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pod_streams, "_RECONNECT_SECONDS", 2 * DEADLINE_SECONDS)
+    await master.client.create(pod_on("n1", "web"))
+    async with agent_of(master.address) as one:
+        await joined(master, one)
+    await liveness_of(master, "n1", connected=False)
+    log = master.server.pod_streams.log(api.LogRequest(namespace="default", pod="web"))
+    async with asyncio.timeout(DEADLINE_SECONDS):
+        with pytest.raises(Unavailable, match="whose agent is not connected"):
+            await anext(log)
+
+
 async def test_a_log_that_cannot_be_read_says_why(master: Master) -> None:
     await master.client.create(pod_on("n1", "web"))
     async with agent_of(master.address) as one:

@@ -42,8 +42,8 @@ if TYPE_CHECKING:
     from orchestra.pb import core
 
 PORT_MAX: Final = 65535
-# After a change of leader, a user's request waits this long for the node's agent to connect, and checks for
-# that at this interval.
+# After a change of leader or a restart of the node's agent, a user's request waits this long for the agent to
+# connect, and checks for that at this interval.
 _RECONNECT_SECONDS = 5.0
 _RECONNECT_POLL_SECONDS: Final = 0.02
 _READ_LOG_METHOD: Final = f"/{api.DESCRIPTOR.services_by_name['Logs'].full_name}/Read"
@@ -201,13 +201,15 @@ def right_to_open(request: streams.StreamRequest) -> Attributes:
 
 
 async def _wait_for_agent(hub: "AgentHub", node: str) -> None:
-    """Waits briefly if a Ready node's agent has yet to connect to this master, which has just begun to lead.
+    """Waits briefly for an agent that is restarting, or has yet to connect to this master as the new leader.
 
-    Orchestra's client and a master's own tunnels would retry the request, but Kubernetes' clients do not.
+    Kubernetes' clients do not retry the request. And `systemctl restart` returns before the new agent has a
+    session, because an agent must start without a master.
     """
     # This polls, because the wait also ends if the node stops being Ready or this master stops leading.
     for _ in range(round(_RECONNECT_SECONDS / _RECONNECT_POLL_SECONDS)):
-        if hub.session(node) is not None or hub.is_stopping or not hub.is_awaiting_new_leader(node):
+        is_expected = hub.is_awaiting_new_leader(node) or hub.is_restarting(node)
+        if hub.session(node) is not None or hub.is_stopping or not is_expected:
             return
         await asyncio.sleep(_RECONNECT_POLL_SECONDS)
 

@@ -296,6 +296,13 @@ class AgentHub:
         is_leader_changing = self._stopping or self.liveness.state(node) is None
         return is_leader_changing and found is not None and is_ready(found)
 
+    def is_restarting(self, node: str) -> bool:
+        """Whether a node's agent has disconnected for a restart, and still has time to return."""
+        state = self.liveness.state(node)
+        if state is None or state.restarting_until_ns is None:
+            return False
+        return self._objects.clock.monotonic_ns() < state.restarting_until_ns
+
     def is_about_to_reconnect(self, node: str) -> bool:
         """Whether a node's agent is connected, or is expected to connect again within moments."""
         state = self.liveness.state(node)
