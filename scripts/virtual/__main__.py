@@ -69,6 +69,9 @@ def walk(machine: T, steps: Sequence[Callable[[T], str]], how: str) -> bool:
 def _fleet(folder: Path, options: argparse.Namespace) -> bool:
     with closing(Machine(image(), folder)) as machine:
         is_right = walk(machine, STEPS, "KVM" if has_kvm() else "emulated")
+        if not is_right:
+            # The machine's disk is deleted when the run ends.
+            print(machine.run("journalctl -u 'orchestra*' -n 200", check=False), flush=True)
         if options.hold and not is_right:
             print(f"Look around with: ssh -F {machine.ssh_config} {HOST}", flush=True)
             signal.pause()
