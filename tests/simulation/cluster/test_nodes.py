@@ -101,6 +101,25 @@ def test_when_all_nodes_vanish_at_once_and_return_nothing_was_evicted() -> None:
     play(story)
 
 
+def test_pods_outlast_four_minutes_in_which_the_master_reaches_no_node() -> None:
+    async def story(world: World) -> None:
+        await _ten(world)
+        before = _on(world, *world.nodes)
+        for name in world.nodes:
+            world.network.partition(name)
+        await world.sleep(240.0)
+        assert _on(world, *world.nodes) == before
+        assert not any(map(is_ready, pods(world, "web")))
+        for name in world.nodes:
+            world.network.join(name)
+        await world.converge()
+        assert _on(world, *world.nodes) == before
+        assert all(map(is_ready, pods(world, "web")))
+        assert all(pod.restart_count == 0 for node in world.nodes.values() for pod in _machines(node))
+
+    play(story)
+
+
 def _machines(node: Node) -> list[ContainerState]:
     return [state for pod in node.pods.values() for state in pod.machine.state.app_containers]
 

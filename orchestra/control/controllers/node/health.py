@@ -169,7 +169,7 @@ class NodeHealth:
     def _record_disruption(self, lost: list[str], total: int) -> None:
         message = (
             f"{len(lost)} of {total} nodes were lost at once. The master or the network may be at fault, so "
-            f"eviction slows down to one node every {self._interval_ns / NS_PER_SECOND:g} s"
+            f"eviction slows down to at most one node every {self._interval_ns / NS_PER_SECOND:g} s"
         )
         for name in lost:
             node = self._nodes.get("", name)

@@ -11,8 +11,12 @@ they are replaced elsewhere.
 When most nodes are lost at once, the master or the network is probably at fault. The loss of at least 55 % of
 all nodes is a partial *disruption*, and the loss of all nodes is a full one. (Kubernetes has these states for
 each zone.) Unlike in Kubernetes, this also holds in small clusters, as when two of three nodes are lost.
-During a disruption, the pods of only one node are evicted at a time. During a full disruption, pods also stay
-ready. When a disruption ends, evictions from the nodes that are still lost wait for a further grace period.
+During a disruption, the pods of only one node are evicted at a time. When a disruption ends, evictions from
+the nodes that are still lost wait for a further grace period.
+
+During a full disruption, no node could run a replacement. A slow boot of the only node is such a case. So pods
+stay ready until their eviction would be due, and then only become unready. Pods with a controller are evicted
+five minutes later, because the node autoscaler adds a node only for pending pods. Other pods stay.
 
 While many nodes are lost (16 or more by default), but not all, the lost nodes are *cut off*. The
 EndpointSlice controller then treats their pods as not ready, without waiting for each pod's status to be
@@ -39,6 +43,7 @@ from enum import Enum
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines, pods_to_evict
+from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished, is_ready
 from orchestra.objects.nodes.out_of_service import is_out_of_service
 from orchestra.objects.pods.admission import default_tolerations
@@ -67,6 +72,8 @@ NO_EXECUTE = "NoExecute"
 READY = "Ready"
 # The share of lost nodes at which a partial disruption begins.
 _DISRUPTION_PERCENT = 55
+# How much longer a full disruption delays evictions than a partial one.
+_FULL_DISRUPTION_DELAY_NS = 300 * NS_PER_SECOND
 # A pod on a node that is cut off is not marked as unready if it will be removed within this time. That saves
 # a write, and the pod gets no traffic anyway.
 _IMMINENT_REMOVAL_NS = 2 * NS_PER_SECOND
@@ -195,7 +202,7 @@ def needs_pods(node: core.Node, agent: AgentState) -> bool:
 def plan(observed: NodeObserved, now_ns: int, wall_ns: int) -> NodePlan:
     """Plans the actions for one node. `wall_ns` is used only for the timestamps that are written."""
     evict, evict_at = _evictions(observed, now_ns)
-    times_ns = (evict_at, observed.awaited_until_ns, observed.held_until_ns)
+    times_ns = (evict_at, observed.awaited_until_ns, observed.held_until_ns, _ready_until_ns(observed))
     deadlines_ns = [at for at in times_ns if at is not None and at > now_ns]
     return NodePlan(
         condition=_condition(observed, wall_ns),
@@ -275,8 +282,15 @@ def _taints(observed: NodeObserved, wall_ns: int) -> tuple[core.Taint, ...] | No
     return tuple(result)
 
 
+def _ready_until_ns(observed: NodeObserved) -> int:
+    """Returns the time until which a full disruption keeps the node's pods ready, or 0 if there is none."""
+    if observed.disruption is not Disruption.FULL:
+        return 0
+    return max(observed.evict_not_before_ns, observed.held_until_ns or 0)
+
+
 def _unready(observed: NodeObserved, now_ns: int) -> tuple[core.Pod, ...]:
-    if observed.agent is not AgentState.LOST or observed.disruption is Disruption.FULL:
+    if observed.agent is not AgentState.LOST or now_ns < _ready_until_ns(observed):
         return ()
     if observed.held_until_ns is not None:
         # Unready pods are marked too, so that their ReplicaSets start temporary replicas.
@@ -330,6 +344,10 @@ def _evictions(observed: NodeObserved, now_ns: int) -> tuple[tuple[Eviction, ...
         if until_ns is None:
             continue
         at_ns = max(until_ns, not_before_ns)
+        if may_be_running and observed.disruption is Disruption.FULL and not is_deleting(pod):
+            if controller_of(pod.metadata) is None:
+                continue
+            at_ns = max(at_ns, not_before_ns + _FULL_DISRUPTION_DELAY_NS)
         if observed.held_until_ns is not None and not is_deleting(pod):
             at_ns = max(at_ns, observed.held_until_ns)
         if may_be_running and needs_lease(pod):

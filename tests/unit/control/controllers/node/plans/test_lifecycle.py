@@ -165,13 +165,37 @@ def test_a_restarting_or_awaited_agent_keeps_its_pods() -> None:
 
 
 def test_a_disrupted_cluster_evicts_one_node_after_another() -> None:
-    for disruption in (Disruption.PARTIAL, Disruption.FULL):
-        waiting = observe(AgentState.LOST, pod(), disruption=disruption, turn=25 * S)
-        assert planned(waiting, 24 * S).evict == ()
-        assert planned(waiting, 24 * S).requeue_at_ns == 25 * S
-        assert len(planned(waiting, 25 * S).evict) == 1
-    assert planned(observe(AgentState.LOST, pod(), disruption=Disruption.FULL)).unready == ()
-    assert planned(observe(AgentState.LOST, pod(), disruption=Disruption.PARTIAL)).unready
+    waiting = observe(AgentState.LOST, pod(), disruption=Disruption.PARTIAL, turn=25 * S)
+    assert planned(waiting, 24 * S).evict == ()
+    assert planned(waiting, 24 * S).requeue_at_ns == 25 * S
+    assert len(planned(waiting, 25 * S).evict) == 1
+    assert planned(waiting).unready
+
+
+def test_while_all_nodes_are_lost_a_pod_becomes_unready_and_is_evicted_five_minutes_later() -> None:
+    replica = pod()
+    replica.metadata.ownerReferences.add(kind="ReplicaSet", controller=True)
+    lost = observe(AgentState.LOST, replica, disruption=Disruption.FULL, turn=25 * S)
+    plan = planned(lost, 24 * S)
+    assert (plan.unready, plan.evict, plan.requeue_at_ns) == ((), (), 25 * S)
+    plan = planned(lost, 25 * S)
+    assert (plan.unready, plan.evict, plan.requeue_at_ns) == ((replica,), (), 325 * S)
+    assert len(planned(lost, 325 * S).evict) == 1
+
+
+def test_while_all_nodes_are_lost_a_pod_without_a_controller_stays() -> None:
+    plan = planned(observe(AgentState.LOST, pod(), disruption=Disruption.FULL), 86_400 * S)
+    assert (plan.evict, plan.requeue_at_ns) == ((), None)
+
+
+def test_the_loss_of_all_nodes_does_not_hold_up_what_a_user_has_asked_for() -> None:
+    deleted = observe(AgentState.LOST, pod(leaving=True), disruption=Disruption.FULL, turn=25 * S)
+    assert planned(deleted, 24 * S).evict == ()
+    assert len(planned(deleted, 25 * S).evict) == 1
+    switched_off = node()
+    switched_off.spec.taints.add(key="node.kubernetes.io/out-of-service", effect="NoExecute")
+    confirmed = observe(AgentState.LOST, pod(), of=switched_off, disruption=Disruption.FULL, turn=25 * S)
+    assert len(planned(confirmed).evict) == 1
 
 
 def test_a_taint_of_a_user_evicts_gracefully() -> None:
