@@ -14,7 +14,7 @@ each zone.) Unlike in Kubernetes, this also holds in small clusters, as when two
 During a disruption, the pods of only one node are evicted at a time. When a disruption ends, evictions from
 the nodes that are still lost wait for a further grace period.
 
-During a full disruption, no node could run a replacement. A slow boot of the only node is such a case. So pods
+During a full disruption, such as a slow boot of the only node, no node could run a replacement. So pods
 stay ready until their eviction would be due, and then only become unready. Pods with a controller are evicted
 five minutes later, because the node autoscaler adds a node only for pending pods. Other pods stay.
 
