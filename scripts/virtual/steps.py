@@ -133,13 +133,13 @@ def freezes(machine: Machine) -> str:
         unit = _unit(machine, AGENT)
         return unit["ActiveState"] == "active" and unit["MainPID"] != before["MainPID"]
 
-    name = _witness(machine)
-    machine.run(f"kill -STOP {before['MainPID']}")
-    machine.until("the agent is not replaced", is_replaced)
-    # The master gives a silent node's pods up long before the watchdog acts.
-    machine.until("no new pod answers", lambda: _witness(machine) not in (b"", name))
+    # The only node is lost meanwhile, so its pods are not evicted for five minutes.
+    with _keeping_pods(machine, AGENT):
+        machine.run(f"kill -STOP {before['MainPID']}")
+        machine.until("the agent is not replaced", is_replaced)
+        machine.until("the node is not ready", lambda: "Ready" in machine.run("orchestra get nodes").split())
     machine.run(f"journalctl -u {AGENT} --grep 'Watchdog timeout'")
-    return f"the watchdog ({before['WatchdogUSec']}) replaces it, a new pod answers"
+    return f"the watchdog ({before['WatchdogUSec']}) replaces it, the pod keeps its process"
 
 
 def upgrades(machine: Machine) -> str:
