@@ -96,8 +96,10 @@ class _Index(Generic[ObjectT]):
             if values:
                 self._add(entry, values)
         elif values != tuple([bucket.value for bucket in entry.buckets if bucket.index is self]):
+            # An object may have thousands of values, so searching the tuple would take quadratic time.
+            wanted = set(values)
             for bucket in entry.buckets:
-                if bucket.index is self and bucket.value not in values:
+                if bucket.index is self and bucket.value not in wanted:
                     self.remove_from_bucket(bucket, entry)
             entry.buckets = tuple([bucket for bucket in entry.buckets if bucket.index is not self])
             entry.index_bits &= ~self.bit

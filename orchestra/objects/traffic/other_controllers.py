@@ -27,14 +27,20 @@ _PROXY_PEER: Final = (
 )
 
 
+def _hashable_ports(rule: networking.NetworkPolicyIngressRule) -> tuple[bytes, ...]:
+    return tuple(port.SerializeToString() for port in rule.ports)
+
+
 def admitted_class(policy: networking.NetworkPolicy) -> str:
     """Returns "nginx" or "traefik" if an ingress rule admits that controller but not the proxy, else ""."""
-    # The ports of each rule that admits the proxy. An empty list stands for all ports.
-    open_ports = [
-        rule.ports for rule in policy.spec.ingress if _admits_proxy(rule, policy.metadata.namespace)
-    ]
+    # The ports of each rule that admits the proxy. An empty tuple stands for all ports.
+    open_ports = {
+        _hashable_ports(rule)
+        for rule in policy.spec.ingress
+        if _admits_proxy(rule, policy.metadata.namespace)
+    }
     for rule in policy.spec.ingress:
-        if any(not ports or ports == rule.ports for ports in open_ports):
+        if () in open_ports or _hashable_ports(rule) in open_ports:
             continue
         for peer in getattr(rule, "from"):
             for value in (*_wanted_values(peer.namespaceSelector), *_wanted_values(peer.podSelector)):
