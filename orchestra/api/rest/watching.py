@@ -30,6 +30,7 @@ from orchestra.api.rest.rendering import LARGE_OBJECT_BYTES, ObjectRenderer
 from orchestra.api.rest.status import NotAcceptable, failure_status, invalid_options
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, Expired, Unavailable
+from orchestra.base.offloading import estimate_work_bytes
 from orchestra.security.access.filters.web_context import TOKEN_PROTOCOL
 from orchestra.store.objects import ObjectBatch, ObjectEvent
 
@@ -41,6 +42,9 @@ _BOOKMARK_INTERVAL_SECONDS_MIN: Final = 4.0
 _TIMEOUT_SECONDS_MAX: Final = 10 * 365 * 86_400
 # The annotation of the bookmark that follows the initial events of a streaming list.
 _INITIAL_EVENTS_END: Final = "k8s.io/initial-events-end"
+# The result of `estimate_work_bytes` for about 2,000 values, and a length that cannot hold more than that.
+_MANY_VALUES_WORK_BYTES: Final = 88 << 10
+_SHORT_OBJECT_BYTES: Final = 4 << 10
 # Other tasks may run after this many bytes or events have been written.
 _CHUNK_BYTES: Final = 256 << 10
 _CHUNK_EVENTS: Final = 128
@@ -149,7 +153,7 @@ class _EventSender:
             async for batch in watch:
                 # `initial_end` marks the last batch of the initial events, those for the existing objects.
                 if batch.events or batch.initial_end:
-                    has_large_object = any(len(event.value) > LARGE_OBJECT_BYTES for event in batch.events)
+                    has_large_object = any(map(self._is_slow_to_encode, batch.events))
                     await send(
                         await self._encode_batch_in_thread(batch)
                         if has_large_object
@@ -176,12 +180,22 @@ class _EventSender:
             self._format, "ERROR", STATUS, failure_status(error).SerializeToString()
         )
 
+    def _is_slow_to_encode(self, event: ObjectEvent) -> bool:
+        """Returns whether the event's object is long, or consists of thousands of tiny values."""
+        size = len(event.value)
+        if size > LARGE_OBJECT_BYTES:
+            return True
+        # The estimate reads the whole object, so only the first watcher makes it.
+        if size <= _SHORT_OBJECT_BYTES or self._cache_key in event.forms:
+            return False
+        return estimate_work_bytes(event.value) > _MANY_VALUES_WORK_BYTES
+
     async def _encode_batch_in_thread(self, batch: ObjectBatch) -> Iterable[bytes]:
         """Like `_encode_batch`, but encodes large objects in a thread, so as not to block the event loop."""
         if self._format.as_kind == TABLE:
             return await compute_in_thread(lambda: list(self._encode_batch(batch)), queue_name="encoding")
         for event in batch.events:
-            if len(event.value) > LARGE_OBJECT_BYTES and self._cache_key not in event.forms:
+            if self._is_slow_to_encode(event) and self._cache_key not in event.forms:
                 await compute_in_thread(partial(self._encode_cached, event), queue_name="encoding")
         return self._encode_batch(batch)
 

@@ -35,6 +35,7 @@ _CONTAINERS: Final = SizeLimit(1_000, "containers")
 _QUOTA_STATUS: Final = SizeLimit(2 * _AMOUNTS.most, "amounts of resources in its status")
 _ROLE_SELECTORS: Final = SizeLimit(500, "selectors of roles")
 _TAINTS: Final = SizeLimit(300, "taints")
+_RESOURCE_NAMES: Final = SizeLimit(2_000, "short names and categories")
 
 # The limit that each field counts towards, by the names of the protobuf message and of the field.
 _LIMITS: Final = {
@@ -85,6 +86,8 @@ _LIMITS: Final = {
     ("ServiceSpec", "externalIPs"): _ADDRESSES,
     ("ServiceSpec", "loadBalancerSourceRanges"): _ADDRESSES,
     ("LoadBalancerStatus", "ingress"): _ADDRESSES,
+    ("CustomResourceDefinitionNames", "shortNames"): _RESOURCE_NAMES,
+    ("CustomResourceDefinitionNames", "categories"): _RESOURCE_NAMES,
 }
 # Nothing inside these messages is counted. A NetworkPolicy's peers need no limit, because the server converts
 # a large policy to rules in a worker thread. A CRD's JSONSchemaProps has none of the fields above.

@@ -58,6 +58,27 @@ def test_every_read_equals_a_pass_over_all_objects(seed):
         )
 
 
+def test_old_and_new_index_values_are_not_compared_in_pairs():
+    comparisons = 0
+
+    class CountingValue(str):
+        __hash__ = str.__hash__
+
+        def __eq__(self, other):
+            nonlocal comparisons
+            comparisons += 1
+            return super().__eq__(other)
+
+    cache = ObjectCache(has_spec=True)
+    cache.add_index("finalizers", lambda obj: [CountingValue(each) for each in obj.metadata.finalizers])
+    for first in (0, 1):
+        finalizers = [str(number) for number in range(first, first + 200)]
+        cache.put(("a", "p"), core.Pod(metadata={"namespace": "a", "name": "p", "finalizers": finalizers}))
+        assert len(cache.by_index("finalizers", finalizers[-1])) == 1
+    assert not cache.by_index("finalizers", "0")
+    assert comparisons < 5 * 200
+
+
 async def test_an_object_that_is_decoded_again_equals_the_written_one(objects):
     written = [await objects.create(pod(f"p{at}")) for at in range(3)]
     async with running(Informer(objects, POD, decoded_max=1)) as informer:

@@ -14,10 +14,12 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple
 
+from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
+from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight.history.field_diff import changed_fields
 from orchestra.control.insight.refs import ObjectName, controller_of
@@ -134,7 +136,7 @@ class ChangeRecorder(Plugin):
             for change in pending:
                 # This lets other tasks run if this event loop iteration has used up its time budget.
                 await yield_if_due()
-                unsent.append(self._mark_of(change))
+                unsent.append(await self._mark_of(change))
             if dropped:
                 last = unsent[-1]
                 last.text = f"Callers made {dropped} more changes at that moment, which are not listed."
@@ -147,7 +149,7 @@ class ChangeRecorder(Plugin):
                 log.debug("cannot send changes to the leader now", why=error)
             await asyncio.sleep(_BATCH_INTERVAL_SECONDS)
 
-    def _mark_of(self, change: _RecordedChange) -> pb.Mark:
+    async def _mark_of(self, change: _RecordedChange) -> pb.Mark:
         mark = pb.Mark(
             id=secrets.token_hex(8),
             time=change.time_ns / NS_PER_SECOND,
@@ -163,5 +165,11 @@ class ChangeRecorder(Plugin):
         if change.versions and max(each.ByteSize() for each in change.versions) <= _COMPARED_BYTES_MAX:
             old, new = change.versions
             with_values = not self._is_secret(kinds.kind_of(new))
-            mark.fields.extend(changed_fields(to_json(old), to_json(new), with_values=with_values))
+            work_bytes = max(estimate_work_bytes(each.SerializeToString()) for each in change.versions)
+            fields = await compute_in_thread_if(
+                work_bytes > OFFLOAD_THRESHOLD_BYTES,
+                lambda: changed_fields(to_json(old), to_json(new), with_values=with_values),
+                queue_name="insight",
+            )
+            mark.fields.extend(fields)
         return mark

@@ -9,6 +9,7 @@ import pytest
 import yaml
 
 from orchestra.api.rest import formats
+from orchestra.api.rest.rendering import LARGE_OBJECT_BYTES
 from orchestra.base.errors import Forbidden, TooLarge
 from orchestra.base.offloading import YIELD_HOOK
 from orchestra.control.controllers.network.plans import endpoint_slices
@@ -18,8 +19,9 @@ from orchestra.control.scheduling.plugins.ports import conflicts
 from orchestra.objects import kinds
 from orchestra.objects.codec import to_manifest
 from orchestra.objects.selectors import parse_field_selector, parse_label_selector
+from orchestra.objects.traffic.other_controllers import admitted_class
 from orchestra.objects.trimmed_objects import outline_of, without_large_crd_schemas
-from orchestra.pb import core
+from orchestra.pb import core, networking
 from orchestra.store.mvcc.model import Put, Txn
 from orchestra.store.objects import WriteOptions
 from orchestra.store.objects.encoding import encode_for_storage
@@ -131,6 +133,18 @@ async def test_a_watch_encodes_a_large_object_beside_the_loop(rest):
     assert len(watch.events[0]["object"]["spec"]["containers"]) == CONTAINERS
 
 
+async def test_a_watch_encodes_a_short_object_with_many_values_in_a_thread(rest):
+    stored = encode_for_storage(grown("Pod:status.conditions", 4000, is_empty=True))
+    assert len(stored) < LARGE_OBJECT_BYTES
+    await rest.objects.store.txn(Txn(success=[Put(kinds.POD.key("default", "p").encode(), stored)]))
+    async with rest.watching(f"{PODS}?watch=1&labelSelector=a"):
+        pass
+    with few_calls_on_the_loop():
+        async with rest.watching(f"{PODS}?watch=1") as watch:
+            pass
+    assert len(watch.events[0]["object"]["status"]["conditions"]) == 4000
+
+
 @pytest.mark.parametrize(
     ("point", "count", "said"),
     [
@@ -150,6 +164,7 @@ async def test_a_watch_encodes_a_large_object_beside_the_loop(rest):
         ("ClusterRole:aggregationRule.clusterRoleSelectors", 501, "more than 500 selectors"),
         ("Node:spec.taints", 301, "more than 300 taints"),
         ("Service:spec.externalIPs", 2001, "more than 2000 external addresses"),
+        ("CustomResourceDefinition:spec.names.shortNames", 2001, "more than 2000 short names"),
     ],
 )
 async def test_what_would_pause_the_controllers_is_refused(rest, point, count, said):
@@ -226,6 +241,14 @@ def test_host_ports_and_the_ports_of_services_cost_their_sum_and_not_their_produ
     with few_calls_on_the_loop():
         assert list(conflicts(wanted, [*taken, wanted[7]])) == [wanted[7]]
         assert len(endpoint_slices._ports(service, large)) == 200
+
+
+def test_the_rules_of_a_network_policy_are_not_compared_in_pairs():
+    proxy = {"namespaceSelector": {}}
+    rules = [{"from": [proxy], "ports": [{"port": {"intVal": port}}]} for port in range(1, 151)]
+    policy = networking.NetworkPolicy(spec={"ingress": rules})
+    with few_calls_on_the_loop():
+        assert admitted_class(policy) == ""
 
 
 def test_a_long_selector_costs_each_object_as_much_as_a_short_one():

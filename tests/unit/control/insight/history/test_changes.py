@@ -12,6 +12,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import CONFIG_MAP, DEPLOYMENT, LEASE, SECRET
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.unit.api.rest.test_costs import few_calls_on_the_loop
 from tests.unit.store import samples
 
 
@@ -53,6 +54,19 @@ async def test_only_what_a_caller_has_really_changed_is_told_also_after_a_time_w
         ("Changed", "web", "spec.replicas: 1 → 4"),
         ("Deleted", "web"),
     ]
+
+
+async def test_objects_with_many_values_are_compared_in_a_thread():
+    web = samples.deployment("web")
+    for number in range(2000):
+        web.spec.template.spec.containers[0].env.add(name=f"V{number}")
+    async with noting() as (objects, told):
+        web = copy_of(await objects.create(web))
+        web.spec.replicas = 4
+        with few_calls_on_the_loop():
+            await objects.update(web)
+            await asyncio.sleep(1)
+    assert told[-1].fields == ["spec.replicas: 1 → 4"]
 
 
 async def test_a_flood_is_counted_instead_of_listed():
