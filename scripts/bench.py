@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+import traceback
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
@@ -141,6 +142,9 @@ def main(arguments: list[str]) -> int:
         except Exception as error:  # noqa: BLE001 - one that fails must not stop the others
             why = str(error) or "it took too long"
             print(f"error: {run.__name__} failed: {type(error).__name__}: {why}", file=sys.stderr)
+            if isinstance(error, ExceptionGroup):
+                # The group's own message does not say what has failed.
+                traceback.print_exception(error)
             failed = 1
             figures = error.figures if isinstance(error, Incomplete) else []
         for figure in figures:
