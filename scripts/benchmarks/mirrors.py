@@ -129,15 +129,13 @@ def _configure_by_hand(cluster: MirrorCluster, name: str, number: int) -> None:
             f"global {{ usage-count no; }}\n{resource}",
         )
         if name == _DURABLE:
-            machine.run(
-                f"chattr +S {file} && drbdsetup disk-options {number} --disk-flushes=no && "
-                f"echo write through >/sys/block/drbd{number}/queue/write_cache"
-            )
+            machine.run(f"chattr +S {file} && drbdsetup disk-options {number} --disk-flushes=no")
+    mount_options = "nobarrier" if name == _DURABLE else "defaults"
     device = f"/dev/drbd{number}"
     cluster.machines[_PRIMARY].run(
         f"{drbdadm} wait-connect {name} && {drbdadm} new-current-uuid --clear-bitmap {name}/0 && "
         f"{drbdadm} primary {name} && mkfs.ext4 -q -b 4096 -E nodiscard,lazy_itable_init=0 {device} && "
-        f"mkdir /mnt/{name} && mount {device} /mnt/{name}"
+        f"mkdir /mnt/{name} && mount -o {mount_options} {device} /mnt/{name}"
     )
 
 

@@ -3,6 +3,8 @@
 `drbd_check.py` runs the sequences of `tests/simulation/mirrors/sequences.py` in one virtual machine. Its
 observations are saved in RESULT. Copy that file to tests/simulation/mirrors after a change of the sequences
 or of the agent's `drbd.py`, so that the default tests hold the model to it.
+
+`drbd_flush_check.py` then runs in the same machine.
 """
 
 import json
@@ -47,6 +49,8 @@ def compare_with_drbd(folder: Path, hold: bool) -> bool:
         if hold and any(differences.values()):
             print(f"Look around with: ssh -F {machine.ssh_config} {HOST}", flush=True)
             signal.pause()
+        machine.run("python3 -m scripts.virtual.drbd_flush_check")
+        print(f"{time.monotonic() - began:5.0f}s  ok  No fsync hangs after a suspension", flush=True)
     return not any(differences.values())
 
 

@@ -185,15 +185,28 @@ class Resource:
             await self._edit_metadata(minor, metadata, "apply-al")
             options = list(DISK_OPTIONS)
             if await asyncio.to_thread(are_flushes_redundant, self._files.image):
-                # Each fsync would flush both disks a second time. The first setting stops that on the
-                # primary, and the second on the peer. DRBD still flushes its metadata.
-                Path(f"/sys/block/drbd{minor}/queue/write_cache").write_text("write through")
+                # Each fsync would flush both disks a second time. This option stops that on the peer, and
+                # `disable_flushes` on the primary. DRBD still flushes its metadata.
                 options.append("--disk-flushes=no")
             await self._setup("attach", image, metadata, "flexible", *options)
             self.detaches_on_error = False
         except (VolumeFailure, OSError):
             await self.remove()
             raise
+
+    async def disable_flushes(self) -> bool:
+        """Makes the kernel drop the device's flush requests if they are redundant. Returns whether they are.
+
+        This also avoids a bug of DRBD 8.4. It holds back each request that ends while I/O is suspended, and
+        later completes those in its transfer log. A flush without data is not in that log, and hangs forever.
+
+        Linux 6.12 resets the setting whenever DRBD attaches or connects. So it only covers mkfs, and the caller
+        must also mount the file system without flushes.
+        """
+        if not await asyncio.to_thread(are_flushes_redundant, self._files.image):
+            return False
+        Path(f"/sys/block/drbd{self.minor}/queue/write_cache").write_text("write through")
+        return True
 
     async def remove(self) -> None:
         """Removes the resource, which must be disconnected and not open."""

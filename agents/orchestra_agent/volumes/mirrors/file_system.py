@@ -41,12 +41,16 @@ def _has_file_system(device: str) -> bool:
         return os.pread(opened.fileno(), len(_MAGIC), _MAGIC_OFFSET) == _MAGIC
 
 
-async def mount(device: str, point: Path, *, may_format: bool) -> None:
-    """Mounts the file system. With `may_format`, it is first created if the device has none."""
+async def mount(device: str, point: Path, *, may_format: bool, needs_flushes: bool = True) -> None:
+    """Mounts the file system. With `may_format`, it is first created if the device has none.
+
+    `needs_flushes` may be False only if each completed write to the device is durable.
+    """
     if may_format and not await in_daemon_thread(lambda: _has_file_system(device)):
         await run("mkfs.ext4", *MKFS_OPTIONS, device)
     point.mkdir(0o700, exist_ok=True)
-    await run("mount", "-t", "ext4", "-o", MOUNT_OPTIONS, "--source", device, "--target", str(point))
+    options = MOUNT_OPTIONS if needs_flushes else f"{MOUNT_OPTIONS},nobarrier"
+    await run("mount", "-t", "ext4", "-o", options, "--source", device, "--target", str(point))
 
 
 async def unmount(point: Path) -> None:

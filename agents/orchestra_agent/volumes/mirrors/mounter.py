@@ -106,7 +106,13 @@ class Mounter:
     async def _mount(self, *, may_format: bool) -> None:
         # An earlier agent process may have begun a mount that has ended only now.
         if not file_system.is_mounted(self._files.mount_point):
-            await file_system.mount(self._resource.path, self._files.mount_point, may_format=may_format)
+            needs_flushes = not await self._resource.disable_flushes()
+            await file_system.mount(
+                self._resource.path,
+                self._files.mount_point,
+                may_format=may_format,
+                needs_flushes=needs_flushes,
+            )
         self.is_mounted = True
         self._staging_removal = None
 

@@ -171,6 +171,22 @@ async def test_a_device_is_formatted_only_if_that_is_allowed_and_it_is_blank(fil
 
 
 @needs_root
+@pytest.mark.parametrize("needs_flushes", [True, False])
+async def test_the_file_system_flushes_the_device_only_if_that_is_needed(files, device, needs_flushes):
+    def flushes():
+        # Source: Documentation/block/stat.rst in Linux.
+        return int(Path("/sys/block", Path(device).name, "stat").read_text().split()[15])
+
+    await file_system.mount(device, files.mount_point, may_format=True, needs_flushes=needs_flushes)
+    before = flushes()
+    with (files.mount_point / "file").open("w") as file:
+        os.fsync(file)
+    await file_system.flush(files.mount_point)
+    await file_system.unmount(files.mount_point)
+    assert (flushes() > before) == needs_flushes
+
+
+@needs_root
 async def test_only_the_processes_that_could_write_to_the_volume_are_killed(files, device):
     await file_system.mount(device, files.mount_point, may_format=True)
     file = files.mount_point / "file"
