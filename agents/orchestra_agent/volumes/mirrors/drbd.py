@@ -200,8 +200,8 @@ class Resource:
         This also avoids a bug of DRBD 8.4. It holds back each request that ends while I/O is suspended, and
         later completes those in its transfer log. A flush without data is not in that log, and hangs forever.
 
-        Linux 6.12 resets the setting whenever DRBD attaches or connects. So it only covers mkfs, and the caller
-        must also mount the file system without flushes.
+        Linux 6.12 resets the setting whenever DRBD attaches or connects. So it only covers mkfs, and the
+        caller must also mount the file system without flushes.
         """
         if not await asyncio.to_thread(are_flushes_redundant, self._files.image):
             return False
