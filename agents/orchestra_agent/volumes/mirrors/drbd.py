@@ -14,6 +14,7 @@ import re
 from pathlib import Path
 from typing import Final
 
+from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.addresses import MIRROR_PORTS
 from orchestra.objects.volumes import mirrors
 from orchestra_agent.runtime.spawner.linux import mountinfo
@@ -203,9 +204,12 @@ class Resource:
         Linux 6.12 resets the setting whenever DRBD attaches or connects. So it only covers mkfs, and the
         caller must also mount the file system without flushes.
         """
-        if not await asyncio.to_thread(are_flushes_redundant, self._files.image):
+        # All threads of the shared pool may be waiting for another volume that is blocked.
+        if not await in_daemon_thread(lambda: are_flushes_redundant(self._files.image)):
             return False
-        Path(f"/sys/block/drbd{self.minor}/queue/write_cache").write_text("write through")
+        setting = Path(f"/sys/block/drbd{self.minor}/queue/write_cache")
+        # The kernel first waits for the device's requests, which block while DRBD is suspended.
+        await in_daemon_thread(lambda: setting.write_text("write through"))
         return True
 
     async def remove(self) -> None:
