@@ -12,6 +12,7 @@ from orchestra.api.rest import formats
 from orchestra.api.rest.rendering import LARGE_OBJECT_BYTES
 from orchestra.base.errors import Forbidden, TooLarge
 from orchestra.base.offloading import YIELD_HOOK
+from orchestra.control.controllers.auth.plans import roles
 from orchestra.control.controllers.network.plans import endpoint_slices
 from orchestra.control.scheduling.model.placement_rules import rules_of, tags_of
 from orchestra.control.scheduling.model.pod_shape import shape_of
@@ -21,7 +22,7 @@ from orchestra.objects.codec import to_manifest
 from orchestra.objects.selectors import parse_field_selector, parse_label_selector
 from orchestra.objects.traffic.other_controllers import admitted_class
 from orchestra.objects.trimmed_objects import outline_of, without_large_crd_schemas
-from orchestra.pb import core, networking
+from orchestra.pb import core, networking, rbac
 from orchestra.store.mvcc.model import Put, Txn
 from orchestra.store.objects import WriteOptions
 from orchestra.store.objects.encoding import encode_for_storage
@@ -249,6 +250,21 @@ def test_the_rules_of_a_network_policy_are_not_compared_in_pairs():
     policy = networking.NetworkPolicy(spec={"ingress": rules})
     with few_calls_on_the_loop():
         assert admitted_class(policy) == ""
+
+
+def test_aggregation_tests_roles_with_equal_labels_once():
+    rule = rbac.PolicyRule(verbs=["get"], nonResourceURLs=["/a"])
+    sources = [
+        rbac.ClusterRole(metadata={"name": f"r{number}", "labels": {"team": "19"}}, rules=[rule])
+        for number in range(100)
+    ]
+    selectors = [{"matchLabels": {"team": str(number)}} for number in range(20)]
+    total = rbac.ClusterRole(metadata={"name": "total"}, aggregationRule={"clusterRoleSelectors": selectors})
+    defaults = [obj for obj in roles.plan([], []) if isinstance(obj, rbac.ClusterRole)]
+    with few_calls_on_the_loop():
+        planned = next(roles.plan([total, *sources, *defaults], []))
+    assert planned.metadata.name == "total"
+    assert list(planned.rules) == [rule]
 
 
 def test_a_long_selector_costs_each_object_as_much_as_a_short_one():

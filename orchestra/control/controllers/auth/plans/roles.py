@@ -5,6 +5,7 @@ writes the objects that they return.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ObjectT
@@ -19,11 +20,12 @@ def plan(
     """Yields the ClusterRoles and bindings to write. An object without a resourceVersion is to be created."""
     stored = {role.metadata.name: role for role in roles}
     wanted = _with_defaults(stored, default_roles(), field="rules")
+    groups = _group_by_labels(wanted)
     for name, role in wanted.items():
         if role.HasField("aggregationRule"):
             role = copy_of(role)
             del role.rules[:]
-            role.rules.extend(_aggregated_rules(role, wanted))
+            role.rules.extend(_aggregated_rules(role, wanted, groups))
         if role != stored.get(name):
             yield role
     stored_bindings = {binding.metadata.name: binding for binding in bindings}
@@ -63,7 +65,24 @@ def _with_defaults(
     return wanted
 
 
-def _aggregated_rules(role: rbac.ClusterRole, roles: Mapping[str, rbac.ClusterRole]) -> list[rbac.PolicyRule]:
+class _LabelGroup(NamedTuple):
+    """The names of the ClusterRoles that have exactly these labels."""
+
+    labels: dict[str, str]
+    names: set[str]
+
+
+def _group_by_labels(roles: Mapping[str, rbac.ClusterRole]) -> list[_LabelGroup]:
+    """Groups roles with equal labels, such as most default roles, so that a selector tests them only once."""
+    names_by_labels: dict[frozenset[tuple[str, str]], set[str]] = {}
+    for name, role in roles.items():
+        names_by_labels.setdefault(frozenset(role.metadata.labels.items()), set()).add(name)
+    return [_LabelGroup(dict(labels), names) for labels, names in names_by_labels.items()]
+
+
+def _aggregated_rules(
+    role: rbac.ClusterRole, roles: Mapping[str, rbac.ClusterRole], groups: Sequence[_LabelGroup]
+) -> list[rbac.PolicyRule]:
     """Returns the distinct rules of all ClusterRoles that `role` selects, directly or transitively.
 
     Rules are taken only from roles that have no aggregationRule. Otherwise two roles that select each other
@@ -73,9 +92,9 @@ def _aggregated_rules(role: rbac.ClusterRole, roles: Mapping[str, rbac.ClusterRo
     unvisited = [role]
     while unvisited:
         for selector in map(selector_from, unvisited.pop().aggregationRule.clusterRoleSelectors):
-            for name, other in roles.items():
-                if name not in reached and selector.matches(other.metadata.labels):
-                    reached.add(name)
-                    unvisited.append(other)
+            for group in groups:
+                if not group.names <= reached and selector.matches(group.labels):
+                    unvisited.extend(roles[name] for name in group.names - reached)
+                    reached |= group.names
     sources = [roles[name] for name in sorted(reached) if not roles[name].HasField("aggregationRule")]
     return list({rule.SerializeToString(): rule for source in sources for rule in source.rules}.values())
