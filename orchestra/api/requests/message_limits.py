@@ -7,6 +7,7 @@ hundreds of bytes once it is parsed. So parsing a request of 4 MiB could take a 
 loop for most of a second.
 """
 
+import asyncio
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -78,6 +79,9 @@ def with_value_limit(
             request = decode(data)
         except DecodeError as error:
             await abort(context, BadRequest(f"the request is not valid protobuf: {error}"))
+        # Parsing many values takes long, and so does the copy that most handlers make first. Yield, so that
+        # the two do not add up to one pause of the event loop.
+        await asyncio.sleep(0)
         return await method.handler(request, context)
 
     def handle(request: Any, context: Context) -> Any:
