@@ -4,10 +4,10 @@ A ControllerRevision's data is a strategic merge patch that restores the workloa
 expects. The controllers of these kinds and the `orchestra rollout` commands use this module.
 """
 
-import json
 from collections.abc import Iterable
 from typing import Any, Final
 
+from orchestra.base import large_json
 from orchestra.objects.codec import decode, served_json
 from orchestra.objects.kinds import ApiObject
 from orchestra.pb import apps, core, meta
@@ -17,6 +17,7 @@ from orchestra.pb import apps, core, meta
 REVISION_LABEL: Final = "controller-revision-hash"
 # A table for str.translate with the characters that Go's JSON encoder escapes and Python's does not.
 _ESCAPED_BY_GO: Final = {code: f"\\u{code:04x}" for code in map(ord, "<>&\u2028\u2029")}
+_encode_json: Final = large_json.encoder(sort_keys=True, ensure_ascii=False)
 
 
 def revision_data(template: core.PodTemplateSpec) -> meta.RawExtension:
@@ -27,14 +28,14 @@ def revision_data(template: core.PodTemplateSpec) -> meta.RawExtension:
     """
     # `served_json` converts a message to a dictionary, and omits the same empty fields as kube-apiserver.
     patch = {"spec": {"template": {"$patch": "replace", **served_json(template)}}}
-    text = json.dumps(patch, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
+    text = _encode_json(patch)
     return meta.RawExtension(raw=text.translate(_ESCAPED_BY_GO).encode())
 
 
 def patch_in(revision: apps.ControllerRevision) -> dict[str, Any] | None:
     """Returns the revision's parsed data, or None if that is not a JSON object."""
     try:
-        patch = json.loads(revision.data.raw)
+        patch = large_json.loads(revision.data.raw)
     except (ValueError, RecursionError):
         return None
     return patch if isinstance(patch, dict) else None

@@ -10,13 +10,17 @@ that the owner's next reconcile can wait until the informers have seen it.
 """
 
 from collections.abc import Container, Sequence
+from functools import partial
 
+from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
 from orchestra.control.controllers.framework.contract import ControllerContext, Key, key_of
 from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
 from orchestra.control.controllers.plans.ownership import plan_ownership
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.workloads.plans.controller_revisions import (
+    match_template,
     revision_for_template,
     revisions_to_delete,
 )
@@ -53,9 +57,16 @@ class RevisionHistory:
         ownership = plan_ownership(owner, self._dependents.owned_or_adoptable(owner))
         await self._dependents.adopt_and_release(owner, ownership)
         history = oldest_first(ownership.owned)
+        template = owner.spec.template
+        is_large = estimate_work_bytes(template.SerializeToString()) > OFFLOAD_THRESHOLD_BYTES
+        match = await compute_in_thread_if(
+            is_large, partial(match_template, template, history), queue_name="encoding"
+        )
         # The callback tells whether a name is taken in the owner's namespace. `newest` has no uid if it has
         # yet to be created.
-        newest = revision_for_template(owner, history, lambda name: self.cache.get(key[0], name) is not None)
+        newest = revision_for_template(
+            owner, history, lambda name: self.cache.get(key[0], name) is not None, match
+        )
         if newest not in history[-1:] and not owner.metadata.HasField("deletionTimestamp"):
             write = self._writes.update if newest.metadata.uid else self._writes.create
             newest = await write(key, newest)

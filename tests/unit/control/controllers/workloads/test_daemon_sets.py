@@ -1,12 +1,15 @@
-"""A DaemonSet on a small cluster whose node has a full disk."""
+"""A DaemonSet on a small cluster: with a node whose disk is full, and with a very large template."""
 
 import asyncio
+import sys
 from itertools import pairwise
 
 import pytest
 
+from orchestra.base.offloading import YIELD_HOOK
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.objects.kinds import DAEMON_SET, NODE
+from orchestra.objects.kinds import CONTROLLER_REVISION, DAEMON_SET, NODE
+from orchestra.objects.workloads.controller_revisions import revision_data
 from orchestra.pb import core
 from orchestra_agent.pods.pressure_admission import pressure_failure
 from tests.unit.control.controllers.cluster import World
@@ -46,3 +49,25 @@ async def test_rejected_pods_return_less_and_less_often_and_run_once_the_pressur
     status = (await world.objects.get(DAEMON_SET, "default", "logs")).status
     assert (status.numberReady, list(status.conditions)) == (1, [])
     assert [pod.status.phase for pod in world.pods.list()] == ["Running"]
+
+
+async def test_the_revision_of_a_large_template_is_not_encoded_on_the_event_loop(world: World) -> None:
+    daemon_set = sample(DAEMON_SET, "large")
+    daemon_set.spec.template.spec.nodeSelector["no"] = "node"
+    daemon_set.spec.template.spec.containers[0].args.extend(["<é>"] * 10_001)
+    calls_on_the_loop = []
+
+    def record(frame, event, argument) -> None:
+        if frame.f_code is revision_data.__code__ and YIELD_HOOK.get() is None:
+            calls_on_the_loop.append(event)
+
+    sys.setprofile(record)
+    try:
+        created = await world.objects.create(daemon_set)
+        await asyncio.sleep(5)
+    finally:
+        sys.setprofile(None)
+    assert calls_on_the_loop == []
+    (revision,) = (await world.objects.list(CONTROLLER_REVISION, "default")).items
+    # A thread uses another JSON encoder for this many values, and kubectl compares the bytes.
+    assert revision.data == revision_data(created.spec.template)
