@@ -12,6 +12,7 @@ the result. `unless_gone` awaits a write, and returns None if the object was del
 
 from collections.abc import Sequence
 
+from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import ApiError
 from orchestra.base.units import NS_PER_SECOND
@@ -166,7 +167,7 @@ class CronJobsReconciler:
             if finished is not None:
                 message = f"Saw completed job: {job.metadata.name}, condition: {finished.type}"
                 self._recorder.record(cron, "Normal", "SawCompletedJob", message)
-        for reference in cron.status.active:
+        async for reference in iterate_time_sliced(cron.status.active):
             cached = self._jobs.get(cron.metadata.namespace, reference.name)
             if cached is None or cached.metadata.uid != reference.uid:
                 self._recorder.record(
