@@ -10,7 +10,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 import orchestra  # noqa: F401 - before grpc, whose log lines it turns off
-from scripts.programs import search_path
+from scripts.installer.programs import search_path
 
 # No test depends on luck or on the machine's speed. For examples of each run's own: --hypothesis-profile explore
 settings.register_profile(

@@ -7,7 +7,7 @@ import os
 
 import pytest
 
-from scripts.programs import PINNED, TOOLS, how_to_get, is_installed
+from scripts.installer.programs import PINNED, TOOLS, how_to_get, is_installed
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="these tests need root")
 

@@ -17,9 +17,9 @@ from scripts.benchmarks.figures import Figure, latency, percentile
 from scripts.benchmarks.idle import SETTLE_SECONDS, own_processes
 from scripts.benchmarks.pods import cluster_of, sleepers
 from scripts.benchmarks.processes import cpu_seconds, resident_mb
-from scripts.load import Caller
-from scripts.services import TARGET_PORT, service
-from scripts.tour import WAIT_SECONDS
+from scripts.harness.load import Caller
+from scripts.harness.services import TARGET_PORT, service
+from scripts.harness.tour import WAIT_SECONDS
 
 ROUNDS = 20
 ANCHOR_ROUNDS = 5

@@ -20,7 +20,7 @@ from scripts.benchmarks.figures import Figure, latency
 from scripts.benchmarks.pods import cluster_of, need_pod_network
 from scripts.benchmarks.real_node import IMAGE, images, install_kubernetes, pods_of
 from scripts.benchmarks.tools import install
-from scripts.programs import ROOT, TOOLS
+from scripts.installer.programs import ROOT, TOOLS
 from tests.images import Registry
 from tests.integration.kubernetes.kubectl import Kubectl
 from tests.integration.kubernetes.real_kubernetes import NODE, Programs, real_kubernetes

@@ -20,7 +20,7 @@ from scripts.benchmarks.pods import cluster_of, sleepers
 from scripts.benchmarks.processes import cpu_seconds, resident_mb
 from scripts.benchmarks.scale.agents import simulated_agents
 from scripts.benchmarks.tools import install
-from scripts.programs import TOOLS
+from scripts.installer.programs import TOOLS
 
 if TYPE_CHECKING:
     from playwright.async_api import Browser, Page
@@ -58,7 +58,7 @@ def _deployment(name: str) -> apps.Deployment:
 
 async def dashboard() -> list[Figure]:
     """Measures the three figures on one cluster."""
-    from scripts.browser import chromium
+    from scripts.dashboard.browser import chromium
 
     # This is not read on import, because the benchmark `scale` takes a list in the same variable.
     node_count = int(os.environ.get("ORCHESTRA_BENCH_NODES", "10"))
@@ -111,7 +111,7 @@ async def _open(cluster: LocalCluster, client: Client, browser: "Browser") -> "P
 
 async def _timed_open(cluster: LocalCluster, client: Client, browser: "Browser") -> tuple["Page", float, int]:
     """Also returns the milliseconds from the start of the navigation, and the bytes of the overview."""
-    from scripts.browser import link_to
+    from scripts.dashboard.browser import link_to
 
     page = await browser.new_page(viewport={"width": 1440, "height": 900})
     frames = list[int]()

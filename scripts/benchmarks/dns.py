@@ -19,7 +19,7 @@ from orchestra.pb import core
 from scripts.benchmarks.figures import Figure
 from scripts.benchmarks.pods import cluster_of
 from scripts.benchmarks.processes import cpu_seconds
-from scripts.own_network import machine_network
+from scripts.harness.own_network import machine_network
 
 SERVICES = (10, 1_000, 10_000)
 ROUNDS = 3

@@ -15,7 +15,7 @@ from scripts.benchmarks.figures import Figure
 from scripts.benchmarks.processes import cpu_seconds
 from scripts.benchmarks.stores import Running
 from scripts.benchmarks.tools import install
-from scripts.programs import TOOLS
+from scripts.installer.programs import TOOLS
 
 CLIENTS = 32
 VALUE_BYTES = 256

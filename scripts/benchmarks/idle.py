@@ -14,7 +14,7 @@ from scripts.benchmarks.pods import cluster_of, sleepers
 from scripts.benchmarks.processes import cpu_seconds, disk_bytes, resident_mb
 from scripts.benchmarks.rest_servers import PROTOBUF, Load, server_of
 from scripts.benchmarks.scale.agents import simulated_agents
-from scripts.services import output_in, service
+from scripts.harness.services import output_in, service
 
 SETTLE_SECONDS = 10.0
 SETTLE_SECONDS_MAX = 120.0

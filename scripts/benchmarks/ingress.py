@@ -29,9 +29,9 @@ from scripts.benchmarks.throughput import (
     start,
 )
 from scripts.benchmarks.tools import install
-from scripts.load import Caller, Load, Tally
-from scripts.services import service
-from scripts.tour import Tour, expect
+from scripts.harness.load import Caller, Load, Tally
+from scripts.harness.services import service
+from scripts.harness.tour import Tour, expect
 
 ROUTES = (10, 1_000)
 NEW_ROUTES = 60

@@ -17,7 +17,7 @@ import aiohttp
 
 from orchestra.hosts.local.addresses import free_ports
 from scripts.benchmarks import rest_servers
-from scripts.programs import search_path
+from scripts.installer.programs import search_path
 
 Manifest = dict[str, Any]
 

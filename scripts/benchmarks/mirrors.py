@@ -16,8 +16,8 @@ from statistics import median
 
 from scripts.benchmarks import tools
 from scripts.benchmarks.figures import Figure
-from scripts.own_network import machine_network
-from scripts.tour import expect
+from scripts.harness.own_network import machine_network
+from scripts.harness.tour import expect
 from scripts.virtual import node_image
 from scripts.virtual.machine import has_kvm
 from scripts.virtual.mirror_cluster import MirrorCluster, mirror_cluster, until

@@ -33,7 +33,7 @@ from scripts.benchmarks.real_node import (
     pods_of,
 )
 from scripts.benchmarks.tools import install
-from scripts.programs import search_path
+from scripts.installer.programs import search_path
 from tests.integration.kubernetes.kubectl import Kubectl
 from tests.integration.kubernetes.real_kubernetes import real_kubernetes
 

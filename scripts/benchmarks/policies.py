@@ -24,9 +24,9 @@ from scripts.benchmarks.throughput import (
     start,
 )
 from scripts.benchmarks.tools import install
-from scripts.load import Caller
-from scripts.own_network import own_network
-from scripts.services import PORT, TARGET_PORT, network_of, service
+from scripts.harness.load import Caller
+from scripts.harness.own_network import own_network
+from scripts.harness.services import PORT, TARGET_PORT, network_of, service
 
 POLICIES = 1_000
 START_ROUNDS = 10

@@ -24,7 +24,7 @@ from orchestra.client.contexts import Config, Context
 from scripts.benchmarks.figures import Figure, latency
 from scripts.benchmarks.pods import cluster_of, need_pod_network
 from scripts.benchmarks.tools import install
-from scripts.programs import search_path
+from scripts.installer.programs import search_path
 from tests.images import Registry, busybox, registry
 from tests.integration.kubernetes.kubectl import Kubectl
 from tests.integration.kubernetes.real_kubernetes import PAUSE, has_cgroup_v1, real_kubernetes

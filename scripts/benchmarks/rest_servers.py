@@ -22,7 +22,7 @@ from scripts.benchmarks import stores
 from scripts.benchmarks.pods import cluster_of
 from scripts.benchmarks.processes import cpu_seconds, resident_mb
 from scripts.benchmarks.tools import install
-from scripts.programs import TOOLS, search_path
+from scripts.installer.programs import TOOLS, search_path
 
 JSON = "application/json"
 PROTOBUF = "application/vnd.kubernetes.protobuf"

@@ -13,9 +13,9 @@ from orchestra.objects.kinds import POD
 from orchestra.pb import apps
 from scripts.benchmarks.figures import Figure, percentile
 from scripts.benchmarks.pods import cluster_of, need_pod_network, sleeper
-from scripts.load import Caller, Load, Tally
-from scripts.services import PORT, TARGET_PORT, network_of, service
-from scripts.tour import WAIT_SECONDS, Tour, expect
+from scripts.harness.load import Caller, Load, Tally
+from scripts.harness.services import PORT, TARGET_PORT, network_of, service
+from scripts.harness.tour import WAIT_SECONDS, Tour, expect
 
 # With keep-alive, and as many without.
 REQUESTS = 100_000

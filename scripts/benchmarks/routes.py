@@ -10,8 +10,8 @@ from typing import NamedTuple
 from orchestra.pb import core, networking
 from orchestra.security.pki.certificates import authority_certificate, issue_certificate
 from orchestra.security.pki.keys import new_key, public_key_of
-from scripts.programs import search_path
-from scripts.services import PORT
+from scripts.harness.services import PORT
+from scripts.installer.programs import search_path
 
 HAND_PORTS = {"http": 8480, "https": 8443}
 _BY_HAND = """

@@ -20,8 +20,8 @@ from scripts.benchmarks.throughput import (
     start,
 )
 from scripts.benchmarks.tools import install
-from scripts.load import Caller
-from scripts.services import PORT, TARGET_PORT, endpoint_slice, network_of, service
+from scripts.harness.load import Caller
+from scripts.harness.services import PORT, TARGET_PORT, endpoint_slice, network_of, service
 
 SERVICES = (10, 1_000, 10_000)
 CHANGES = 40

@@ -28,8 +28,8 @@ from scripts.benchmarks.figures import Figure
 from scripts.benchmarks.pods import sleeper
 from scripts.benchmarks.processes import cpu_seconds, exact_cpu_seconds, resident_mb
 from scripts.benchmarks.reach import run_pod
-from scripts.programs import ROOT
-from scripts.released_code import code_of, running_code_of
+from scripts.harness.released_code import code_of, running_code_of
+from scripts.installer.programs import ROOT
 
 COMMIT = os.environ.get("ORCHESTRA_BENCH_COMMIT", "559652d3")
 ROUNDS = int(os.environ.get("ORCHESTRA_BENCH_ROUNDS", "15"))

@@ -16,7 +16,7 @@ from orchestra.aio.rpc.services import stub
 from orchestra.hosts.local.addresses import free_ports
 from orchestra.pb import etcd_cluster_pb2 as cluster_pb
 from scripts.benchmarks.tools import install
-from scripts.programs import TOOLS
+from scripts.installer.programs import TOOLS
 
 START_SECONDS = 30.0
 POLL_SECONDS = 0.05

@@ -11,7 +11,7 @@ from orchestra.objects.kinds import POD
 from orchestra.pb import core
 from scripts.benchmarks.figures import Figure, percentile
 from scripts.benchmarks.pods import sleeper
-from scripts.services import TARGET_PORT, output_in
+from scripts.harness.services import TARGET_PORT, output_in
 
 # Both ways take turns in short rounds, so that other load on the machine affects both.
 ROUNDS = 20

@@ -3,7 +3,7 @@
 import subprocess
 from pathlib import Path
 
-from scripts.own_network import machine_network
+from scripts.harness.own_network import machine_network
 
 
 def install(name: str) -> None:

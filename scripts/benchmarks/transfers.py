@@ -17,8 +17,8 @@ from scripts.benchmarks.pods import cluster_of, need_pod_network, sleeper
 from scripts.benchmarks.routes import Authority, Route
 from scripts.benchmarks.throughput import Way, in_turns, ratio, start
 from scripts.benchmarks.tools import install
-from scripts.programs import search_path
-from scripts.services import TARGET_PORT, service
+from scripts.harness.services import TARGET_PORT, service
+from scripts.installer.programs import search_path
 
 ROUND_TRIP_SECONDS = 0.04
 LINE_BYTES_PER_SECOND = 125_000_000

@@ -23,8 +23,8 @@ from scripts.benchmarks.figures import Figure, latency
 from scripts.benchmarks.pods import cluster_of, need_pod_network, sleeper
 from scripts.benchmarks.rolling import failures
 from scripts.benchmarks.tools import install
-from scripts.load import Caller, Tally
-from scripts.services import PORT, network_of, service
+from scripts.harness.load import Caller, Tally
+from scripts.harness.services import PORT, network_of, service
 from tests.images import registry, usual_images
 
 # The cycles of sleeping and waking with single callers. The other runs are parts of that.

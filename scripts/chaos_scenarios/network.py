@@ -124,9 +124,9 @@ def sweep() -> list[str]:
 
 
 def _is_chaos_process(pid: int) -> bool:
-    """Whether the pid still belongs to chaos.py, and has not been reused by another program."""
+    """Whether the pid still belongs to `./scripts/chaos`, and has not been reused by another program."""
     try:
-        return b"chaos.py" in Path(f"/proc/{pid}/cmdline").read_bytes()
+        return b"scripts.chaos_scenarios" in Path(f"/proc/{pid}/cmdline").read_bytes()
     except OSError:
         return False
 

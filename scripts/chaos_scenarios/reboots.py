@@ -12,7 +12,7 @@ from orchestra.objects.pods.readiness import is_ready
 from scripts.chaos_scenarios import pods
 from scripts.chaos_scenarios.cluster import POLL_SECONDS, READY_SECONDS
 from scripts.chaos_scenarios.trial import Scenario, Trial
-from scripts.load import Load
+from scripts.harness.load import Load
 
 _NODE_PORT: Final = 30_080
 _CLIENTS: Final = 4

@@ -56,8 +56,8 @@ async def _run_until_signal(options: argparse.Namespace) -> int:
 
 
 def main(words: Sequence[str]) -> int:
-    """Called by scripts/chaos.py only."""
-    # scripts/chaos.py cleans up. If it dies, this process must not stay.
+    """Called by `__main__.py` only."""
+    # `__main__.py` cleans up. If it dies, this process must not stay.
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)
     if os.getppid() == 1:
         return 1

@@ -18,7 +18,7 @@ from orchestra_agent.runtime.spawner.linux.process_tags import program_of
 from scripts.chaos_scenarios.cluster import POLL_SECONDS, READY_SECONDS
 from scripts.chaos_scenarios.pods import retry
 from scripts.chaos_scenarios.trial import Scenario, Trial
-from scripts.services import PORT, TARGET_PORT, endpoint_slice, service
+from scripts.harness.services import PORT, TARGET_PORT, endpoint_slice, service
 from tests.conformance.netexec import ask, dial, pods_in
 from tests.conformance.networking import netexec
 from tests.conformance.place import message

@@ -18,8 +18,8 @@ from scripts.cost_fuzzer.masters import CLOCKS, Masters, Reading, running_master
 from scripts.cost_fuzzer.search import KNOWN, SMALL, Input, Search
 from scripts.cost_fuzzer.sending import Sender, Sent
 from scripts.cost_fuzzer.trial import carry_out
-from scripts.own_network import own_network
-from scripts.programs import TOOLS
+from scripts.harness.own_network import own_network
+from scripts.installer.programs import TOOLS
 
 PAUSE_SECONDS_MAX: Final = 0.1
 _MOST_EXPENSIVE_SHOWN: Final = 5

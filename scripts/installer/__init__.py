@@ -1,1 +1,1 @@
-"""The parts of `./scripts/install`, whose entry point is `scripts/install.py`. They import only the standard library."""
+"""`./scripts/install`. It imports only the standard library, so that it works without .venv."""

@@ -9,8 +9,8 @@ import shutil
 import tempfile
 from pathlib import Path
 
+from scripts.installer.programs import EXTERNAL_TOOLS, GO_PROGRAMS, PINNED, ROOT, TOOLS
 from scripts.installer.steps import APT, NotInstalled, make_once, provide, run, say
-from scripts.programs import EXTERNAL_TOOLS, GO_PROGRAMS, PINNED, ROOT, TOOLS
 
 SOAK_MODULE = ROOT / "scripts/soak_test/programs"
 _UNOPTIMIZED = "-N -l -dwarf=false"

@@ -10,8 +10,8 @@ import shutil
 from pathlib import Path
 
 from scripts.installer.go_builds import SOAK_MODULE
+from scripts.installer.programs import ROOT, TOOLS
 from scripts.installer.steps import make_once, provide, provide_pinned, run
-from scripts.programs import ROOT, TOOLS
 
 FOLDER = TOOLS / "soak-manifests"
 _FLUX_CONTROLLERS = ("source-controller", "kustomize-controller", "helm-controller")
@@ -70,4 +70,4 @@ def _collect() -> None:
 
 def install() -> None:
     """Collects the manifests, unless the cache has them in the same versions."""
-    make_once(FOLDER.name, [Path(__file__), *_PINS, ROOT / "scripts/programs.py"], _collect)
+    make_once(FOLDER.name, [Path(__file__), *_PINS, ROOT / "scripts/installer/programs.py"], _collect)

@@ -13,7 +13,7 @@ import sys
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from scripts.programs import CONDA, PINNED, ROOT, TOOLS
+from scripts.installer.programs import CONDA, PINNED, ROOT, TOOLS
 
 _CHANNEL = os.environ.get("ORCHESTRA_CONDA_CHANNEL") or "https://conda.anaconda.org/conda-forge"
 # A machine that has just started may be looking for its updates.

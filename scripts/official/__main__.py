@@ -17,13 +17,13 @@ from functools import partial
 from pathlib import Path
 
 from orchestra.hosts.local.process import descendants
+from scripts.installer.programs import ROOT, search_path
 from scripts.official import beyond, gateway, images, results, sites, virtual_nodes
 from scripts.official.cluster import NODES, POOL, NotStarted, Terminated, cluster, raise_on_sigterm
 from scripts.official.drivers import run as drivers
 from scripts.official.images import SUITE
 from scripts.official.nfs import driver as nfs_driver
 from scripts.official.nfs import steps as nfs_steps
-from scripts.programs import ROOT, search_path
 
 _INSIDE = "ORCHESTRA_CONFORMANCE_INSIDE"
 _AUTOSCALING = "Feature:HPA"

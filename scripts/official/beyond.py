@@ -8,8 +8,8 @@ import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from scripts.installer.programs import ROOT
 from scripts.official.results import Spec
-from scripts.programs import ROOT
 
 # Specs of traffic distribution need three zones with two nodes each.
 NODES = 6

@@ -12,9 +12,9 @@ from ipaddress import ip_network
 from pathlib import Path
 
 from orchestra.objects.network.gateways import GROUP
+from scripts.installer.programs import TOOLS
 from scripts.official import images
 from scripts.official.cluster import POOL, NotStarted
-from scripts.programs import TOOLS
 
 SUITE = TOOLS / "gateway-suite"
 DEFINITIONS = TOOLS / "gateway-api"

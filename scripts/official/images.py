@@ -13,7 +13,7 @@ import tempfile
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-from scripts.programs import TOOLS
+from scripts.installer.programs import TOOLS
 
 SUITE = TOOLS / "conformance-suite"
 # The registry's folder, which lasts from one run to the next.

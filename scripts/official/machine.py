@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from orchestra_agent.runtime.spawner.linux import syscalls
-from scripts.programs import ROOT
+from scripts.installer.programs import ROOT
 
 _OWN_FOLDERS = (Path("/tmp"), Path("/var/lib"), Path("/var/log"), Path("/mnt"), Path("/run/cdi"))
 

@@ -14,9 +14,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
+from scripts.harness.tour import Failed
 from scripts.official import cluster as local
 from scripts.official import images
-from scripts.tour import Failed
 from scripts.virtual import node_image, node_machine
 from scripts.virtual.image import run
 from scripts.virtual.machine import Machine, has_kvm

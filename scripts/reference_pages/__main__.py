@@ -2,7 +2,7 @@
 
 import sys
 
-from scripts.programs import ROOT
+from scripts.installer.programs import ROOT
 from scripts.reference_pages.markdown import IncompleteSource
 from scripts.reference_pages.pages import FOLDER, PAGES
 

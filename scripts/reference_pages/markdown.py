@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable, Sequence
 from functools import cache
 
-from scripts.programs import ROOT
+from scripts.installer.programs import ROOT
 
 
 class IncompleteSource(Exception):

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Final
 
-from scripts.programs import ROOT
+from scripts.installer.programs import ROOT
 from scripts.reference_pages.annotations import annotations_page
 from scripts.reference_pages.commands import commands_page, daemon_flags_page
 from scripts.reference_pages.ingress_annotations import ingress_annotations_page, ingress_settings_page

@@ -16,8 +16,8 @@ import time
 from functools import partial
 from pathlib import Path
 
+from scripts.installer.programs import PINNED, TOOLS, search_path
 from scripts.official.cluster import NotStarted, Terminated, cluster, raise_on_sigterm
-from scripts.programs import PINNED, TOOLS, search_path
 from scripts.soak_test import git_server, gitops, images, machines, report
 from scripts.soak_test.journal import PATIENCE_SECONDS, Journal, eventually
 from scripts.soak_test.long_run import LongRun

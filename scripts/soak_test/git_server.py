@@ -13,9 +13,9 @@ from collections.abc import Iterator, Mapping
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
+from scripts.installer.programs import ROOT, TOOLS
 from scripts.installer.soak_manifests import FOLDER as MANIFESTS
 from scripts.official.cluster import LAN
-from scripts.programs import ROOT, TOOLS
 from scripts.soak_test.images import postgres_home
 from scripts.soak_test.journal import command
 

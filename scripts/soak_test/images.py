@@ -10,8 +10,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from scripts.installer.programs import TOOLS
 from scripts.official.cluster import REGISTRY
-from scripts.programs import TOOLS
 from tests.images import ARCHITECTURE, PATH, Link, Registry, busybox, layer, programs, with_libraries
 
 # The registry's folder, which lasts from one run to the next.

@@ -17,7 +17,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from scripts.programs import ROOT
+from scripts.installer.programs import ROOT
 from scripts.testing.stage_process import Interrupts, run_command
 from scripts.testing.stage_results import Outcome, Row, StepResult, duration, row_of, table
 from scripts.testing.stages import Stage, Step, all_stages

@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from urllib.parse import unquote
 
-from scripts.programs import ROOT
+from scripts.installer.programs import ROOT
 from scripts.testing import checkout, probes
 from scripts.testing.coverage_map import MAP_FILE, PRODUCT, CoverageMap, FunctionCoverage, TestSet
 from scripts.testing.statements import IMPORT_TIME, Scopes, by_scope, fingerprint

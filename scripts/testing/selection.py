@@ -24,7 +24,7 @@ _FOUNDATIONS = (
     "protos/",
     "pyproject.toml",
     "setup.py",
-    "scripts/protoc.py",
+    "scripts/generators/protoc.py",
     "tests/conftest.py",
     "tests/runner/",
 )

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from scripts.programs import DEBIAN, FOR_TESTS, ROOT
+from scripts.installer.programs import DEBIAN, FOR_TESTS, ROOT
 
 _SEEDS = {"group": 1000, "cluster": 200, "attachments": 100, "mirrors": 5000}
 _SEEDS_PER_STEP = {"group": 200, "cluster": 25, "attachments": 25, "mirrors": 2500}

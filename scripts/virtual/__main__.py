@@ -25,9 +25,9 @@ from pathlib import Path
 from typing import TypeVar
 
 from orchestra.base.errors import OrchestraError
-from scripts.own_network import own_network
-from scripts.programs import ROOT
-from scripts.tour import Failed, expect
+from scripts.harness.own_network import own_network
+from scripts.harness.tour import Failed, expect
+from scripts.installer.programs import ROOT
 from scripts.virtual import (
     arm_image,
     arm_steps,

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from scripts.tour import NODE_PORT, Failed, expect
+from scripts.harness.tour import NODE_PORT, Failed, expect
 from scripts.virtual.image import make_disk
 from scripts.virtual.machine import POLL_SECONDS, WAIT_SECONDS
 

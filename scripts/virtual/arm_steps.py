@@ -5,7 +5,7 @@ import json
 import urllib.request
 from pathlib import Path
 
-from scripts.tour import NODE_PORT, expect
+from scripts.harness.tour import NODE_PORT, expect
 from scripts.virtual.arm_node import ArmNode
 from tests.images import Link, layer
 

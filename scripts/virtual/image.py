@@ -9,8 +9,8 @@ import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from scripts.programs import TOOLS
-from scripts.tour import expect
+from scripts.harness.tour import expect
+from scripts.installer.programs import TOOLS
 
 SUITE = "trixie"
 # No udev and no network manager: emulated, they take half of a boot.

@@ -10,7 +10,7 @@ import socket
 import time
 from pathlib import Path
 
-from scripts.tour import expect
+from scripts.harness.tour import expect
 from scripts.virtual import supplies
 from scripts.virtual.machine import Machine
 from scripts.virtual.steps import TRACES

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from scripts.tour import NODE_PORT, Failed, expect
+from scripts.harness.tour import NODE_PORT, Failed, expect
 
 HOST = "debian"
 # An emulated processor is some twenty times slower than a real one.

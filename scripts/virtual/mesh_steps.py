@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from scripts.benchmarks.mesh import start_idle_pods
+from scripts.harness.tour import expect
 from scripts.site_network.layout import Lan, PublicMachine
 from scripts.site_network.network import router_of
-from scripts.tour import expect
 from scripts.virtual import node_image, node_machine
 from scripts.virtual.machine import Machine
 from tests.integration.mesh.clusters import paths

@@ -18,9 +18,9 @@ from pathlib import Path
 from typing import TypeVar
 
 from orchestra.base.errors import OrchestraError
+from scripts.harness.tour import expect
 from scripts.site_network.layout import Lan
 from scripts.site_network.network import router_of
-from scripts.tour import expect
 from scripts.virtual import node_image, node_machine
 from scripts.virtual.machine import Machine
 from scripts.virtual.resuming_node import ResumingNode

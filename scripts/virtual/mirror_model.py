@@ -13,7 +13,7 @@ import time
 from contextlib import closing
 from pathlib import Path
 
-from scripts.programs import ROOT
+from scripts.installer.programs import ROOT
 from scripts.virtual import node_image
 from scripts.virtual.machine import HOST, Machine
 from tests.simulation.mirrors import sequences

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from orchestra.hosts.fleet.bundles.source import running_source
-from scripts.programs import ROOT
+from scripts.installer.programs import ROOT
 from scripts.virtual import image
 from scripts.virtual.supplies import DEBIAN_13
 

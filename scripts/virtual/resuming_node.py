@@ -18,8 +18,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
-from scripts.own_network import own_network
-from scripts.tour import expect
+from scripts.harness.own_network import own_network
+from scripts.harness.tour import expect
 from scripts.virtual import image, node_image, node_machine
 from scripts.virtual.machine import HOST, WAIT_SECONDS, Machine, has_kvm
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from scripts.tour import expect
+from scripts.harness.tour import expect
 from scripts.virtual.machine import HOST, WAIT_SECONDS, Machine
 from tests.integration.fleet.wheels import wheel_of
 

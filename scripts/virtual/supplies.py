@@ -20,8 +20,8 @@ from orchestra.hosts.debian.archive import DebianArchive
 from orchestra.hosts.fleet.bundles.platform import HostPlatform
 from orchestra.hosts.fleet.bundles.source import running_source
 from orchestra.images.workspace import open_workspace
-from scripts.programs import ROOT
-from scripts.tour import expect
+from scripts.harness.tour import expect
+from scripts.installer.programs import ROOT
 from scripts.virtual.image import SUITE, bootstrap, cached, make_disk, mirror, run
 from tests.images import busybox, layer, with_libraries
 

@@ -43,7 +43,7 @@ def left_by(pid: int) -> list[Path]:
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("scenario", ["leader-killed", "leader-partitioned", "machine-rebooted"])
 def test_everything_that_was_promised_holds(scenario: str) -> None:
-    command = [sys.executable, str(ROOT / "scripts/chaos.py"), scenario, "--seconds", "1", "--json"]
+    command = [sys.executable, "-m", "scripts.chaos_scenarios", scenario, "--seconds", "1", "--json"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as chaos:
         said, _ = chaos.communicate(timeout=SECONDS)
     rows = json.loads(said)
@@ -63,7 +63,8 @@ def test_pods_and_services_outlast_the_faults_of_their_node(scenario: str, fault
     """A few times here; a hundred times and more: ./scripts/chaos agent-killed-often --seconds 200."""
     command = [
         sys.executable,
-        str(ROOT / "scripts/chaos.py"),
+        "-m",
+        "scripts.chaos_scenarios",
         scenario,
         "--seconds",
         "1",
@@ -80,7 +81,7 @@ def test_pods_and_services_outlast_the_faults_of_their_node(scenario: str, fault
 
 async def test_interrupted_it_leaves_nothing() -> None:
     chaos = await asyncio.create_subprocess_exec(
-        sys.executable, str(ROOT / "scripts/chaos.py"), "leader-killed", stdout=asyncio.subprocess.PIPE
+        sys.executable, "-m", "scripts.chaos_scenarios", "leader-killed", stdout=asyncio.subprocess.PIPE
     )
     assert chaos.stdout is not None
     # The table's head: there is a network, and masters are about to start.
@@ -93,14 +94,14 @@ async def test_interrupted_it_leaves_nothing() -> None:
 
 
 def test_unknown_scenarios_are_refused() -> None:
-    command = [sys.executable, str(ROOT / "scripts/chaos.py"), "no-such"]
+    command = [sys.executable, "-m", "scripts.chaos_scenarios", "no-such"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 2
     assert "unknown scenario: no-such" in done.stderr
 
 
 def test_what_a_dead_run_left_is_removed_by_the_next_one() -> None:
-    command = [sys.executable, str(ROOT / "scripts/chaos.py"), "leader-killed"]
+    command = [sys.executable, "-m", "scripts.chaos_scenarios", "leader-killed"]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as chaos:
         assert chaos.stdout is not None
         assert chaos.stdout.readline()

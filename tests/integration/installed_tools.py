@@ -2,7 +2,7 @@
 
 import pytest
 
-from scripts.programs import TOOLS, how_to_get
+from scripts.installer.programs import TOOLS, how_to_get
 
 
 def program(name: str) -> str:

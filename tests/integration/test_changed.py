@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from scripts.programs import ROOT
+from scripts.installer.programs import ROOT
 from scripts.testing import checkout, record
 from tests.needs import needs, needs_root
 

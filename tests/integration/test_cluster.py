@@ -19,8 +19,8 @@ from orchestra.hosts.local.readiness import wait_for_node_ports, wait_for_nodes
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, SERVICE
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core
-from scripts.load import Load, ask
-from scripts.tour import until_old_pods_are_gone
+from scripts.harness.load import Load, ask
+from scripts.harness.tour import until_old_pods_are_gone
 from tests.integration.clusters import PATIENT, cluster_of, quiet, until_objects
 from tests.integration.examples import EXAMPLES, apply
 from tests.integration.machine import comm

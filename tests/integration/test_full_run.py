@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts.programs import ROOT
+from scripts.installer.programs import ROOT
 from scripts.testing.stages import all_stages
 from tests.waiting import DEADLINE_SECONDS, until_blocking
 

@@ -22,8 +22,8 @@ from orchestra.objects.kinds import DEPLOYMENT, EVENT, NODE, POD, SERVICE
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
-from scripts.load import Load, ask
-from scripts.tour import until_old_pods_are_gone
+from scripts.harness.load import Load, ask
+from scripts.harness.tour import until_old_pods_are_gone
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of, patient_client, quiet, until_objects
 from tests.integration.etcd_server import EtcdServer
 from tests.integration.examples import apply

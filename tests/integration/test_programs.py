@@ -13,7 +13,7 @@ import pytest_asyncio
 from orchestra.hosts.local.cluster import free_port
 from orchestra.objects.kinds import CONFIG_MAP, POD
 from orchestra_agent.volumes.files.disk_use import disk_use
-from scripts.load import ask
+from scripts.harness.load import ask
 from tests.conformance.place import Manifest, Place, container, is_over, is_ready, pod, restarts, shell
 from tests.integration.clusters import cluster_of
 from tests.integration.machine import processes_with

@@ -7,7 +7,7 @@ import sys
 import zipfile
 from pathlib import Path
 
-from scripts.programs import ROOT
+from scripts.installer.programs import ROOT
 
 PYPROJECT = """
 [build-system]
@@ -39,7 +39,7 @@ def make_checkout(checkout: Path) -> None:
     """Writes a project that requires `library`, and `tool` for developers."""
     for path in (
         "setup.py",
-        "scripts/protoc.py",
+        "scripts/generators/protoc.py",
         "protos/orchestra/pb/a.proto",
         "orchestra/pb/api_v1_pb2.py",
     ):

@@ -15,7 +15,7 @@ from pathlib import Path
 from orchestra.hosts.local.cluster import free_port
 from orchestra.hosts.local.readiness import is_ready
 from orchestra.objects.kinds import NODE
-from scripts.programs import ROOT
+from scripts.installer.programs import ROOT
 from tests.integration.clusters import PATIENT, patient_client, until_objects
 from tests.integration.objects.test_imports import loaded_by
 

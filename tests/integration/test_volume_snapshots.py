@@ -10,7 +10,7 @@ from orchestra.objects import volumes
 from orchestra.objects.kinds import EVENT, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
 from orchestra.objects.volumes.snapshots import GROUP
 from orchestra.store.objects.bundled import SNAPSHOTS_FOLDER
-from scripts.bundled_definitions import snapshot_files
+from scripts.generators.bundled_definitions import snapshot_files
 from tests.conformance.place import message
 from tests.integration.clusters import cluster_of, until_objects
 from tests.integration.installed_tools import program

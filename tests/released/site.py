@@ -12,7 +12,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from scripts.programs import ROOT
+from scripts.installer.programs import ROOT
 from tests.waiting import DEADLINE_SECONDS, until
 
 ORCHESTRA = "import sys; from orchestra.cli.entry import main; sys.exit(main())"

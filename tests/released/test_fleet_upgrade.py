@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 
 from orchestra import __version__
-from scripts.load import Load
+from scripts.harness.load import Load
 from tests.integration.fleet.laptop import INVENTORY, PODS, ROLLED_OUT, Laptop, assert_bare
 from tests.integration.fleet.machines import Machines
 from tests.needs import needs, needs_pod_network

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts.programs import TOOLS, how_to_get
+from scripts.installer.programs import TOOLS, how_to_get
 from tests.needs import needs_root, require
 from tests.released import ingress_client
 from tests.released.site import ROOT, Site

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from scripts.programs import ROOT
-from scripts.released_code import code_of
+from scripts.harness.released_code import code_of
+from scripts.installer.programs import ROOT
 
 RELEASED = ROOT / "tests" / "testdata" / "released"
 # The commit of each release, oldest first.

@@ -12,7 +12,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from scripts.own_network import own_network
+from scripts.harness.own_network import own_network
 from scripts.testing import costs
 from scripts.testing.costs import in_first_tier
 from tests.runner import enclosure, recording, workers

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from scripts.benchmarks.scale.agent_process import Counts
-from scripts.programs import ROOT
+from scripts.installer.programs import ROOT
 
 # A process keeps the TLS contexts of 1,024 clients, and would make the others again for each connection.
 _AGENTS_EACH_MAX = 1000

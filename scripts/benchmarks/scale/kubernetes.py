@@ -17,7 +17,7 @@ from scripts.benchmarks.scale.filling import nodes_take_pods
 from scripts.benchmarks.scale.progress import say
 from scripts.benchmarks.scale.usage import NODES, Meter
 from scripts.benchmarks.tools import install
-from scripts.programs import TOOLS, search_path
+from scripts.installer.programs import TOOLS, search_path
 
 _SHARED_FLAGS = (
     *("--kubeconfig=kubeconfig", "--leader-elect=false", "--secure-port=0"),

@@ -28,7 +28,7 @@ from orchestra_agent.simulation.agents import address_of
 from scripts.benchmarks.figures import Figure
 from scripts.benchmarks.processes import cpu_seconds, resident_mb
 from scripts.benchmarks.scale import workload
-from scripts.own_network import may_enter_namespaces
+from scripts.harness.own_network import may_enter_namespaces
 
 _NODES = 5000
 _BASELINE_NODES = 3

@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from scripts.installer.programs import TOOLS
 from scripts.official import images
-from scripts.programs import TOOLS
 
 # What `./scripts/install csi-sidecars` builds.
 SIDECARS = TOOLS / "csi-sidecars"

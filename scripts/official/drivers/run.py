@@ -13,12 +13,12 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
+from scripts.installer.programs import TOOLS
 from scripts.official.cluster import NODES, NotStarted
 from scripts.official.drivers import images, loop_devices, selection
 from scripts.official.drivers.selection import ListedSpec, Result
 from scripts.official.drivers.spec_queue import SpecQueue
 from scripts.official.images import SUITE
-from scripts.programs import TOOLS
 
 # For each option: the folder with the build of `e2e.test` that has its specs.
 _SUITES = {"csi": SUITE, "dra": TOOLS / "dra-suite", "mirrored": SUITE}

@@ -20,9 +20,9 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from scripts.installer.programs import ROOT
 from scripts.official.cluster import NotStarted
 from scripts.official.drivers.selection import Result
-from scripts.programs import ROOT
 
 _POLL_SECONDS = 0.25
 # An interrupted process cleans up after its spec. Each further signal makes Ginkgo leave out more of that.

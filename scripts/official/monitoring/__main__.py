@@ -16,11 +16,11 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+from scripts.installer.programs import search_path
 from scripts.official.cluster import NODES, NotStarted, Terminated, cluster, raise_on_sigterm
 from scripts.official.monitoring import charts, images, queries, report
 from scripts.official.monitoring.charts import METRICS_SERVER, PLAIN, RELEASES, STACK, run
 from scripts.official.monitoring.queries import Prometheus, QueryFailed
-from scripts.programs import search_path
 
 _INSIDE = "ORCHESTRA_MONITORING_REPORT_INSIDE"
 _PLAIN_JOBS = ("kubernetes-api-servers", "kubernetes-nodes", "kubernetes-nodes-cadvisor")

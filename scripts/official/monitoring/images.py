@@ -13,8 +13,8 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import NamedTuple
 
+from scripts.installer.programs import TOOLS
 from scripts.official.images import Maker
-from scripts.programs import TOOLS
 
 PROGRAMS = TOOLS / "monitoring"
 # The registry's folder, which lasts from one run to the next.

@@ -9,9 +9,9 @@ import re
 import tempfile
 from pathlib import Path
 
+from scripts.installer.programs import TOOLS
 from scripts.official import images
 from scripts.official.drivers.images import SIDECARS
-from scripts.programs import TOOLS
 from scripts.virtual import node_image
 from scripts.virtual.image import run
 

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from scripts.tour import expect
+from scripts.harness.tour import expect
 from scripts.virtual.image import run
 from scripts.virtual.machine import HOST, POLL_SECONDS
 

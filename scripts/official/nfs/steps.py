@@ -8,9 +8,9 @@ import re
 import time
 from pathlib import Path
 
+from scripts.harness.tour import expect
 from scripts.official.nfs.driver import manifests
 from scripts.official.nfs.site import CLAIM, EXPORT, NODES, SERVER_ADDRESS, SERVER_NODE, Site, until
-from scripts.tour import expect
 from scripts.virtual.__main__ import walk
 from scripts.virtual.image import run
 

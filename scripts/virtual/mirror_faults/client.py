@@ -11,7 +11,7 @@ import time
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from scripts.tour import expect
+from scripts.harness.tour import expect
 from scripts.virtual.mirror_cluster import until
 from scripts.virtual.mirror_faults.databases import Database, Query
 

@@ -7,7 +7,7 @@ saw. Its docstring is its title in the output.
 import re
 import time
 
-from scripts.tour import expect
+from scripts.harness.tour import expect
 from scripts.virtual.mirror_cluster import until
 from scripts.virtual.mirror_faults.client import PAYLOAD_BYTES
 from scripts.virtual.mirror_faults.observations import Console, read_volumes

@@ -8,7 +8,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
 
-from scripts.tour import expect
+from scripts.harness.tour import expect
 from scripts.virtual import node_image
 from scripts.virtual.machine import has_kvm
 from scripts.virtual.mirror_cluster import mirror_cluster, until

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
-from scripts.tour import Failed, expect
+from scripts.harness.tour import Failed, expect
 from scripts.virtual.mirror_cluster import MirrorCluster, until
 from scripts.virtual.mirror_faults.client import Client
 from scripts.virtual.mirror_faults.observations import (

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from orchestra.objects import volumes
 from orchestra.objects.volumes import mirrors
 from orchestra.objects.volumes.copies import COPIES
-from scripts.tour import Failed, expect
+from scripts.harness.tour import Failed, expect
 from scripts.virtual.mirror_cluster import MirrorCluster, until
 from scripts.virtual.mirror_steps.writer import (
     CLAIM,

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from orchestra.objects import volumes
 from orchestra.objects.volumes import mirrors
-from scripts.tour import expect
+from scripts.harness.tour import expect
 from scripts.virtual.mirror_cluster import MirrorCluster, until
 from scripts.virtual.mirror_faults.observations import Console
 from scripts.virtual.mirror_steps.writer import (

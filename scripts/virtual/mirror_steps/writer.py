@@ -8,7 +8,7 @@ import json
 
 from orchestra.objects import volumes
 from orchestra.objects.volumes import mirrors
-from scripts.tour import expect
+from scripts.harness.tour import expect
 from scripts.virtual.mirror_cluster import MirrorCluster, until
 from scripts.virtual.node_machine import DATA_DIR
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts.compose_compare import Invocation, compare
+from scripts.comparisons.compose_compare import Invocation, compare
 from tests.needs import needs
 from tests.unit.compose.loading.projects import PROJECTS, REFUSED, Example
 

@@ -1,6 +1,6 @@
 import pytest_asyncio
 
-from scripts.browser import chromium
+from scripts.dashboard.browser import chromium
 from tests.integration.clusters import PATIENT
 from tests.integration.dashboard.visits import site_of
 

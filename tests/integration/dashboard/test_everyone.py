@@ -6,7 +6,7 @@ import pytest
 import pytest_asyncio
 from playwright.async_api import expect
 
-from scripts.browser import link_to
+from scripts.dashboard.browser import link_to
 from tests.integration.dashboard.visits import (
     MARKS,
     NARROW,

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 import pytest
 from playwright.async_api import expect
 
-from scripts.browser import link_to
+from scripts.dashboard.browser import link_to
 from tests.integration.clusters import PATIENT
 from tests.integration.dashboard.visits import MARKS, button, go, site_of, workload
 from tests.needs import needs_pod_network

@@ -6,8 +6,8 @@ import tomllib
 import pytest
 
 from orchestra.api.rest.dashboard.files import PAGE_FOLDER, file_names, load_file
-from scripts.page import MODULES, problems, vendored
-from scripts.programs import ROOT
+from scripts.dashboard.page import MODULES, problems, vendored
+from scripts.installer.programs import ROOT
 
 needs_tools = pytest.mark.skipif(
     not MODULES.exists(), reason="the checkers are missing (./scripts/install page-tools)"

@@ -15,7 +15,7 @@ from aiohttp import web
 from playwright.async_api import expect
 
 from orchestra.hosts.local.addresses import free_ports
-from scripts.browser import link_to
+from scripts.dashboard.browser import link_to
 from tests.integration.clusters import PATIENT
 from tests.integration.dashboard.visits import MARKS, button, card, go, site_of, verdict, workload
 from tests.needs import needs, needs_root

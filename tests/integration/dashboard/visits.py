@@ -9,8 +9,8 @@ import pytest
 from playwright.async_api import expect
 
 from orchestra.client import Client, Credentials
-from scripts.browser import PROGRAM, link_to
-from scripts.page import MODULES
+from scripts.dashboard.browser import PROGRAM, link_to
+from scripts.dashboard.page import MODULES
 from tests.integration.access.secure_master import typed
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of
 from tests.needs import needs

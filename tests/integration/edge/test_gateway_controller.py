@@ -19,8 +19,8 @@ from orchestra.objects.network.gateways import GROUP
 from orchestra.pb import core, discovery, meta, networking
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.store.objects.bundled import FOLDER, bundled_definitions
-from scripts.bundled_definitions import gateway_files
-from scripts.programs import TOOLS, how_to_get
+from scripts.generators.bundled_definitions import gateway_files
+from scripts.installer.programs import TOOLS, how_to_get
 from tests.contract.apis.grpc_api import grpc_api
 from tests.unit.control.controllers.cluster import World
 from tests.unit.control.edge.gateways.planning import HTTP, TO_WEB, said

@@ -9,7 +9,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from scripts.programs import TOOLS
+from scripts.installer.programs import TOOLS
 from tests.integration.fleet.wheels import wheel_of
 from tests.integration.laptops.systems import playing
 from tests.integration.network import as_nobody

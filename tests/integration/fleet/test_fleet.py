@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from scripts.load import Load
+from scripts.harness.load import Load
 from tests.integration.fleet.laptop import INVENTORY, PODS, ROLLED_OUT, Laptop, assert_bare
 from tests.integration.fleet.machines import Machines
 from tests.needs import needs, needs_pod_network

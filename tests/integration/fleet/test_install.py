@@ -14,7 +14,7 @@ from orchestra.hosts.doctor.local_machine import local_facts
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.removal import EMPTY_FOLDER
-from scripts.programs import TOOLS
+from scripts.installer.programs import TOOLS
 from tests.images import busybox, registry
 from tests.integration.fleet.laptop import Laptop, Terminal
 from tests.integration.fleet.machines import Machines

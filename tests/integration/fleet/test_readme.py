@@ -12,7 +12,7 @@ import pytest
 from orchestra.hosts.doctor.local_machine import local_facts
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
-from scripts.programs import TOOLS
+from scripts.installer.programs import TOOLS
 from tests.integration.fleet.laptop import ROOT
 from tests.integration.fleet.machines import Machines
 from tests.integration.fleet.readme import ADD_MACHINES, INSTALL, SETUP, TEST, Reader, follow, stand_in_images

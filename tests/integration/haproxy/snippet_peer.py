@@ -6,7 +6,7 @@ import subprocess
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-from scripts.programs import NGINX_HEADERS_MORE
+from scripts.installer.programs import NGINX_HEADERS_MORE
 from tests.integration.haproxy.ingresses import serve
 from tests.integration.haproxy.rig import Connection, Message, Rig
 from tests.unit.control.edge.leader import ingress, service

@@ -1,6 +1,6 @@
-"""scripts/chart_report.py tells a chart that is served unchanged from one that is not."""
+"""scripts/comparisons/chart_report.py tells a chart that is served unchanged from one that is not."""
 
-from scripts.chart_report import haproxy_version, problems_of
+from scripts.comparisons.chart_report import haproxy_version, problems_of
 from tests.needs import needs
 
 CHART = """

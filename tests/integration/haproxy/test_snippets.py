@@ -9,7 +9,7 @@ import yaml
 
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
-from scripts.programs import NGINX_HEADERS_MORE
+from scripts.installer.programs import NGINX_HEADERS_MORE
 from tests.integration.haproxy.ingresses import serve
 from tests.integration.haproxy.rig import EXACT, host, read_message, rule
 from tests.integration.haproxy.snippet_peer import differences

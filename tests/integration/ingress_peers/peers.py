@@ -18,7 +18,7 @@ from collections.abc import AsyncIterator, Iterator
 from functools import partial
 from pathlib import Path
 
-from scripts.programs import NGINX_HEADERS_MORE
+from scripts.installer.programs import NGINX_HEADERS_MORE
 from tests.integration.ingress_peers.backends import NAME_SERVER
 from tests.integration.ingress_peers.messages import read_body, read_head
 from tests.integration.ingress_peers.objects import ENDPOINTS

@@ -22,8 +22,8 @@ import yaml
 
 from orchestra.objects.codec import to_manifest
 from orchestra.pb import core
-from scripts.chart_report import haproxy_version
-from scripts.programs import NGINX_HEADERS_MORE
+from scripts.comparisons.chart_report import haproxy_version
+from scripts.installer.programs import NGINX_HEADERS_MORE
 from tests.integration.haproxy.ingresses import serve
 from tests.integration.haproxy.rig import PLAIN, SECURE, new_rig, pem
 from tests.integration.ingress_peers.backends import running_backends

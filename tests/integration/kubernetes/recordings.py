@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from scripts.programs import TOOLS
+from scripts.installer.programs import TOOLS
 
 _FOLDER = TOOLS / "recordings"
 # This module has the flags and settings of the real cluster.

@@ -2,8 +2,8 @@
 
 import pytest
 
-from scripts.demo import signs_the_guestbook
-from scripts.tour import Tour
+from scripts.harness.tour import Tour
+from scripts.testing.demo import signs_the_guestbook
 from tests.integration.clusters import cluster_of
 
 

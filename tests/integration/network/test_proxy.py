@@ -23,7 +23,7 @@ from orchestra_agent.daemon.cleanup import stop_leftovers
 from orchestra_agent.daemon.reset import reset
 from orchestra_agent.network.ingress.manifest import PROXY_USER_ID
 from orchestra_agent.network.kernel.sockets import bind_error
-from scripts.load import Caller, Load, ask
+from scripts.harness.load import Caller, Load, ask
 from tests.integration.clusters import PATIENT, patient_client
 from tests.integration.netns_cluster import ORCHESTRA
 from tests.needs import needs, needs_pod_network

@@ -11,7 +11,7 @@ from orchestra.client import Client
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.manifests import load_documents
 from orchestra.objects.network.proxy_source import proxy_address
-from scripts.load import Caller, Tally
+from scripts.harness.load import Caller, Tally
 from tests.integration.clusters import PATIENT, patient_client
 from tests.needs import needs, needs_pod_network
 from tests.waiting import until

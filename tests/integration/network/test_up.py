@@ -14,7 +14,7 @@ import aiohttp
 import pytest
 
 from orchestra.hosts.local.cluster import free_port
-from scripts.load import Caller
+from scripts.harness.load import Caller
 from tests.integration.clusters import PATIENT
 from tests.integration.examples import EXAMPLES
 from tests.integration.netns_cluster import ORCHESTRA

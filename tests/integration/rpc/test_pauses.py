@@ -7,7 +7,7 @@ import socket
 import pytest
 
 from orchestra.aio.rpc.http2.channel import Http2Channel
-from scripts.packet_loss import drop_all_packets
+from scripts.harness.packet_loss import drop_all_packets
 from tests.integration.rpc.test_strangers import PATH, serving
 from tests.integration.rpc.test_tcp_keepalive import HOUR_MS, NEVER, socket_of
 from tests.waiting import until

@@ -6,7 +6,7 @@ import socket
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.http2.channel import Http2Channel
 from orchestra.aio.rpc.limits import Keepalive
-from scripts.packet_loss import drop_all_packets
+from scripts.harness.packet_loss import drop_all_packets
 from tests.integration.rpc.test_strangers import PATH, Stranger, serving
 from tests.waiting import until
 

@@ -22,7 +22,7 @@ import aiohttp
 from joserfc import jwt
 from joserfc.jwk import RSAKey
 
-from scripts.programs import EXTERNAL_TOOLS
+from scripts.installer.programs import EXTERNAL_TOOLS
 from tests.integration.installed_tools import program
 from tests.needs import require
 from tests.serving_certificates import AUTHORITY, made

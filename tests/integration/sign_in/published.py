@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 
 from playwright.async_api import expect
 
-from scripts.browser import chromium
+from scripts.dashboard.browser import chromium
 from tests.integration.clusters import PATIENT, cluster_of
 from tests.integration.dashboard.visits import Site, button, workload
 from tests.integration.edge.pebble import free_ports

@@ -7,7 +7,7 @@ import pytest_asyncio
 from playwright.async_api import expect
 
 from orchestra.objects.kinds import SECRET
-from scripts.browser import PROGRAM
+from scripts.dashboard.browser import PROGRAM
 from tests.integration.access.secure_master import typed
 from tests.integration.dashboard.visits import button, card, go, serious_faults
 from tests.integration.sign_in.identity_provider import USERS

@@ -4,7 +4,7 @@ import pytest
 from playwright.async_api import expect
 
 from orchestra.objects.kinds import CONFIG_MAP
-from scripts.browser import PROGRAM
+from scripts.dashboard.browser import PROGRAM
 from tests.integration.dashboard.visits import button, card
 from tests.integration.sign_in.published import expect_text, log_in, published_site
 from tests.needs import needs

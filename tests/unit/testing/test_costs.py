@@ -1,6 +1,6 @@
 """The recorded cost of the tests: its budget, and what counts as growth."""
 
-from scripts.programs import ROOT
+from scripts.installer.programs import ROOT
 from scripts.testing import costs
 from scripts.testing.changed import within_budget
 from scripts.testing.costs import Cost

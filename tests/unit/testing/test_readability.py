@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts.readability import MODULES_PER_FOLDER_MAX, findings_in, main
+from scripts.testing.readability import MODULES_PER_FOLDER_MAX, findings_in, main
 
 
 @pytest.mark.parametrize(

@@ -45,7 +45,7 @@ _KEY_BY_ATTRIBUTE: Mapping[str, str] = MappingProxyType({
     "probe_forces_restart": "must_restart",
     "resize_condition": "resize",
     "restart_at_ns": "again_at_ns",
-    "restart_requested": "anew",  # released name, which must stay although scripts/readability.py bans it
+    "restart_requested": "anew",  # released name, which must stay although ./scripts/check bans it
     "run_began_ns": "attempt_ns",
     "sandbox_error": "opening_message",
     "selected_by_policy": "was_selected",

@@ -5,8 +5,8 @@ A master serves the kind of a bundled definition as long as the cluster has no C
 create the real CRD at any time without a conflict over its ownership. That CRD then takes over the kind's
 objects.
 
-`scripts/bundled_definitions.py` generates the files in the subfolders, which are serialized protobuf
-messages:
+`scripts/generators/bundled_definitions.py` generates the files in the subfolders, which are serialized
+protobuf messages:
 
 - `PLURAL.binpb` is a CRD without its schemas. These small files are read when a master starts.
 - `PLURAL.VERSION.binpb.gz` is the schema of one version. It is read when a request first needs it.

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.objects.kinds import NODE, POD
-from scripts.programs import TOOLS
+from scripts.installer.programs import TOOLS
 from tests.conformance.place import container, template
 from tests.images import layer
 from tests.integration.agents.devices.plugins import DENIED, app, job, node, restart_agent, write_spec

@@ -4,7 +4,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from scripts.programs import ROOT
+from scripts.installer.programs import ROOT
 
 # In a new process, because the memory of this one depends on earlier tests.
 _SCRIPT = """

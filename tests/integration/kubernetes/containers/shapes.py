@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts.programs import TOOLS, how_to_get
+from scripts.installer.programs import TOOLS, how_to_get
 from tests.images import PATH, Link, busybox, layer, special_programs
 
 _ROOT = TOOLS / "debian-root"

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from scripts.programs import EXTERNAL_TOOLS
+from scripts.installer.programs import EXTERNAL_TOOLS
 from tests.images import busybox, layer, with_libraries
 from tests.integration.installed_tools import program
 from tests.integration.kubernetes.operators.sites import site_in

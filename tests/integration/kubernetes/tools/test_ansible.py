@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.errors import NotFound
-from scripts.programs import TOOLS
+from scripts.installer.programs import TOOLS
 
 ANSIBLE = TOOLS / "ansible"
 

@@ -6,7 +6,7 @@ import yaml
 from orchestra.api.rest.terraform import ADDED_ANNOTATIONS
 from orchestra.objects import volumes
 from orchestra.objects.pods import isolation
-from scripts.programs import ROOT
+from scripts.installer.programs import ROOT
 
 PROVIDER = "HashiCorp/1.0 Terraform/1.10.0"
 JSON_PATCH = "application/json-patch+json"

@@ -7,7 +7,7 @@ import pytest
 import yaml
 
 from orchestra.objects.ingress.parsing import GROUPS, parse_ingress_settings, parse_proxy_options
-from scripts.programs import ROOT
+from scripts.installer.programs import ROOT
 from tests.unit.control.edge.ingress.translating import Objects, global_settings
 from tests.unit.control.edge.leader import ingress
 

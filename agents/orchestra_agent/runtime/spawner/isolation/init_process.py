@@ -17,8 +17,8 @@ from orchestra_agent.runtime.spawner.linux import syscalls
 
 _NAME = "orchestra-init"
 
-# The machine code for each architecture is assembled from the files in scripts/init_process. It starts with
-# all signals blocked, and does the following:
+# The machine code for each architecture is assembled from the files in scripts/generators/init_process.
+# It starts with all signals blocked, and does the following:
 #
 #     program = atoi(argv[1]);
 #     for (;;) {

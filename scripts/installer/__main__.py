@@ -3,8 +3,6 @@
 Test tools and Kubernetes' programs go into a cache (ORCHESTRA_TOOLS, by default ~/.cache/orchestra) and need
 no root. So do Go, Node.js and etcd, from conda-forge, if the machine lacks them. The other programs are
 Debian packages: root installs them with apt, after a confirmation unless CI is set or there is no terminal.
-
-This file imports only the standard library, so that it can work while scripts/setup makes .venv.
 """
 
 import argparse
@@ -23,8 +21,7 @@ from functools import partial
 from pathlib import Path
 
 from scripts.installer import go_builds, soak_manifests
-from scripts.installer.steps import APT, NotInstalled, make_once, provide, provide_pinned, run, say
-from scripts.programs import (
+from scripts.installer.programs import (
     DEBIAN,
     EXTERNAL_TOOLS,
     FOR_TESTS,
@@ -37,6 +34,7 @@ from scripts.programs import (
     is_installed,
     search_path,
 )
+from scripts.installer.steps import APT, NotInstalled, make_once, provide, provide_pinned, run, say
 
 # Services are called as their programs are, except these.
 _SERVICES = {"knotd": "knot", "pg_ctlcluster": "postgresql", "sshd": "ssh"}

@@ -4,9 +4,6 @@ import asyncio
 import sys
 import traceback
 from collections.abc import Awaitable, Callable
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 import uvloop
 
@@ -50,7 +47,7 @@ from scripts.benchmarks.figures import Figure, Incomplete
 from scripts.benchmarks.scale import rate, real_agent
 from scripts.benchmarks.scale import run as scale
 from scripts.benchmarks.small_machine.run import small_machine
-from scripts.own_network import own_network
+from scripts.harness.own_network import own_network
 
 Benchmark = Callable[[], Awaitable[list[Figure]]]
 

@@ -10,8 +10,6 @@ import urllib.request
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-
 from orchestra.base import log as logging
 from orchestra.client import Client
 from orchestra.client.waiting.readiness import wait_for_object
@@ -20,11 +18,19 @@ from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.readiness import wait_for_node_ports, wait_for_nodes
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, SERVICE
 from orchestra.objects.pods.readiness import is_ready
-from scripts.load import Load, ask
-from scripts.own_network import own_network
-from scripts.tour import WAIT_SECONDS, Failed, Tour, expect, expect_same, snapshot, until_old_pods_are_gone
+from scripts.harness.load import Load, ask
+from scripts.harness.own_network import own_network
+from scripts.harness.tour import (
+    WAIT_SECONDS,
+    Failed,
+    Tour,
+    expect,
+    expect_same,
+    snapshot,
+    until_old_pods_are_gone,
+)
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 EXAMPLES = ROOT / "examples"
 
 

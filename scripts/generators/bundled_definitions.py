@@ -4,7 +4,7 @@ The Gateway API's are the standard channel of the release that `scripts/official
 move to another release, change that file and `orchestra/objects/network/gateways.py`. The definitions of
 VolumeSnapshots are from the release that `scripts/official/csi_programs/go.mod` pins. Then run:
 
-    ./scripts/install gateway-api snapshot-api && .venv/bin/python -m scripts.bundled_definitions
+    ./scripts/install gateway-api snapshot-api && .venv/bin/python -m scripts.generators.bundled_definitions
 """
 
 import gzip
@@ -21,7 +21,7 @@ from orchestra.objects.strategies.custom_resource_definition import STRATEGY
 from orchestra.objects.volumes import snapshots
 from orchestra.pb import apiextensions
 from orchestra.store.objects.bundled import FOLDER, SNAPSHOTS_FOLDER
-from scripts.programs import TOOLS
+from scripts.installer.programs import TOOLS
 
 GATEWAY_RELEASE = TOOLS / "gateway-api"
 SNAPSHOT_RELEASE = TOOLS / "snapshot-api"

@@ -2,7 +2,7 @@
 
 check     its format, its lint and its types
 fix       formats it and applies the automatic fixes, and then checks it
-vendor    bundles its libraries in the versions of scripts/page_tools
+vendor    bundles its libraries in the versions of scripts/dashboard/tools
 pictures  runs a cluster, and takes the manual's pictures of it
 """
 
@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from scripts.programs import PAGE_TOOLS, ROOT, TOOLS, search_path
+from scripts.installer.programs import PAGE_TOOLS, ROOT, TOOLS, search_path
 
 PAGE = ROOT / "orchestra/api/rest/dashboard/page"
 MODULES = TOOLS / "page-tools" / "node_modules"
@@ -119,7 +119,7 @@ def main(arguments: list[str]) -> int:
             for name, text in vendored().items():
                 (PAGE / "vendor" / name).write_text(text, encoding="utf-8")
         case ["pictures"]:
-            from scripts.pictures import take_pictures
+            from scripts.dashboard.pictures import take_pictures
 
             take_pictures()
         case _:

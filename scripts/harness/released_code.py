@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from importlib.metadata import version as installed_version
 from pathlib import Path
 
-from scripts.programs import ROOT, TOOLS
+from scripts.installer.programs import ROOT, TOOLS
 
 
 def code_of(revision: str) -> Path:

@@ -13,13 +13,11 @@ import sys
 import tempfile
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-
 from scripts.chaos_scenarios.catalogue import SCENARIOS
 from scripts.chaos_scenarios.network import CENTRE, Network, sweep
 from scripts.chaos_scenarios.run import MACHINES
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 SECONDS = 6.0
 END_SECONDS = 120.0
 TOOLS = ("ip", "nft", "nsenter", "unshare")

@@ -30,7 +30,7 @@ from orchestra.compose.project import ComposeError, Project
 from orchestra.compose.rendering import render_json, render_yaml
 from orchestra.objects.pods.network import POLICIES_ENFORCED
 from orchestra.pb import core
-from scripts.programs import search_path
+from scripts.installer.programs import search_path
 
 FORMATS = ("json", "yaml")
 _COMPOSE_FILE = re.compile(r".*compose.*\.ya?ml", re.IGNORECASE)

@@ -16,9 +16,9 @@ from orchestra.client import Client
 from orchestra.client.credentials import NO_CREDENTIALS
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.readiness import wait_for_nodes
-from scripts.browser import chromium, link_to
-from scripts.own_network import own_network
-from scripts.programs import ROOT
+from scripts.dashboard.browser import chromium, link_to
+from scripts.harness.own_network import own_network
+from scripts.installer.programs import ROOT
 
 FOLDER = ROOT / "docs" / "pictures"
 _BROKEN = "echo 'starting worker 2.0'; echo 'error: QUEUE_URL is not set'; exit 1"

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[1]
+ROOT = Path(__file__).resolve().parents[2]
 CHECKED_FOLDERS = ("orchestra", "agents", "scripts")
 # This file names the words that it bans, and the table of old module paths must keep the old names.
 EXEMPT_FILES = (Path(__file__).resolve(), ROOT / "orchestra" / "moved" / "modules.py")

@@ -7,11 +7,11 @@ import os
 import shutil
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[1]
+ROOT = Path(__file__).resolve().parents[2]
 TOOLS = Path(os.environ.get("ORCHESTRA_TOOLS") or Path.home() / ".cache" / "orchestra")
 EXTERNAL_TOOLS = ROOT / "tests" / "external_tools"
 # The checkers, the bundler and the libraries of the dashboard's page.
-PAGE_TOOLS = ROOT / "scripts" / "page_tools"
+PAGE_TOOLS = ROOT / "scripts" / "dashboard" / "tools"
 
 # The module of nginx that has the directive more_set_headers.
 NGINX_HEADERS_MORE = "/usr/lib/nginx/modules/ngx_http_headers_more_filter_module.so"

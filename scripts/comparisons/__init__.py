@@ -1,0 +1,1 @@
+"""Reports that run Orchestra on folders of other projects' files: Helm charts and Compose files."""

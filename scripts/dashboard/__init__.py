@@ -1,0 +1,1 @@
+"""Checks, bundles and photographs the dashboard's page, and drives it in Chromium."""

@@ -1,0 +1,1 @@
+"""The sources and generators of the product's generated files."""

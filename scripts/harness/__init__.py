@@ -1,0 +1,1 @@
+"""What tests, benchmarks and chaos scenarios share to drive a real cluster."""
