@@ -1,34 +1,21 @@
 """What tests of the second tier need of the machine. A test that lacks it is left out, and the run says why.
 
-In CI, a run that leaves out a test fails.
+`./scripts/test` installs the missing programs of the selected tests. In CI, a run that leaves out a test fails.
 """
 
 import os
+import re
 
 import pytest
 
-from scripts.installer.programs import PINNED, TOOLS, how_to_get, is_installed
+from scripts.installer.programs import is_available, is_installable
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="these tests need root")
 
 
-def _is_there(program: str) -> bool:
-    """A pinned program counts only in its version, whatever else PATH has under its name."""
-    if program in PINNED:
-        stamp = TOOLS / "conda" / program / "package"
-        return stamp.exists() and stamp.read_text() == PINNED[program]
-    return is_installed(program)
-
-
-def _why_not(programs: tuple[str, ...]) -> str:
-    missing = [name for name in programs if not _is_there(name)]
-    return f"{missing[0]} is missing ({how_to_get(missing[0])})" if missing else ""
-
-
 def needs(*programs: str) -> pytest.MarkDecorator:
     """Returns a mark for tests that run these programs."""
-    why_not = _why_not(programs)
-    return pytest.mark.skipif(bool(why_not), reason=why_not)
+    return pytest.mark.needs(*programs)
 
 
 # Only root's agents make a pod network, and tests look at it with the same programs.
@@ -38,6 +25,15 @@ needs_sites = needs("ip", "nft", "conntrack", "wireguard-go") if os.geteuid() ==
 
 
 def require(*programs: str) -> None:
-    """Leaves out the running test unless these programs are on PATH. Fixtures and helpers call it."""
-    if why_not := _why_not(programs):
-        pytest.skip(why_not)
+    """Leaves out the running test unless these programs are installed. Fixtures and helpers call it."""
+    missing = [name for name in programs if not is_available(name)]
+    if unknown := [name for name in missing if not is_installable(name)]:
+        pytest.skip(f"{unknown[0]} is missing")
+    if missing:
+        pytest.skip(f"programs are missing (./scripts/install {' '.join(missing)})")
+
+
+def programs_named_in(reason: str) -> list[str]:
+    """Returns the programs to install, if `reason` is why `require` has left out a test."""
+    found = re.fullmatch(r"programs are missing \(\./scripts/install (.*)\)", reason)
+    return found[1].split() if found else []

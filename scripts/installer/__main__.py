@@ -22,7 +22,9 @@ from pathlib import Path
 
 from scripts.installer import go_builds, soak_manifests
 from scripts.installer.programs import (
+    CONDA,
     DEBIAN,
+    DEBIAN_PROGRAMS,
     EXTERNAL_TOOLS,
     FOR_TESTS,
     GO_PROGRAMS,
@@ -31,6 +33,7 @@ from scripts.installer.programs import (
     PINNED,
     ROOT,
     TOOLS,
+    is_installable,
     is_installed,
     search_path,
 )
@@ -40,10 +43,10 @@ from scripts.installer.steps import APT, NotInstalled, make_once, provide, provi
 _SERVICES = {"knotd": "knot", "pg_ctlcluster": "postgresql", "sshd": "ssh"}
 
 
-def _missing(groups: Iterable[str]) -> dict[str, str]:
-    """Returns the programs of these groups that are not on PATH, each with its Debian package."""
-    wanted = {program: package for group in groups for program, package in DEBIAN[group].items()}
-    return {program: package for program, package in wanted.items() if not is_installed(program)}
+def _missing(names: Iterable[str]) -> dict[str, str]:
+    """Returns the programs that are not on PATH, each with its Debian package. A name may be that of a group."""
+    wanted = [program for name in names for program in DEBIAN.get(name, [name])]
+    return {program: DEBIAN_PROGRAMS[program] for program in wanted if not is_installed(program)}
 
 
 @contextmanager
@@ -61,9 +64,9 @@ def _no_services_started() -> Iterator[None]:
         policy.unlink()
 
 
-def _from_debian(groups: list[str]) -> None:
+def _from_debian(names: list[str]) -> None:
     """Installs with apt what is missing. etcd alone is no failure here, because conda-forge has it too."""
-    missing = _missing(groups)
+    missing = _missing(names)
     packages = sorted(set(missing.values()))
     if packages and os.geteuid() == 0 and shutil.which("apt-get") and _is_allowed(packages):
         environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
@@ -75,7 +78,7 @@ def _from_debian(groups: list[str]) -> None:
                 # Most programs have no service, so a failure is the usual case.
                 command = ["systemctl", "disable", "--now", _SERVICES.get(program, program)]
                 subprocess.run(command, capture_output=True, check=False)
-    if left := _missing(group for group in groups if group != "etcd"):
+    if left := _missing(name for name in names if name != "etcd"):
         command = f"apt-get install {' '.join(sorted(set(left.values())))}"
         raise NotInstalled(
             f"these programs are missing: {', '.join(left)}. On Debian, root gets them with: {command}"
@@ -183,15 +186,18 @@ def _debian_root() -> None:
 def main() -> int:
     """Installs all that it can. The status is 1 if something is missing afterwards."""
     parser = argparse.ArgumentParser("./scripts/install", description=__doc__)
+    known = ", ".join(["tests", *NAMES])
     parser.add_argument(
-        "names", nargs="+", metavar="NAME", choices=["tests", *NAMES], help="one of: %(choices)s"
+        "names", nargs="+", metavar="NAME", help=f"one program, such as curl, or one of: {known}"
     )
     asked = parser.parse_args().names
-    names = [name for name in NAMES if name in asked or ("tests" in asked and name in FOR_TESTS)]
+    if unknown := [name for name in asked if name != "tests" and not is_installable(name)]:
+        parser.error(f"unknown name: {', '.join(unknown)} (--help lists the names)")
+    aliases = {"tests": FOR_TESTS, "etcdctl": ["etcd"]}
+    names = list(dict.fromkeys(each for name in asked for each in aliases.get(name, [name])))
     os.environ["PATH"] = search_path()
-    steps = [partial(_from_debian, [name for name in names if name in DEBIAN])]
-    if "etcd" in names:
-        steps.append(partial(provide, "etcd"))
+    steps = [partial(_from_debian, [name for name in names if name in DEBIAN or name in DEBIAN_PROGRAMS])]
+    steps += [partial(provide, name) for name in names if name in CONDA]
     steps += [partial(go_builds.program, name) for name in names if name in GO_PROGRAMS]
     steps += [partial(provide_pinned, name) for name in names if name in PINNED]
     other_steps = {

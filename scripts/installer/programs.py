@@ -18,8 +18,19 @@ NGINX_HEADERS_MORE = "/usr/lib/nginx/modules/ngx_http_headers_more_filter_module
 # For each group of Debian's packages: the programs or files that are looked for, and the package of each.
 DEBIAN = {
     "etcd": {"etcd": "etcd-server", "etcdctl": "etcd-client"},
-    "network": {"ip": "iproute2", "nft": "nftables", "iptables": "iptables"},
-    "mesh": {"wireguard-go": "wireguard-go", "wg": "wireguard-tools", "conntrack": "conntrack"},
+    "network": {
+        "ip": "iproute2",
+        "nft": "nftables",
+        "iptables": "iptables",
+        "iptables-nft": "iptables",
+        "iptables-legacy": "iptables",
+    },
+    "mesh": {
+        "wireguard-go": "wireguard-go",
+        "wg": "wireguard-tools",
+        "wg-quick": "wireguard-tools",
+        "conntrack": "conntrack",
+    },
     "throughput": {"iperf3": "iperf3"},
     "small-machine": {
         "nbdkit": "nbdkit",
@@ -47,7 +58,11 @@ DEBIAN = {
     },
     "apparmor": {"apparmor_parser": "apparmor"},
     "builders": {"buildah": "buildah", "podman": "podman"},
-    "kubelet": {"containerd": "containerd", "/usr/lib/cni/ptp": "containernetworking-plugins"},
+    "kubelet": {
+        "containerd": "containerd",
+        "ctr": "containerd",
+        "/usr/lib/cni/ptp": "containernetworking-plugins",
+    },
     "programs": {
         "redis-server": "redis-server",
         "redis-cli": "redis-server",
@@ -57,6 +72,7 @@ DEBIAN = {
         "faketime": "faketime",
         "openssl": "openssl",
         "pg_ctlcluster": "postgresql",
+        "cc": "gcc",
     },
     "conformance-images": {
         "gcc": "gcc",
@@ -111,6 +127,8 @@ DEBIAN = {
         "cpio": "cpio",
     },
 }
+# The package of each single program or file.
+DEBIAN_PROGRAMS = {program: package for group in DEBIAN.values() for program, package in group.items()}
 # For each program that is built from source: the folder of the Go module that pins its version, and its
 # package.
 GO_PROGRAMS = {
@@ -233,10 +251,21 @@ def is_installed(program: str) -> bool:
     return os.path.exists(program) if os.path.isabs(program) else shutil.which(program) is not None
 
 
+def is_installable(name: str) -> bool:
+    """Whether `./scripts/install` knows a name: that of a tool, of a group of packages, or of one program."""
+    return name in NAMES or name in DEBIAN_PROGRAMS or name in CONDA
+
+
+def is_available(name: str) -> bool:
+    """Whether a program or a tool is there. A pinned one counts only in its version, whatever else PATH has."""
+    if name in PINNED:
+        stamp = TOOLS / "conda" / name / "package"
+        return stamp.exists() and stamp.read_text() == PINNED[name]
+    if name in NAMES and name not in DEBIAN:
+        return (TOOLS / f"{name}.stamp").exists() and (TOOLS / name).exists()
+    return is_installed(name)
+
+
 def how_to_get(program: str) -> str:
     """Returns the command that installs a program, for messages."""
-    for group, packages in DEBIAN.items():
-        if program in packages and group != "etcd":
-            return f"as root: apt-get install {packages[program]}"
-    name = {"etcdctl": "etcd", "node": "grpc-js"}.get(program, program)
-    return f"./scripts/install {name}"
+    return f"./scripts/install {program}"

@@ -1,122 +1,90 @@
-"""`./scripts/test --changed`: runs the tests that a change affects, the closest first, and stops at the first failure.
+"""`./scripts/test --changed`: prints the files of tests that import a changed file.
 
-The change is what differs from the upstream branch. Without one it is what is not committed yet, or else the last
-commit. `selection.py` decides what it affects, by the coverage that `./scripts/test --record` has recorded.
+The change is what differs from COMMIT. By default that is the commit where the branch has left its upstream, or
+else the last commit. Imports are followed through test helpers and scripts, but not through the product: nearly
+every test reaches most of it.
 """
 
 import argparse
-import os
+import ast
 import subprocess
 import sys
-from pathlib import Path
+from collections.abc import Iterable, Mapping
+from pathlib import Path, PurePosixPath
 
-from scripts.testing import checkout, costs
-from scripts.testing.costs import Costs
-from scripts.testing.coverage_map import CoverageMap
-from scripts.testing.selection import Selection, cpu_seconds, select
-
-_DEFAULT_MINUTES = 5.0
-# The part of the time that is left for the tests themselves, beside the checks and the collection of the tests.
-_USABLE_PART = 0.75
+# These read the manual and the source as text.
+_ALWAYS = ("tests/unit/test_docs.py", "tests/unit/test_reference_pages.py")
 
 
-def _arguments() -> tuple[argparse.Namespace, list[str]]:
-    parser = argparse.ArgumentParser(
-        "./scripts/test --changed",
-        description=__doc__,
-        epilog="Other options go to pytest.",
-        allow_abbrev=False,
-    )
-    parser.add_argument(
-        "--since", metavar="COMMIT", help="take the change from this commit to the working tree"
-    )
-    parser.add_argument(
-        "--minutes",
-        type=float,
-        default=_DEFAULT_MINUTES,
-        metavar="N",
-        help="if the affected tests take longer, run only the closest; 0 runs them all (default: %(default)g)",
-    )
-    parser.add_argument("--list", action="store_true", help="print the selected files, and run nothing")
-    return parser.parse_known_args()
+def module_of(path: str) -> str:
+    """Returns the name by which a Python file is imported."""
+    return path.removeprefix("agents/").removesuffix(".py").removesuffix("/__init__").replace("/", ".")
 
 
-def _say(text: str) -> None:
-    print(f"test: {text}", file=sys.stderr, flush=True)
+def imports_of(source: str) -> set[str]:
+    """Returns the dotted names that a file imports. For `from a import b`, they are `a` and `a.b`."""
+    names = set()
+    for node in ast.walk(ast.parse(source)):
+        if isinstance(node, ast.Import):
+            names |= {alias.name for alias in node.names}
+        elif isinstance(node, ast.ImportFrom) and node.module:
+            names |= {node.module, *(f"{node.module}.{alias.name}" for alias in node.names)}
+    return names
 
 
-def _read_code(root: Path) -> dict[str, str]:
-    """Returns the text of each Python file and shell script."""
-    paths = [root / file for file in checkout.files(root)]
-    code = [path for path in paths if path.suffix == ".py" or path.parent == root / "scripts"]
-    return {str(path.relative_to(root)): path.read_text(errors="replace") for path in code}
+def affected(changed: Iterable[str], imports: Mapping[str, set[str]]) -> list[str]:
+    """Returns the files of tests that a change affects. `imports` covers the files of tests/ and scripts/."""
+    reached: set[str] = set()
+    new = set(changed)
+    while new:
+        reached |= new
+        modules = {module_of(path) for path in new if path.endswith(".py")}
+        # A conftest.py or a data file affects the tests in and below the nearest folder that has Python files.
+        shared = [path for path in new if path.endswith("/conftest.py") or not path.endswith(".py")]
+        folders = tuple(_code_folder(path, imports) for path in shared if path.startswith("tests/"))
+        new = {
+            path for path, names in imports.items() if names & modules or path.startswith(folders)
+        } - reached
+    return sorted(path for path in reached & imports.keys() if _is_test(path))
 
 
-def within_budget(files: list[str], recorded: Costs, budget_cpu_seconds: float) -> list[str]:
-    """Returns the files that fit into a budget, preferring those in front. The first one is always taken."""
-    taken: list[str] = []
-    for file in files:
-        if not taken or cpu_seconds(file, recorded) <= budget_cpu_seconds:
-            taken.append(file)
-            budget_cpu_seconds -= cpu_seconds(file, recorded)
-    return taken
+def _code_folder(path: str, files: Iterable[str]) -> str:
+    folders = {PurePosixPath(file).parent for file in files}
+    return f"{next((folder for folder in PurePosixPath(path).parents if folder in folders), 'tests')}/"
 
 
-def _duration(files: list[str], recorded: Costs, cores: int) -> str:
-    minutes = sum(cpu_seconds(file, recorded) for file in files) / cores / _USABLE_PART / 60
-    return "under a minute" if minutes < 1 else f"about {minutes:.0f} min"
+def _is_test(path: str) -> bool:
+    return path.startswith("tests/") and PurePosixPath(path).name.startswith("test_")
 
 
-def _plan(selection: Selection, recorded: Costs, minutes: float) -> tuple[list[str], str]:
-    """Returns the files to run, and a message about the affected files that exceed the time limit."""
-    cores = len(os.sched_getaffinity(0))
-    affected = selection.in_order(recorded)
-    _say(f"{len(affected)} files of tests are affected ({_duration(affected, recorded, cores)})")
-    if selection.is_everything or minutes <= 0:
-        return affected, ""
-    files = within_budget(affected, recorded, minutes * 60 * cores * _USABLE_PART)
-    rest = sorted(set(affected) - set(files))
-    if not rest:
-        return files, ""
-    return files, (
-        f"to stay within {minutes:g} minutes, this run has only the {len(files)} closest files; "
-        f"--minutes=0 adds the other {len(rest)} ({_duration(rest, recorded, cores)})"
-    )
+def _git_paths(verb: str, *words: str) -> list[str]:
+    return subprocess.check_output(["git", verb, "-z", *words], text=True).split("\0")[:-1]
+
+
+def _default_base() -> str:
+    command = ["git", "merge-base", "HEAD", "@{upstream}"]
+    return subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip() or "HEAD"
 
 
 def main() -> int:
-    options, pytest_words = _arguments()
-    root = Path.cwd()
+    parser = argparse.ArgumentParser("./scripts/test --changed", description=__doc__)
+    parser.add_argument("commit", nargs="?", metavar="COMMIT")
+    base = parser.parse_args().commit or _default_base()
     try:
-        base, description = (
-            (options.since, f"since {options.since}") if options.since else checkout.default_base(root)
-        )
-        changed = checkout.changed_files(root, base)
-        _say(f"{len(changed)} {'file has' if len(changed) == 1 else 'files have'} changed {description}")
-        old_texts = {
-            path: checkout.text_at(root, base, path) if path.endswith(".py") else "" for path in changed
-        }
-        selection = select(old_texts, _read_code(root), CoverageMap.load(root))
-    except checkout.GitError as error:
-        _say(f"cannot tell what has changed: {error}")
+        changed = _git_paths("diff", "--name-only", "--no-renames", base, "--")
+    except subprocess.CalledProcessError:
+        # git has said why.
         return 2
-    except SyntaxError as error:
-        _say(f"{error.filename}:{error.lineno}: {error.msg}")
-        return 1
-    for note in selection.notes:
-        _say(note)
-    files, left_out = _plan(selection, costs.load(root), options.minutes)
-    if left_out:
-        _say(left_out)
-    if options.list:
-        print(*files, sep="\n")
-        return 0
-    status = subprocess.call(
-        [sys.executable, "-m", "pytest", "-q", "-x", "--in-order", *pytest_words, *files]
-    )
-    if left_out and not status:
-        _say(left_out)
-    return status
+    untracked = _git_paths("ls-files", "--others", "--exclude-standard")
+    imports = {}
+    for path in [*_git_paths("ls-files"), *untracked]:
+        if path.startswith(("tests/", "scripts/")) and path.endswith(".py") and Path(path).exists():
+            try:
+                imports[path] = imports_of(Path(path).read_text())
+            except SyntaxError as error:
+                sys.exit(f"test: {path}:{error.lineno}: {error.msg}")
+    print(*affected([*changed, *untracked, *_ALWAYS], imports), sep="\n")
+    return 0
 
 
 if __name__ == "__main__":

@@ -1,24 +1,18 @@
-"""Rewrites a source file so that it records which of its statements run. `record.py` applies it to a copy of the product.
+"""Compiles a source file so that it records which of its statements run.
 
-Each statement is preceded by a probe, which sets one byte of a file that all processes of a test map into memory.
-coverage.py cannot do this job. It saves its data when a process exits, but our tests end masters and agents with
-SIGKILL. It needs a hook in `site`, but the spawner and the releases that `fleet` installs never load ours. And on
-Python 3.11 it doubles the CPU time, at which tests miss their deadlines.
+Each statement is preceded by a probe, which sets one byte of a file that all processes map into memory.
+coverage.py's own tracer cannot collect this. It saves its data when a process exits, but our tests end masters and
+agents with SIGKILL. It needs a hook in `site`, which the spawner never loads. And on Python 3.11 it doubles the CPU
+time, at which tests miss their deadlines.
 """
 
 import ast
 import zlib
 from pathlib import Path
+from types import CodeType
 
-from scripts.testing.statements import Statement
-
-# Within the copy: the file that probes write to, and the folder with one such file for each file of tests.
-HITS_FILE = "build/probes/hits"
-HITS_OF_TESTS = "build/probes/tests"
-
-# This runs at the top of each module. It needs nothing of ours, because some modules also run as scripts on other
-# hosts, and it leaves no module imported and no file open, because tests check both. A process that cannot open
-# the file, such as one in a container, records nothing.
+# This runs at the top of each module. It leaves no module imported and no file open, because tests check both.
+# A process that cannot open the file, such as one in a container, records nothing.
 _PRELUDE = """
 def __open_hits__():
     import builtins, posix, sys
@@ -41,47 +35,62 @@ def __open_hits__():
 __open_hits__()
 del __open_hits__
 """
+_WITH_DOCSTRING = (ast.Module, ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef)
 
 
-def variable_for(hits_file: Path) -> str:
-    """Returns the name of the mapped file in `builtins`, where `tests/runner/recording.py` replaces it.
+def instrument(source: Path, hits_file: Path, first_offset: int) -> tuple[CodeType, list[list[int]]]:
+    """Returns a module's code with probes, and the lines that each probe stands for.
 
-    It depends on the path, because the tests of this module record a small project while they are being recorded.
+    The n-th probe sets the byte at `first_offset + n`. Line numbers stay as they are.
     """
-    return f"__hits_{zlib.crc32(bytes(hits_file)):x}__"
+    # The name depends on the path, because the test of this module may itself be measured.
+    variable = f"__hits_{zlib.crc32(bytes(hits_file)):x}__"
+    module = ast.parse(source.read_bytes())
+    lines: list[list[int]] = []
+
+    def with_probe(statement: ast.stmt, owner: ast.AST) -> list[ast.stmt]:
+        probe = f"{variable}[{first_offset + len(lines)}] = 1"
+        lines.append(_lines_of(statement, owner))
+        return [*_parsed_at(probe, statement.lineno), statement]
+
+    for node in list(ast.walk(module)):
+        for field in ("body", "orelse", "finalbody"):
+            block = getattr(node, field, None)
+            if not isinstance(block, list):
+                continue
+            header = _header_length(node) if field == "body" else 0
+            probed = [each for statement in block[header:] for each in with_probe(statement, node)]
+            if node is module and probed:
+                probed = _parsed_at(_PRELUDE.format(name=variable, path=str(hits_file)), 1) + probed
+                lines[0] += [statement.lineno for statement in block[:header]]
+            block[header:] = probed
+    return compile(module, source, "exec", dont_inherit=True), lines
 
 
-def instrument(source: str, statements: list[Statement], first_offset: int, hits_file: Path) -> str:
-    """Returns the source of a module with probes. The n-th of its statements sets the byte at `first_offset + n`.
-
-    The rest of the text stays as it is, because some tests read or edit the product's source. The source must be
-    formatted by ruff, which starts each statement on a line of its own.
-    """
-    if not statements:
-        return source
-    variable = variable_for(hits_file)
-    # Python counts columns in bytes.
-    lines = source.encode().splitlines(keepends=True)
-    # What to insert at each line and column.
-    insertions: list[tuple[int, int, str]] = []
-    for offset, statement in enumerate(statements, first_offset):
-        node = statement.node
-        line = _first_line(node)
-        if isinstance(node, ast.If) and lines[line - 1].startswith(b"elif", node.col_offset):
-            # No statement can stand before an `elif`, so the probe becomes a part of its condition.
-            test = node.test
-            insertions.append((test.lineno, test.col_offset, f"{variable}.__setitem__({offset}, 1) or ("))
-            insertions.append((test.end_lineno or 0, test.end_col_offset or 0, ")"))
-        else:
-            # The docstring and imports from `__future__`, which have to stay in front, are no statements.
-            prelude = _PRELUDE.format(name=variable, path=str(hits_file)) if offset == first_offset else ""
-            insertions.append((line, 0, f"{prelude}{' ' * node.col_offset}{variable}[{offset}] = 1\n"))
-    for line, column, text in sorted(insertions, reverse=True):
-        lines[line - 1] = lines[line - 1][:column] + text.encode() + lines[line - 1][column:]
-    return b"".join(lines).decode()
+def _header_length(node: ast.AST) -> int:
+    """Counts the statements that must stay first in a body: the docstring, and imports from `__future__`."""
+    if not isinstance(node, _WITH_DOCSTRING):
+        return 0
+    futures = sum(isinstance(each, ast.ImportFrom) and each.module == "__future__" for each in node.body)
+    return futures + (ast.get_docstring(node, clean=False) is not None)
 
 
-def _first_line(node: ast.stmt) -> int:
-    """Returns the line on which a statement starts, which may be that of a decorator."""
-    decorators: list[ast.expr] = getattr(node, "decorator_list", [])
-    return decorators[0].lineno if decorators else node.lineno
+def _lines_of(statement: ast.stmt, owner: ast.AST) -> list[int]:
+    """Returns the lines that have run when a statement starts: its own, its decorators', and an `except` or `case`."""
+    decorators: list[ast.expr] = getattr(statement, "decorator_list", [])
+    lines = [statement.lineno, *(decorator.lineno for decorator in decorators)]
+    if isinstance(owner, ast.ExceptHandler):
+        lines.append(owner.lineno)
+    elif isinstance(owner, ast.match_case):
+        lines.append(owner.pattern.lineno)
+    return lines
+
+
+def _parsed_at(code: str, line: int) -> list[ast.stmt]:
+    """Parses statements, and places all their parts on one line."""
+    module = ast.parse(code)
+    for node in ast.walk(module):
+        if hasattr(node, "lineno"):
+            node.lineno = node.end_lineno = line
+            node.col_offset = node.end_col_offset = 0
+    return module.body

@@ -74,7 +74,7 @@ def all_stages() -> list[Stage]:
         return Stage(name, [Step("all", command)], summarize_vm, needs_root=True, debian_groups=groups)
 
     return [
-        pytest_stage("tests", "./scripts/test"),
+        pytest_stage("tests", "./scripts/test --full"),
         pytest_stage("exhaustive", "./scripts/test tests --exhaustive -m exhaustive"),
         pytest_stage("scenarios", f"ORCHESTRA_TEST_SEEDS={_SCENARIO_SEEDS} ./scripts/test tests/simulation"),
         *(Stage(f"simulate-{world}", _simulation_steps(world), summarize_seeds) for world in _SEEDS),

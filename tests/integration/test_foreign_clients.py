@@ -17,7 +17,7 @@ from tests.integration.api_master import Master, serving
 from tests.integration.installed_tools import program
 from tests.integration.interop import METHODS
 from tests.integration.rpc.certificates import Authority
-from tests.needs import needs
+from tests.needs import needs, require
 from tests.waiting import DEADLINE_SECONDS
 
 ROOT = Path(__file__).parents[2]
@@ -62,6 +62,7 @@ async def test_grpcurl_reads_the_details_of_errors(master: Master) -> None:
 
 
 async def test_node_calls_and_watches(master: Master) -> None:
+    require("node")
     modules = f"{program('grpc-js')}/node_modules"
     command = "node", str(NODE_CLIENT), str(ROOT / "protos"), master.address
     found = json.loads(await run(*command, NODE_PATH=modules))

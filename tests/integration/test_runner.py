@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from scripts.testing import costs
 from tests.needs import needs, needs_root
 from tests.runner.enclosure import has_namespaces
 from tests.waiting import until_blocking
@@ -148,26 +147,55 @@ def test_exhaustive_tests_run_only_when_asked_for(project):
     assert "2 passed in" in project.run("--exhaustive")[1]
 
 
-# The daemon uses a second of CPU time, and is nobody's child and still alive when the test ends.
-BUSY_DAEMON = """
-import subprocess, sys
+# Stands in for npm, and notes the folder into which it was asked to install.
+NPM = """#!/bin/sh
+basename "$3" >>"${0%/*}/installed"
+[ ! -e "${0%/*}/offline" ]
+"""
+NEEDY = """
+from tests.needs import needs, require
 
-def test_daemon():
-    code = "import os, time\\nif not os.fork():\\n while time.process_time() < 1: pass\\n print(flush=True); time.sleep(999)"
-    with subprocess.Popen([sys.executable, "-c", code], stdout=subprocess.PIPE) as parent:
-        parent.stdout.readline()
+@needs("grpc-js")
+def test_marked(): pass
+
+def test_asking(): require("oidc-provider")
+
+@needs("page-tools")
+def test_not_selected(): pass
 """
 
 
-@needs_namespaces
-def test_the_cost_of_a_file_includes_its_daemons(project):
-    project.write("tests/integration/test_a.py", BUSY_DAEMON)
-    project.write("tests/costs.txt", "1.0 1.0 tests/integration/test_deleted.py\n")
-    status, said = project.run("--save-costs")
-    assert status == 0, said
-    saved = costs.load(project.folder)
-    assert list(saved) == ["tests/integration/test_a.py"]
-    assert saved["tests/integration/test_a.py"].cpu_seconds >= 1.0
+@pytest.fixture
+def npm_folder(project, monkeypatch) -> Path:
+    """Gives the project an empty cache of tools, and three tests that each need one of npm's."""
+    project.write("tests/integration/test_a.py", NEEDY)
+    for name, text in {"npm": NPM, "node": "#!/bin/sh\necho v22.0\n"}.items():
+        project.write(f"bin/{name}", text)
+        (project.folder / "bin" / name).chmod(0o755)
+    monkeypatch.setenv("PATH", f"{project.folder / 'bin'}:{os.environ['PATH']}")
+    monkeypatch.setenv("ORCHESTRA_TOOLS", str(project.folder / "tools"))
+    return project.folder / "bin"
+
+
+def test_a_selection_installs_only_what_its_tests_need_and_says_so(project, npm_folder):
+    status, said = project.run("--install-programs", "-k", "not not_selected", ci="true")
+    assert (status, "2 passed" in said) == (0, True), said
+    assert said.startswith("test: installing what the selected tests need: grpc-js\n")
+    assert "test: installing what the selected tests need: oidc-provider\n" in said
+    assert "installing" not in project.run("--install-programs", "-k", "not not_selected")[1]
+    assert (npm_folder / "installed").read_text().split() == ["grpc-js", "oidc-provider"]
+
+
+def test_a_program_that_cannot_be_installed_is_tried_once_and_its_tests_are_left_out(project, npm_folder):
+    (npm_folder / "offline").touch()
+    status, said = project.run("--install-programs")
+    assert (status, "3 skipped" in said) == (0, True), said
+    assert "programs are missing (./scripts/install oidc-provider):\n     1 in " in said
+    assert sorted((npm_folder / "installed").read_text().split()) == [
+        "grpc-js",
+        "oidc-provider",
+        "page-tools",
+    ]
 
 
 LEAKS = """

@@ -13,11 +13,10 @@ from contextlib import ExitStack
 import pytest
 
 from scripts.harness.own_network import own_network
-from scripts.testing import costs
-from scripts.testing.costs import in_first_tier
-from tests.runner import enclosure, recording, workers
-from tests.runner.batches import batches_of, queue_order
-from tests.runner.cost_report import CostReport
+from tests.needs import require
+from tests.runner import enclosure, workers
+from tests.runner.batches import batches_of, in_first_tier, queue_order
+from tests.runner.installing import Installer, marked_programs, reason_of
 from tests.runner.workers import Reports, file_of
 
 REPEATS = 3
@@ -38,13 +37,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         action="store_true",
         help=f"run each failed test {REPEATS} more times, alone; if it passes each time, report it as FLAKY",
     )
-    group.addoption(
-        "--in-order", action="store_true", help="start the files in the order in which they are named"
-    )
     group.addoption("--exhaustive", action="store_true", help="also run the tests that are marked exhaustive")
-    group.addoption("--costs", type=int, metavar="N", help="show the N tests that took the most CPU time")
     group.addoption(
-        "--save-costs", action="store_true", help="write the cost of each file to tests/costs.txt"
+        "--install-programs", action="store_true", help="install the programs that the selected tests need"
     )
 
 
@@ -56,8 +51,8 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers", "batch(name): files with the same name share a process, and their session's fixtures"
     )
+    config.addinivalue_line("markers", "needs(*programs): the test runs these programs; see tests/needs.py")
     config.pluginmanager.register(_Run(config))
-    config.pluginmanager.register(CostReport(config))
     # A shell starts background jobs with SIGINT ignored. Then nobody could interrupt the run, and the programs
     # that tests interrupt would inherit that.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -72,26 +67,23 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     items[:] = [item for item in items if not item.get_closest_marker("exhaustive")]
 
 
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    require(*marked_programs(item))
+
+
 def _has_failed(reports: Reports) -> bool:
     return any(report.failed for report in reports)
 
 
-def _by_process(session: pytest.Session) -> list[list[pytest.Item]]:
+def _by_process(items: list[pytest.Item]) -> list[list[pytest.Item]]:
     """Returns the tests that each process runs, in the order in which the processes start."""
-    root = session.config.rootpath
     tests: dict[str, list[pytest.Item]] = {}
     marks: dict[str, str] = {}
-    for item in session.items:
+    for item in items:
         tests.setdefault(file_of(item), []).append(item)
         if mark := item.get_closest_marker("batch"):
             marks[file_of(item)] = mark.args[0]
-    recorded = costs.load(root)
-    # Coverage is recorded for each file, so the files must share neither a cluster nor a cache.
-    batches = (
-        [[file] for file in tests] if recording.is_on(root) else batches_of(list(tests), marks, recorded)
-    )
-    if not session.config.option.in_order:
-        batches = queue_order(batches, recorded)
+    batches = queue_order(batches_of(list(tests), marks))
     return [[item for file in batch for item in tests[file]] for batch in batches]
 
 
@@ -109,6 +101,9 @@ class _Run:
         self._config = config
         # Failed tests whose reports wait for the verdict of their repeats.
         self._suspects: dict[pytest.Item, Reports] = {}
+        self._installer = Installer(config)
+        # Skipped tests that run again after an installation, each with the programs that it lacked.
+        self._postponed: dict[pytest.Item, set[str]] = {}
         # The first failure of each test that passed all its repeats.
         self._flaky: dict[pytest.Item, Reports] = {}
 
@@ -122,6 +117,8 @@ class _Run:
         option = self._config.option
         if session.testsfailed or option.collectonly or not session.items:
             return None
+        if option.install_programs:
+            self._installer.prepare(session.items)
         if option.usepdb:
             # The debugger needs this process's terminal, so the tests run here, in one network of their own.
             stack = ExitStack()
@@ -132,7 +129,11 @@ class _Run:
         # Workers share this folder, so it must exist before they do.
         self._config._tmp_path_factory.getbasetemp()
         try:
-            workers.run(_by_process(session), at_most, self._finished, in_order=option.in_order)
+            workers.run(_by_process(session.items), at_most, self._finished)
+            while self._postponed:
+                postponed, self._postponed = self._postponed, {}
+                self._installer.install(set().union(*postponed.values()))
+                workers.run(_by_process(list(postponed)), at_most, self._finished)
             if len(self._suspects) <= FLAKY_MAX:
                 for item in list(self._suspects):
                     self._repeat(item)
@@ -142,6 +143,9 @@ class _Run:
         return True
 
     def _finished(self, item: pytest.Item, reports: Reports) -> None:
+        if self._config.option.install_programs and (programs := self._installer.wanted_by(reports)):
+            self._postponed[item] = programs
+            return
         may_repeat = self._config.option.repeat_failures and not in_first_tier(file_of(item))
         if _has_failed(reports) and may_repeat:
             self._suspects[item] = reports
@@ -186,8 +190,7 @@ class _Run:
     def _say_what_was_left_out(self) -> bool:
         files: dict[str, Counter[str]] = {}
         for report in self._terminal.stats.get("skipped", ()):
-            reason = report.longrepr[2].removeprefix("Skipped: ")
-            files.setdefault(reason, Counter())[report.nodeid.partition("::")[0]] += 1
+            files.setdefault(reason_of(report), Counter())[report.nodeid.partition("::")[0]] += 1
         if files:
             self._terminal.write_sep("=", "left out", yellow=True)
         for reason, counts in sorted(files.items()):

@@ -1,7 +1,8 @@
 """Runs each batch of test files in a process of its own, several at a time, and brings their reports back.
 
 The processes are forks of the one that collected the tests, so they start in milliseconds. pytest-xdist cannot
-do this job: its workers outlive a file, and their threads (grpcio has some) would stay in its namespaces.
+do this job: its workers outlive a file, and so cannot give each file a PID namespace. Each of them would also
+collect all tests again, which takes half a minute of a core.
 """
 
 import os
@@ -14,8 +15,8 @@ from multiprocessing.connection import Connection, Pipe, wait
 
 import pytest
 
-from scripts.testing.costs import in_first_tier
-from tests.runner import cpu_time, enclosure, recording
+from tests.runner import enclosure
+from tests.runner.batches import in_first_tier
 from tests.runner.pacing import LOOK_SECONDS, IdleMeter, Turn, next_turn
 
 # How long tests may take to clean up after Ctrl-C.
@@ -34,11 +35,8 @@ def file_of(item: pytest.Item) -> str:
 class _Sender:
     """A plugin of the worker's process, which sends the reports of each test to the parent."""
 
-    def __init__(self, config: pytest.Config, pipe: Connection, cpu_seconds: Callable[[], float]) -> None:
+    def __init__(self, config: pytest.Config, pipe: Connection) -> None:
         self._config, self._pipe = config, pipe
-        self._cpu_seconds = cpu_seconds
-        # The CPU time that earlier tests account for.
-        self._reported_seconds = 0.0
         self._reports: list[dict] = []
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
@@ -47,19 +45,14 @@ class _Sender:
         )
 
     def pytest_runtest_logfinish(self) -> None:
-        # A reading may miss a process that ends meanwhile, and then the next one has it.
-        total_seconds = max(self._cpu_seconds(), self._reported_seconds)
-        self._reports[-1]["cpu_seconds"] = total_seconds - self._reported_seconds
-        self._reported_seconds = total_seconds
         self._pipe.send(self._reports)
         self._reports = []
 
 
-def _work(items: list[pytest.Item], pipe: Connection, namespaces: bool) -> None:
+def _work(items: list[pytest.Item], pipe: Connection) -> None:
     """Runs tests in the worker's process. The parent prints their results."""
     config, session = items[0].config, items[0].session
     plugins = config.pluginmanager
-    recording.begin(config.rootpath, file_of(items[0]))
     # The files that capture output are shared with the parent and with other workers until they are made again.
     capture = plugins.get_plugin("capturemanager")
     capture.stop_global_capturing()
@@ -70,9 +63,7 @@ def _work(items: list[pytest.Item], pipe: Connection, namespaces: bool) -> None:
         silent = pytest.TerminalReporter(config, nowhere)
         silent.pytest_sessionstart(session)
         plugins.register(silent, "terminalreporter")
-        plugins.register(
-            _Sender(config, pipe, cpu_time.of_namespace if namespaces else cpu_time.of_own_children)
-        )
+        plugins.register(_Sender(config, pipe))
         try:
             for item, following in zip(items, [*items[1:], None], strict=True):
                 item.ihook.pytest_runtest_protocol(item=item, nextitem=following)
@@ -90,7 +81,7 @@ class _Worker:
         online = items[0].get_closest_marker("online") is not None
         namespaces = not online and not in_first_tier(file_of(items[0])) and enclosure.has_namespaces()
         with far_end:
-            self.pid = enclosure.start(lambda: _work(items, far_end, namespaces), namespaces=namespaces)
+            self.pid = enclosure.start(lambda: _work(items, far_end), namespaces=namespaces)
 
     def receive(self) -> tuple[pytest.Item, Reports] | None:
         """Reads the reports of the next test. Returns None if the process has ended instead."""
@@ -118,13 +109,11 @@ def _crash(item: pytest.Item, status: int) -> Reports:
     return [pytest.TestReport(item.nodeid, item.location, {}, "failed", why, "call")]
 
 
-def run(
-    files: Iterable[list[pytest.Item]], at_most: int, finished: Finished, *, in_order: bool = False
-) -> None:
+def run(files: Iterable[list[pytest.Item]], at_most: int, finished: Finished) -> None:
     """Runs each list of tests in a new process, and calls `finished` after each test.
 
-    `pacing` decides when each starts, and whether it comes from the front or the back; with `sorted_owners`, all come from
-    the front. If a process dies, its current test fails, and a new process takes the rest.
+    `pacing` decides when each starts, and whether it comes from the front or the back.
+    If a process dies, its current test fails, and a new process takes the rest.
     """
     waiting = deque(files)
     running: dict[Connection, _Worker] = {}
@@ -136,7 +125,7 @@ def run(
                     [each.turn for each in running.values()], len(meter.cores), at_most, meter.take()
                 )
             ):
-                items = waiting.popleft() if in_order or turn is Turn.REGULAR else waiting.pop()
+                items = waiting.popleft() if turn is Turn.REGULAR else waiting.pop()
                 worker = _Worker(items, turn)
                 running[worker.pipe] = worker
             for pipe in wait(running, LOOK_SECONDS):

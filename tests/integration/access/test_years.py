@@ -220,8 +220,7 @@ def bearer(token):
 
 @pytest.fixture
 def cluster(tmp_path, monkeypatch):
-    for program in ("curl", "openssl", "haproxy"):
-        require(program)
+    require("curl", "openssl", "haproxy")
     monkeypatch.setenv("ORCHESTRA_CONFIG", str(tmp_path / "config.yaml"))
     with NetnsCluster(tmp_path, (*MASTERS, *NODES, "stolen")) as hosts:
         cluster = Cluster(hosts)

@@ -3,15 +3,12 @@
 import re
 import tomllib
 
-import pytest
-
 from orchestra.api.rest.dashboard.files import PAGE_FOLDER, file_names, load_file
-from scripts.dashboard.page import MODULES, problems, vendored
+from scripts.dashboard.page import problems, vendored
 from scripts.installer.programs import ROOT
+from tests.needs import needs
 
-needs_tools = pytest.mark.skipif(
-    not MODULES.exists(), reason="the checkers are missing (./scripts/install page-tools)"
-)
+needs_tools = needs("page-tools", "node")
 
 
 @needs_tools

@@ -13,7 +13,7 @@ from scripts.dashboard.browser import PROGRAM, link_to
 from scripts.dashboard.page import MODULES
 from tests.integration.access.secure_master import typed
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of
-from tests.needs import needs
+from tests.needs import needs, require
 from tests.waiting import DEADLINE_SECONDS
 
 expect.set_options(timeout=DEADLINE_SECONDS * 1000)
@@ -163,8 +163,8 @@ async def confirm(page, action):
 
 async def serious_faults(page):
     """Returns what axe-core finds serious or critical in the page as it is now."""
-    if not (axe := MODULES / "axe-core/axe.min.js").exists():
-        pytest.skip("axe-core is missing (./scripts/install page-tools)")
+    require("page-tools")
+    axe = MODULES / "axe-core/axe.min.js"
     for frame in page.frames:
         if not await frame.evaluate("'axe' in window"):
             await frame.evaluate(axe.read_text())

@@ -68,8 +68,8 @@ def main(folder: str, *groups: str) -> None:
     if not os.path.exists(f"root{checkout}/tests"):
         os.makedirs(f"root{checkout}", exist_ok=True)
         bind(checkout, f"root{checkout}", MS_RDONLY)
-    # During `./scripts/test --record`, the product writes its coverage here. The overlay would keep it to itself.
-    hits = f"{checkout}/build/probes/hits"
+    # During `./scripts/test --coverage`, the product writes its coverage here. The overlay would keep it to itself.
+    hits = f"{checkout}/build/coverage/hits"
     if os.path.exists(hits):
         bind(hits, f"root{hits}")
     mount_devices()

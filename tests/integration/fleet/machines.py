@@ -23,7 +23,6 @@ from orchestra_agent.network.kernel import netns
 from orchestra_agent.runtime.spawner.control_groups import cgroupfs
 from tests.integration.fleet import machine_boot, machine_files
 from tests.needs import require
-from tests.runner import cpu_time
 
 _ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root"}
 _NAMESPACES = ("--mount", "--pid", "--uts", "--ipc", "--cgroup")
@@ -160,8 +159,7 @@ class Machine:
         # The cable first: a machine that loses power closes no connection.
         self._cable.unplug()
         # A machine that has shut itself down has no process left.
-        with suppress(ProcessLookupError, FileNotFoundError):
-            cpu_time.count_doomed(Path(f"/proc/{self._pid}/root/proc"))
+        with suppress(ProcessLookupError):
             pidfd_send_signal(init, SIGKILL)
         os.close(init)
 

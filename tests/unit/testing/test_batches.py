@@ -1,39 +1,31 @@
 """Which files of tests share a process, and the order in which they start."""
 
-from scripts.testing.costs import Cost
 from tests.runner.batches import batches_of, queue_order
 
 
-def test_quick_files_of_the_first_tier_share_a_process_with_their_folder():
-    cpu_seconds = {"unit/a/1": 0.1, "unit/a/slow": 5, "unit/b/1": 0.1, "unit/a/2": 0.2}
-    cpu_seconds |= {"integration/1": 0.1, "integration/2": 0.1}
-    recorded = {f"tests/{name}": Cost(seconds, seconds) for name, seconds in cpu_seconds.items()}
-    assert batches_of([*recorded, "tests/unit/a/new"], {}, recorded) == [
+def test_unit_tests_share_a_process_with_their_folder():
+    names = ["unit/a/1", "unit/b/1", "unit/a/2", "integration/1", "integration/2"]
+    assert batches_of([f"tests/{name}" for name in names], {}) == [
         ["tests/unit/a/1", "tests/unit/a/2"],
-        ["tests/unit/a/slow"],
         ["tests/unit/b/1"],
         ["tests/integration/1"],
         ["tests/integration/2"],
-        ["tests/unit/a/new"],
     ]
 
 
 def test_files_with_the_same_mark_share_a_process():
     marks = {"a": "apps", "c": "node", "d": "apps"}
-    assert batches_of(["a", "b", "c", "d"], marks, {}) == [["a", "d"], ["b"], ["c"]]
+    assert batches_of(["a", "b", "c", "d"], marks) == [["a", "d"], ["b"], ["c"]]
 
 
-def test_the_queue_has_the_slowest_batches_of_each_tier_at_its_ends():
-    seconds = {"unit/quick": 1, "unit/slow": 50, "integration/quick": 2, "integration/slow": 90}
-    seconds |= {"integration/1": 20, "integration/2": 20}
-    recorded = {f"tests/{name}": Cost(1.0, elapsed) for name, elapsed in seconds.items()}
-    marks = {"tests/integration/1": "both", "tests/integration/2": "both"}
-    order = queue_order(batches_of([*recorded, "tests/integration/new"], marks, recorded), recorded)
+def test_the_queue_begins_with_the_slow_folders_and_ends_with_the_first_tier():
+    names = ["contract/a", "integration/a", "integration/fleet/a", "released/a", "unit/a", "mission/a"]
+    order = queue_order([[f"tests/{name}"] for name in names])
     assert [batch[0].removeprefix("tests/") for batch in order] == [
-        "integration/slow",
-        "integration/1",
-        "integration/new",
-        "integration/quick",
-        "unit/quick",
-        "unit/slow",
+        "integration/fleet/a",
+        "released/a",
+        "integration/a",
+        "mission/a",
+        "contract/a",
+        "unit/a",
     ]

@@ -5,10 +5,9 @@ import re
 import subprocess
 from pathlib import Path
 
-import pytest
-
-from scripts.installer.programs import TOOLS, how_to_get
+from scripts.installer.programs import TOOLS
 from tests.images import PATH, Link, busybox, layer, special_programs
+from tests.needs import require
 
 _ROOT = TOOLS / "debian-root"
 _USERS = {
@@ -218,7 +217,6 @@ _SHAPES = {each.__name__[1:]: each for each in (_s6, _tini, _systemd, _cron, _su
 
 def shape(name: str) -> tuple[list[bytes], dict]:
     """Returns the layers and the configuration of an image."""
-    if not _ROOT.exists():
-        pytest.skip(f"Debian's packages for images are missing ({how_to_get(_ROOT.name)})")
+    require(_ROOT.name)
     layers, config = _SHAPES[name]()
     return [busybox(), layer(_USERS), *layers], config

@@ -7,6 +7,7 @@ import pytest
 
 from orchestra.base.errors import NotFound
 from scripts.installer.programs import TOOLS
+from tests.needs import needs
 
 ANSIBLE = TOOLS / "ansible"
 
@@ -15,7 +16,7 @@ pytestmark = [
     pytest.mark.batch("tools"),
     # Each task starts a Python that imports the Kubernetes client, which takes seconds.
     pytest.mark.exhaustive,
-    pytest.mark.skipif(not ANSIBLE.exists(), reason="Ansible is missing (./scripts/install ansible)"),
+    needs("ansible"),
 ]
 
 
