@@ -1,1 +1,1 @@
-"""The programs behind `./scripts/test --changed`, `--record` and `--all`. CONTRIBUTING.md describes them."""
+"""The programs behind `./scripts/test`, `./scripts/check` and `./scripts/demo`."""
