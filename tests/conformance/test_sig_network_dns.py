@@ -19,7 +19,7 @@ from tests.conformance.place import Manifest, Place, is_ready, pod, shell
 from tests.needs import needs, needs_pod_network
 from tests.waiting import until
 
-pytestmark = [pytest.mark.asyncio(loop_scope="session"), needs_pod_network]
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), needs_pod_network, needs("unbound", "dig")]
 
 RESOLVER = "127.0.0.53"
 OUTSIDE = {"foo.example.com": "192.0.2.1", "bar.example.com": "192.0.2.2"}

@@ -13,6 +13,7 @@ import pytest
 
 from orchestra.base.versions import KUBERNETES_VERSION
 from orchestra_agent.pods.probing.http_get import HttpFailure, ProbeUrl, get
+from tests.needs import require
 
 Serve = Callable[[bytes, asyncio.StreamWriter], Awaitable[None]]
 
@@ -154,6 +155,7 @@ async def test_headers_of_the_manifest_override_defaults() -> None:
 
 @pytest.fixture
 def own_certificate(tmp_path: Path) -> ssl.SSLContext:
+    require("openssl")
     key, certificate = str(tmp_path / "key.pem"), str(tmp_path / "cert.pem")
     command = [
         "openssl",

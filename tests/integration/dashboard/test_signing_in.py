@@ -85,6 +85,7 @@ async def test_the_line_of_up_opens_the_page(site):
 
 
 @needs_root
+@needs("curl")
 async def test_other_users_of_the_machine_gain_nothing_by_the_command(site, tmp_path):
     browser, opened = tmp_path / "browser", tmp_path / "opened"
     browser.write_text(f'#!/bin/sh\necho "$1" > {opened}.new; mv {opened}.new {opened}\n')
