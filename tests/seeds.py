@@ -1,6 +1,6 @@
 """The seeds of tests that are repeated with different random choices.
 
-A default run has few. `ORCHESTRA_TEST_SEEDS=2..9` tries others instead, as `./scripts/test --all` does.
+CI has few. `ORCHESTRA_TEST_SEEDS=2..9` tries others instead, as `./scripts/test --all` does.
 """
 
 import os

@@ -2,7 +2,7 @@
 
 `drbd_check.py` runs the sequences of `tests/simulation/mirrors/sequences.py` in one virtual machine. Its
 observations are saved in RESULT. Copy that file to tests/simulation/mirrors after a change of the sequences
-or of the agent's `drbd.py`, so that the default tests hold the model to it.
+or of the agent's `drbd.py`, so that `./scripts/test` holds the model to it.
 
 `drbd_flush_check.py` then runs in the same machine.
 """

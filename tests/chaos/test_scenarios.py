@@ -39,9 +39,11 @@ def left_by(pid: int) -> list[Path]:
     return [*NETNS.glob(f"orch-chaos-{pid}-*"), *Path(os.environ["TMPDIR"]).glob(f"orchestra-chaos-{pid}-*")]
 
 
-# In the default run, integration/test_masters.py kills a leader under load, and test_checks.py tests the checks.
-@pytest.mark.exhaustive
-@pytest.mark.parametrize("scenario", ["leader-killed", "leader-partitioned", "machine-rebooted"])
+# In CI, tests/mission kills a leader under load.
+@pytest.mark.parametrize(
+    "scenario",
+    [pytest.param("leader-killed", marks=pytest.mark.exhaustive), "leader-partitioned", "machine-rebooted"],
+)
 def test_everything_that_was_promised_holds(scenario: str) -> None:
     command = [sys.executable, "-m", "scripts.chaos_scenarios", scenario, "--seconds", "1", "--json"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as chaos:

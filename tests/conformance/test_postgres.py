@@ -81,7 +81,7 @@ async def database_is(place, holds):
 @pytest.mark.beyond
 @pytest.mark.exhaustive
 async def test_postgres_keeps_every_acknowledged_row(place, cluster):
-    """The default run moves and restores volumes with a simpler program, in test_volume_copies.py."""
+    """CI moves and restores volumes with a simpler program, in test_volume_copies.py."""
     await place.type("create secret generic postgres --from-literal=password=sesame")
     await place.type(f"apply -f {shlex.quote(str(EXAMPLE))}")
     first = await database_is(place, lambda _: True)

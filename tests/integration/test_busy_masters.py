@@ -42,7 +42,7 @@ async def hold_up(masters: Collection[LocalProcess], folder: Path) -> None:
 async def test_busy_masters_keep_their_term_and_a_hung_leader_loses_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The default run has the loss of a leader in test_masters.py."""
+    """CI has the loss of a leader in test_masters.py."""
     (tmp_path / "sitecustomize.py").write_text(HOLD_UP)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
     async with cluster_of(0, masters=3, verbosity=1) as (cluster, client):

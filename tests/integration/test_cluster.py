@@ -71,7 +71,7 @@ async def log_says(client: Client, pod: str, container: str, wanted: str) -> str
     return said.rpartition(b"\n")[0].decode()
 
 
-# In the default run, test_masters.py rolls the same application out under load.
+# In CI, test_masters.py rolls the same application out under load.
 @pytest.mark.exhaustive
 @either_load
 async def test_the_web_application_rolls_forth_and_back_without_a_failed_request(
@@ -243,7 +243,6 @@ async def test_pods_of_a_killed_spawner_begin_again_on_their_node() -> None:
         await until_objects(client, POD, "default", are_restarted)
 
 
-@pytest.mark.exhaustive
 async def test_a_killed_master_comes_back_with_everything_and_no_pod_restarts() -> None:
     async with cluster_of(2) as (cluster, client):
         for obj in await apply(client, "web.yaml"):
@@ -268,7 +267,7 @@ async def test_a_killed_master_comes_back_with_everything_and_no_pod_restarts() 
         await until_objects(client, POD, "default", lambda pods: not pods)
 
 
-# In the default run, test_runtime.py and tests/conformance have containers that share a volume.
+# In CI, test_runtime.py and tests/conformance have containers that share a volume.
 @pytest.mark.exhaustive
 async def test_two_containers_share_a_volume_and_a_host_name() -> None:
     async with cluster_of(1) as (_, client):
@@ -280,7 +279,7 @@ async def test_two_containers_share_a_volume_and_a_host_name() -> None:
         assert writer == reader
 
 
-# In the default run, tests/conformance/test_sig_apps.py has replicas adopted, released and replaced.
+# In CI, tests/conformance/test_sig_apps.py has replicas adopted, released and replaced.
 @pytest.mark.exhaustive
 async def test_workloads_keep_their_replica_counts() -> None:
     async with cluster_of(1) as (_, client):
@@ -306,7 +305,7 @@ async def test_workloads_keep_their_replica_counts() -> None:
         await ready(client, "sleepers", 3)
 
 
-# In the default run, tests/conformance/test_sig_node_containers.py checks each restart policy.
+# In CI, tests/conformance/test_sig_node_containers.py checks each restart policy.
 @pytest.mark.exhaustive
 async def test_a_container_that_dies_is_restarted_and_one_that_may_not_is_not() -> None:
     def pod(name: str, script: str, policy: str) -> core.Pod:

@@ -18,7 +18,7 @@ from tests.waiting import until
 
 @pytest.mark.exhaustive
 async def test_held_agents_live_through_handovers_and_the_end_of_masters() -> None:
-    """The default run has large clusters in tests/simulation/cluster."""
+    """CI has large clusters in tests/simulation/cluster."""
     async with cluster_of(1, masters=3, keep=False, agent_flags=["--network=host"]) as (cluster, client):
         await until(client.members, lambda answer: all(each.started for each in answer.members))
         first = cluster.server.partition(",")[0]

@@ -144,7 +144,7 @@ async def test_clients_see_one_master_and_its_processes_are_started_again():
 
 @pytest.mark.exhaustive
 async def test_the_lead_moves_between_masters_of_several_processes():
-    """The default run has one master of several processes, and changes of leader in test_masters.py."""
+    """CI has one master of several processes, and changes of leader in test_masters.py."""
     async with cluster_of(1, masters=3, master_flags=[PATIENT, "--processes=2"]) as (cluster, client):
         await apply(client, "replicaset.yaml")
         pods = await ready(client, "sleepers", 3)

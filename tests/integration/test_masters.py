@@ -246,7 +246,6 @@ async def move(cluster: LocalCluster, names: Collection[str], *, told: Collectio
         await cluster.restart(master)
 
 
-@pytest.mark.exhaustive
 async def test_masters_whose_addresses_change_keep_their_data_and_their_place() -> None:
     async with cluster_of(0, masters=3, keep=False) as (cluster, client):
         await client.create(service("before"))
@@ -300,7 +299,6 @@ async def told(client: Client, master: str, reason: str) -> None:
     )
 
 
-@pytest.mark.exhaustive
 async def test_everything_is_lost_and_restored_from_a_snapshot(tmp_path: Path) -> None:
     file, folder = str(tmp_path / "backup.snapshot"), tmp_path / "cluster"
 
@@ -374,7 +372,7 @@ async def test_a_majority_is_lost_for_good_and_saved_from_the_survivor(tmp_path:
 
 @pytest.mark.exhaustive
 async def test_masters_on_an_etcd_cluster(tmp_path: Path) -> None:
-    """The default run has masters on etcd in access/test_on_etcd.py."""
+    """CI has masters on etcd in access/test_on_etcd.py."""
     etcd = EtcdServer(tmp_path / "etcd")
     try:
         etcd.start()
@@ -395,8 +393,6 @@ async def test_masters_on_an_etcd_cluster(tmp_path: Path) -> None:
         etcd.kill()
 
 
-# In the default run, masters join a single one in access/test_hosts.py and fleet/test_fleet.py.
-@pytest.mark.exhaustive
 async def test_a_lone_master_grows_to_three(tmp_path: Path) -> None:
     async with cluster_of(0, masters=1, data_dir=tmp_path / "alone") as (cluster, client):
         await client.create(service("before"))

@@ -64,7 +64,6 @@ async def test_the_commands_show_and_change_the_mesh(tmp_path):
             assert "their traffic is not encrypted" in (await master.run("doctor"))[1]
 
 
-@pytest.mark.exhaustive
 async def test_a_backup_restores_the_members(tmp_path):
     async with secure_master(tmp_path / "old", PATIENT) as master, three_sites(master.address) as (vm, *_):
         members = list(vm.mesh.members)

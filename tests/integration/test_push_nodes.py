@@ -72,7 +72,6 @@ async def test_a_folder_runs_without_namespaces(tmp_path):
 
 @needs_root
 @needs("buildah", "podman", "busybox")
-@pytest.mark.exhaustive
 async def test_a_dockerfile_is_built_by_the_builder_that_works(tmp_path, monkeypatch, short_folder):
     storage = f'[storage]\ndriver = "vfs"\ngraphroot = "{tmp_path}/graph"\nrunroot = "{short_folder}"'
     settings = f'[engine]\ntmp_dir = "{tmp_path}/podman"\nevents_logger = "none"\nlock_type = "file"'

@@ -180,7 +180,6 @@ def test_concurrent_starts_share_one_cluster(user: User) -> None:
     assert sum("runs already" in said for said in outputs) == 1
 
 
-@pytest.mark.exhaustive
 def test_a_command_gets_a_cluster_on_demand(user: User) -> None:
     program = """
 import asyncio

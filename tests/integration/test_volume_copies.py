@@ -153,7 +153,6 @@ async def test_a_volume_is_snapshotted_moved_and_restored():
         assert not any(db.home(node).exists() for node in (here, there))
 
 
-@pytest.mark.exhaustive
 async def test_a_move_survives_the_death_of_the_master_and_of_both_agents():
     async with cluster_of(2, keep=False) as (cluster, client):
         db, blob = Database(cluster, client), os.urandom(50 << 20)

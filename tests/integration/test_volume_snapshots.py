@@ -143,7 +143,6 @@ async def test_a_snapshot_outlives_its_claim_and_its_objects_as_backup_tools_exp
         assert not snapshot_folder.parent.exists()
 
 
-@pytest.mark.exhaustive
 async def test_veleros_data_mover_binds_a_volume_of_its_own_to_a_waiting_claim():
     async with cluster_of(2) as (cluster, client):
         db = Database(cluster, client)

@@ -21,7 +21,7 @@ def _kinds_and_apis() -> Iterator[object]:
     """Yields the pytest parameters for each pair of a kind and an API.
 
     The fixture `api` is the API under test: the object store itself, gRPC, or REST with JSON or protobuf.
-    The logic that depends on the kind is in the object store, which the three remote APIs call. So the default run
+    The logic that depends on the kind is in the object store, which the three remote APIs call. So CI
     tests each kind against the object store and one remote API, and the other pairs are marked exhaustive.
     """
     for kind, chosen in zip(_KINDS, itertools.cycle(_REMOTE_APIS)):

@@ -138,7 +138,7 @@ async def test_the_table_holds_on_the_api(tmp_path, who):
         assert elsewhere == wanted.get(who, {})
 
 
-# The test above checks every row with the same authorizer. The default run has one row for each sort of caller here.
+# The test above checks every row with the same authorizer. CI has one row for each sort of caller here.
 @pytest.mark.parametrize("who", exhaustive_except(["edit", "node", "service account", "nobody"], TABLE))
 async def test_the_table_holds_on_etcds_port(master, who):
     credentials = await caller_of(master, who)

@@ -14,7 +14,7 @@ from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import NetnsCluster, until
 from tests.needs import needs_pod_network, require
 
-pytestmark = [needs_pod_network, pytest.mark.exhaustive]
+pytestmark = [needs_pod_network]
 
 DAY = 86400
 YEAR = 365 * DAY
@@ -251,6 +251,7 @@ def test_a_cluster_comes_back_by_itself_after_years_without_power(cluster):
     cluster.check_that_the_revoked_node_stays_out()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("boots_in_1970", [False, True])
 def test_machines_without_a_real_time_clock_boot_with_an_old_date_and_jump_later(cluster, boots_in_1970):
     behind = cluster.clock.now() // DAY * DAY if boots_in_1970 else 0

@@ -1,7 +1,5 @@
 """`orchestra snapshot restore-namespace`, into the same cluster and into another."""
 
-import pytest
-
 from orchestra.objects.kinds import POD
 from orchestra.objects.volumes import RESTORING
 from tests.integration.access.secure_master import secure_master
@@ -118,7 +116,6 @@ async def runs(site, namespace):
     return await site.data(namespace, "data-db-0")
 
 
-@pytest.mark.exhaustive
 @needs("restic")
 async def test_a_namespace_returns_with_its_data_in_another_cluster(bucket, tmp_path):
     backups = Backups(bucket, tmp_path)

@@ -4,8 +4,6 @@ import io
 import subprocess
 import sys
 
-import pytest
-
 from orchestra.cli.main import run
 from orchestra.objects import volumes
 from orchestra.objects.kinds import EVENT, PERSISTENT_VOLUME
@@ -75,7 +73,6 @@ async def test_pods_wait_for_the_data_of_a_new_claim_even_after_a_failed_restore
         assert not [path for name in nodes for path in data.parent.glob(f"snapshots/before-*/{name}")]
 
 
-@pytest.mark.exhaustive
 async def test_a_claim_that_appears_during_the_restore_of_a_namespace_keeps_its_data(tmp_path):
     async with site_of() as site:
         await site.type("create configmap settings")

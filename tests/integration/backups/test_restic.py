@@ -132,8 +132,7 @@ async def test_a_second_backup_transfers_about_the_change_and_the_bucket_alone_r
     assert not [name for name in names if "/locks/" in name]
 
 
-@exhaustive
-@pytest.mark.parametrize("version", ["newest", "debian"])
+@pytest.mark.parametrize("version", ["newest", pytest.param("debian", marks=exhaustive)])
 async def test_a_lost_cluster_returns_from_its_scheduled_backup(version, bucket, tmp_path, monkeypatch):
     if version == "debian":
         use_debians_restic(monkeypatch, tmp_path)
@@ -161,7 +160,7 @@ async def test_a_lost_cluster_returns_from_its_scheduled_backup(version, bucket,
         assert described(restored) == wanted
 
 
-@exhaustive
+@pytest.mark.parametrize("where", [pytest.param("folder", marks=exhaustive), "bucket"], indirect=True)
 async def test_old_data_is_pruned_and_a_time_is_chosen(where, tmp_path):
     backups = Backups(where, tmp_path)
     rng = random.Random(2)

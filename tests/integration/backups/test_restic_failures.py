@@ -27,8 +27,6 @@ from tests.integration.test_volume_copies import Database
 from tests.needs import needs, needs_root
 from tests.waiting import until
 
-exhaustive = pytest.mark.exhaustive
-
 
 def name_of(content):
     return hashlib.sha256(content).hexdigest()
@@ -135,7 +133,6 @@ async def test_a_master_without_restic_says_what_to_install(folder, tmp_path, mo
     assert "the leading master has no restic: install restic" in outcome.warning
 
 
-@exhaustive
 @needs("restic")
 @needs_root
 async def test_backups_outlast_a_full_destination_a_stale_lock_and_lost_data(folder, tmp_path):

@@ -16,7 +16,7 @@ from tests.integration.network.lan import Lan
 from tests.needs import needs, needs_pod_network
 from tests.waiting import until_blocking
 
-pytestmark = [needs_pod_network, pytest.mark.exhaustive]
+pytestmark = [needs_pod_network]
 
 NOTES = "/cgi-bin/notes"
 

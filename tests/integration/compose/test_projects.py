@@ -247,7 +247,6 @@ async def test_services_share_the_network_of_another_service_or_of_the_machine(p
     assert await until(lambda: ask_by_udp(8006), retry_on=OSError) == "downloader"
 
 
-@pytest.mark.exhaustive
 @needs("buildah")
 async def test_a_build_has_arguments_and_a_target(project):
     folder = project("built")

@@ -19,7 +19,6 @@ pytestmark = [
     needs_root,
     pytest.mark.asyncio(loop_scope="session"),
     pytest.mark.batch("csi"),
-    pytest.mark.exhaustive,
 ]
 
 # The size of asyncio's default thread pool.

@@ -54,7 +54,6 @@ async def fill(page, **fields):
 
 
 @pytest.mark.parametrize("deploys_again", ONCE_OR_AGAIN)
-@pytest.mark.exhaustive
 async def test_the_form_deploys_an_image_with_a_host_name_variables_and_a_volume(
     site, image, tmp_path, deploys_again
 ):

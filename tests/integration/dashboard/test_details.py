@@ -240,7 +240,6 @@ async def test_a_helm_release_is_listed_and_has_a_page(site, page):
         await expect(page.get_by_role("group", name="Other objects")).to_contain_text("frontService")
 
 
-@pytest.mark.exhaustive
 @needs("helm")
 async def test_helm_releases_are_shown_to_those_who_may_read_them(site, page, tmp_path):
     unreadable = release_secret("huge", gzip.compress(bytes(40 << 20))), release_secret("odd", b"[]")

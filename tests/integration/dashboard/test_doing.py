@@ -22,7 +22,6 @@ from tests.waiting import until
 pytestmark = MARKS
 
 
-@pytest.mark.exhaustive
 async def test_the_logs_of_several_pods_are_followed_together_and_searched(site):
     script = r'printf "\033[31mhello\033[0m from $NAME (é)\nidle\n"; exec sleep 1000'
     name = [{"name": "NAME", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}}]
@@ -100,7 +99,6 @@ async def test_a_workload_is_scaled_restarted_rolled_back_and_deleted(site, kind
         await expect(page.get_by_text(f"This {kind} does not exist")).to_be_visible()
 
 
-@pytest.mark.exhaustive
 async def test_the_editor_marks_each_mistake_at_its_line_and_saves_what_it_has_shown(site):
     async with site.namespace(workload("web")) as namespace:
         await site.run(f"rollout status deploy/web -n {namespace}")
@@ -215,7 +213,6 @@ async def test_pasted_manifests_are_created(site):
         assert await site.run(f"get secret/two -n {namespace} -o name") == "secret/two\n"
 
 
-@pytest.mark.exhaustive
 async def test_a_node_is_cordoned_and_drained_within_budgets(browser):
     budget = {"minAvailable": 4, "selector": {"matchLabels": {"app": "web"}}}
     alone = {

@@ -33,7 +33,6 @@ async def past(page, query):
     )
 
 
-@pytest.mark.exhaustive
 async def test_use_and_restarts_are_plotted_beside_who_changed_what(site):
     eater = "python3 -c 'held = bytearray(b\"x\") * (80 << 20)\nwhile True: pass'"
     limits = {"limits": {"cpu": "200m"}}

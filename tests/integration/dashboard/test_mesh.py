@@ -1,12 +1,11 @@
 """The view of the mesh in a real browser. The agents are simulated."""
 
-import pytest
 from playwright.async_api import expect
 
 from tests.integration.dashboard.visits import MARKS, NARROW, go, serious_faults, site_of, verdict
 from tests.integration.mesh_members import break_path, three_sites
 
-pytestmark = [*MARKS, pytest.mark.exhaustive]
+pytestmark = MARKS
 
 
 async def test_the_paths_are_shown_and_a_broken_one_names_the_port(browser):

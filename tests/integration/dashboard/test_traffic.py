@@ -3,7 +3,6 @@
 import asyncio
 import re
 
-import pytest
 from playwright.async_api import expect
 
 from orchestra.objects.kinds import INGRESS
@@ -13,7 +12,7 @@ from tests.integration.haproxy.rig import Connection
 from tests.needs import needs
 from tests.waiting import until
 
-pytestmark = [*MARKS, needs("haproxy"), pytest.mark.exhaustive]
+pytestmark = [*MARKS, needs("haproxy")]
 SERVER = """
 import http.server
 class Status(http.server.BaseHTTPRequestHandler):

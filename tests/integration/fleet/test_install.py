@@ -190,7 +190,6 @@ async def test_one_machine_is_repaired_moves_goes_offline_and_gets_its_data_back
         assert not [each for each in first.traces() if "orch" in each or "kube" in each]
 
 
-@pytest.mark.exhaustive
 async def test_an_installed_machine_grows_to_three_masters_that_a_fleet_manages(tmp_path):
     with Machines(tmp_path, 4) as machines:
         first, second, third, fourth = (Terminal(machines, name) for name in machines.names)
@@ -234,7 +233,6 @@ async def test_an_installed_machine_grows_to_three_masters_that_a_fleet_manages(
         assert second.traces() == third.traces() == set()
 
 
-@pytest.mark.exhaustive
 async def test_a_node_goes_back_from_a_version_that_reaches_no_master(tmp_path):
     with Machines(tmp_path, 2) as machines:
         first, second = (Terminal(machines, name) for name in machines.names)
@@ -256,7 +254,6 @@ async def test_a_node_goes_back_from_a_version_that_reaches_no_master(tmp_path):
         assert "the checkout of 9.2" in second.root(f"{ORCHESTRA} install", 1)
 
 
-@pytest.mark.exhaustive
 async def test_a_compose_project_finds_its_volume_after_a_reinstallation(tmp_path):
     project = """name: shop
 services:

@@ -15,8 +15,7 @@ from tests.integration.fleet.machines import Machines
 from tests.integration.fleet.wheels import wheel_of
 from tests.needs import needs_root
 
-# The default run installs, upgrades and rolls back releases in test_fleet.py.
-pytestmark = [needs_root, pytest.mark.exhaustive]
+pytestmark = needs_root
 
 # Makes `orchestra linger` wait for a line, and then start a child as agents do.
 LINGERS = """
@@ -65,6 +64,8 @@ async def bundle_of(shell, cache, tmp_path):
     return make
 
 
+# CI installs, upgrades and rolls back releases in test_fleet.py.
+@pytest.mark.exhaustive
 async def test_releases_come_and_go(machines, shell, run, bundle_of, tmp_path):
     first = await bundle_of("1.0", LINGERS)
     await releases.unpack(shell, first)

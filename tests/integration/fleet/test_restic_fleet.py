@@ -29,7 +29,6 @@ from tests.waiting import until
 pytestmark = [
     needs_pod_network,
     needs("restic", "/usr/bin/restic", "haproxy"),
-    pytest.mark.exhaustive,
     pytest.mark.timeout(1500),
 ]
 
@@ -40,6 +39,7 @@ BACKUP_FLAGS = {
 }
 
 
+@pytest.mark.exhaustive
 async def test_a_host_gets_restic_only_if_backups_need_it(tmp_path):
     bundles = BundleBuilder(
         cache=tmp_path / "cache", debian=Mirror(tmp_path / "mirror", has_restic=True).archive

@@ -13,7 +13,7 @@ pytestmark = [needs_pod_network, pytest.mark.timeout(1500)]
 
 @pytest.mark.exhaustive
 async def test_six_machines_in_ten_minutes(tmp_path):
-    """The default run has the page's commands on two machines, in test_small_fleet.py."""
+    """CI has the page's commands on two machines, in test_small_fleet.py."""
     page = (ROOT / "docs/getting-started/six-machines.md").read_text()
     with Machines(tmp_path, 6) as machines:
         laptop, said = Laptop(tmp_path, machines), {}

@@ -7,7 +7,6 @@ import time
 from collections import Counter
 
 import grpc
-import pytest
 
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.desired import FrontListener
@@ -166,7 +165,6 @@ async def test_the_backend_can_get_the_user_name_and_the_password(rig):
     assert received.all("authorization") == [login("ann")[0][1]]
 
 
-@pytest.mark.exhaustive
 async def test_a_flood_of_wrong_passwords_is_rationed(rig):
     await rig.services("web")
     objects = [service("web"), password_secret({"ann": SLOW_HASH, "bob": SLOW_HASH.replace("$2b$", "$2y$")})]

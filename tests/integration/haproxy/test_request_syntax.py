@@ -5,8 +5,6 @@ import contextlib
 import re
 from collections.abc import Iterator
 
-import pytest
-
 from tests.integration.haproxy.ingresses import serve
 from tests.integration.haproxy.rig import PLAIN, Rig, read_message
 from tests.unit.control.edge.leader import ingress, service
@@ -58,7 +56,6 @@ def malformed_requests() -> Iterator[bytes]:
     yield b"CONNECT b.org:80 HTTP/1.1\r\n" + HOST + b"\r\n"
 
 
-@pytest.mark.exhaustive
 async def test_no_request_that_a_strict_haproxy_rejects_reaches_a_backend_malformed(
     rig: Rig, tmp_path
 ) -> None:

@@ -166,7 +166,6 @@ async def cipher(rig, name, ciphers="ALL"):
     return connection.writer.get_extra_info("cipher")[0].removeprefix("ECDHE-ECDSA-")
 
 
-@pytest.mark.exhaustive
 async def test_ciphers_and_versions_follow_the_settings_and_the_annotations(rig):
     await rig.services("web")
     aes128 = "ECDHE-ECDSA-AES128-GCM-SHA256"

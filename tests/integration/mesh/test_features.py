@@ -17,7 +17,7 @@ from tests.integration.netns_cluster import until
 from tests.integration.sites_cluster import POD_PORT, SitesCluster, is_ready
 from tests.needs import needs, needs_sites
 
-pytestmark = [needs_sites, pytest.mark.exhaustive, pytest.mark.timeout(900)]
+pytestmark = [needs_sites, pytest.mark.timeout(900)]
 
 SITES = [CloudVm("vm"), Lan("home", ["pi1", "tv"]), Lan("garage", ["pi2", "printer"])]
 POOL_ADDRESS = "192.168.1.240"
@@ -133,6 +133,7 @@ def move_a_volume(cluster: SitesCluster) -> None:
     assert [each.read_text() for each in (cluster.directory / "pi2/volumes").rglob("note")] == ["kept\n"]
 
 
+@pytest.mark.exhaustive
 @needs("haproxy", "curl")
 async def test_a_certificate_is_validated_through_the_vm(tmp_path: Path):
     (tmp_path / "pebble").mkdir()

@@ -118,7 +118,6 @@ def test_blocked_udp_is_diagnosed_and_the_path_appears_once_it_is_open(tmp_path:
         until(lambda: pod_network(cluster, "pi"), lambda found: found["reason"] == "WireGuard")
 
 
-@pytest.mark.exhaustive
 def test_another_relay_takes_over_without_any_master(tmp_path: Path):
     sites = [
         PublicMachine("master"),
@@ -138,7 +137,6 @@ def test_another_relay_takes_over_without_any_master(tmp_path: Path):
             echo(connection)
 
 
-@pytest.mark.exhaustive
 def test_masters_behind_nat_replicate_through_the_mesh_and_return_from_a_power_cut(tmp_path: Path):
     machines = ("vm", "pi1", "pi2")
     with SitesCluster(tmp_path, [PublicMachine("vm"), Lan("home", ["pi1", "pi2"])]) as cluster:

@@ -274,7 +274,6 @@ def test_a_host_port_takes_the_port_over(shared: Cluster) -> None:
     shared.condition("yields", "True")
 
 
-@pytest.mark.exhaustive
 def test_other_nodes_forward_with_and_without_root(shared: Cluster) -> None:
     shared.directory.parent.chmod(0o755)
     shared.start_agent("b", "--stop-pods")

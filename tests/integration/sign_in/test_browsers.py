@@ -160,7 +160,6 @@ async def test_an_application_admits_only_the_listed_users(site):
         await expect_text(page, "x-orchestra-user: ann@example.com")
 
 
-@pytest.mark.exhaustive
 async def test_while_the_provider_is_down_sessions_last_and_administrators_get_in(site):
     async with site.new_page() as ann, site.new_page() as page:
         await ann.goto(site.url("app"))

@@ -12,7 +12,6 @@ from tests.integration.sign_in.identity_provider import CLIENT_ID
 CALLBACK = "https://dashboard.example.com/callback"
 
 
-@pytest.mark.exhaustive
 async def test_a_code_gives_a_user_once_and_only_to_its_own_attempt(tmp_path, provider):
     await provider.update(redirect_uris=[CALLBACK])
     flags = (

@@ -263,7 +263,6 @@ async def test_mistakes_are_explained(master, tmp_path, monkeypatch):
     await master.good("config delete-context admin")
 
 
-@pytest.mark.exhaustive
 async def test_kubelogin_works_with_the_public_settings(master, provider, laptop):
     kubelogin = program("kubelogin")
     await master.good(

@@ -35,7 +35,7 @@ def test_groups_hold_in_worlds_of_this_versions_own(count: int) -> None:
 
 @pytest.mark.exhaustive
 def test_the_same_seed_is_the_same_world_whatever_the_process() -> None:
-    """Also with other hash seeds, memory addresses and order. The default run checks this for clusters."""
+    """Also with other hash seeds, memory addresses and order. CI checks this for clusters."""
     told = simulated("--seeds", "301..304", "--hash", "--jobs", "1", hash_seed="1").splitlines()[:4]
     again = simulated("--seeds", "301..304", "--hash", "--jobs", "2", hash_seed="77").splitlines()[:4]
     assert len(set(told)) == 4

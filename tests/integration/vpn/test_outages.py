@@ -77,7 +77,6 @@ def test_the_gateway_survives_outages_and_is_removed_by_a_reset(tmp_path: Path) 
             assert not (tmp_path / "vm").exists()
 
 
-@pytest.mark.exhaustive
 def test_expiry_needs_no_agent_and_a_removal_reaches_a_returning_agent(tmp_path: Path) -> None:
     with SitesCluster(tmp_path, [PublicMachine("vm"), CAFE]) as cluster:
         cluster.up(["vm"], ["vm"])

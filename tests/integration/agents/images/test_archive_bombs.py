@@ -13,7 +13,7 @@ from tests.unit.agents.images.test_hostile_archives import refuse
 
 @pytest.mark.exhaustive
 def test_10_gb_in_many_files_take_neither_memory_nor_disk(tmp_path):
-    """The default run has this limit at a small size, in tests/unit/agents/images/test_hostile_archives.py."""
+    """CI has this limit at a small size, in tests/unit/agents/images/test_hostile_archives.py."""
     zeros = gzip.compress(bytes(20 << 20))
     chunks = (gzip.compress(archive(entry(str(n), size=20 << 20))) + zeros for n in range(500))
     tracemalloc.start()

@@ -17,9 +17,8 @@ from tests.integration.kubernetes.kubelet import refusals
 from tests.integration.test_pod_streams import run
 from tests.waiting import until, until_read
 
-pytestmark = pytest.mark.exhaustive
 
-
+@pytest.mark.exhaustive
 async def test_a_masters_node_with_a_taken_port_gets_its_label_and_another_port(tmp_path):
     with socket.create_server(("", 0)) as other:
         taken = other.getsockname()[1]
@@ -39,6 +38,7 @@ async def test_a_masters_node_with_a_taken_port_gets_its_label_and_another_port(
             assert (await client.get(LEASE, "kube-node-lease", "n1")).spec.holderIdentity == "n1"
 
 
+@pytest.mark.exhaustive
 async def test_the_port_is_left_to_a_pod_that_has_it_as_a_host_port(tmp_path):
     async def port() -> int:
         return (await client.get(NODE, "", "n1")).status.daemonEndpoints.kubeletEndpoint.Port
@@ -80,6 +80,7 @@ async def test_a_cluster_without_access_control_keeps_the_port_closed():
             socket.create_connection((str(cluster.address("n1")), 10250))
 
 
+@pytest.mark.exhaustive
 async def test_every_master_renews_the_leases_in_a_watch():
     async def renewals(server: str) -> None:
         async with patient_client(server) as client, client.watch(LEASE, "kube-node-lease") as watch:

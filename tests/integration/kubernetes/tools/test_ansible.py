@@ -14,8 +14,6 @@ ANSIBLE = TOOLS / "ansible"
 pytestmark = [
     pytest.mark.asyncio(loop_scope="session"),
     pytest.mark.batch("tools"),
-    # Each task starts a Python that imports the Kubernetes client, which takes seconds.
-    pytest.mark.exhaustive,
     needs("ansible"),
 ]
 

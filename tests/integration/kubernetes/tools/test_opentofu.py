@@ -13,7 +13,6 @@ from tests.waiting import until
 pytestmark = [
     pytest.mark.asyncio(loop_scope="session"),
     pytest.mark.batch("tools"),
-    pytest.mark.exhaustive,
     needs("tofu", "terraform-provider-kubernetes"),
 ]
 
