@@ -1,7 +1,7 @@
 """Runs a master's API on a store in memory, for tests of the API and of agents' sessions."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
@@ -12,6 +12,7 @@ from orchestra.base.clock import Clock, SystemClock
 from orchestra.client import Client
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.objects.custom import CustomDefinition
 from orchestra.objects.pods.fencing import LEASE_MS
 from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informers
@@ -49,10 +50,11 @@ async def serving(
     lease_ms: int = LEASE_MS,
     clock: Clock | None = None,
     node_ping_timeout_ms: int = 0,
+    bundled_definitions: Sequence[CustomDefinition] = (),
 ) -> AsyncIterator[Master]:
     """Runs a master while the block runs."""
     store = store or MemoryStore()
-    objects = ObjectStore(store, clock=clock or SystemClock())
+    objects = ObjectStore(store, clock=clock or SystemClock(), bundled_definitions=bundled_definitions)
     await objects.ensure_namespaces()
     informers, liveness = Informers(objects), Liveness()
     recorder = EventRecorder(objects, "kubelet")

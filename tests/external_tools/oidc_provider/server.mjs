@@ -104,7 +104,7 @@ for await (const line of readline.createInterface({ input: process.stdin })) {
   if (config.state === "down") {
     server.close();
   } else if (!server.listening) {
-    await once(server.listen(port, config.listen), "listening");
+    await once(server.listen(port || config.port, config.listen), "listening");
     port = server.address().port;
   }
   provider = newProvider();

@@ -25,7 +25,7 @@ from joserfc.jwk import RSAKey
 from scripts.installer.programs import EXTERNAL_TOOLS
 from tests.integration.installed_tools import program
 from tests.needs import require
-from tests.serving_certificates import AUTHORITY, made
+from tests.serving_certificates import AUTHORITY, Made, made
 
 # A confidential client with its secret, and a public client.
 CLIENT_ID = "orchestra"
@@ -48,10 +48,10 @@ def new_key(key_id: str) -> RSAKey:
 class IdentityProvider:
     """A running provider. Change the attributes that `__init__` marks as settings with `update`."""
 
-    def __init__(self, process, folder: Path, host: str, listen: str):
+    def __init__(self, process, folder: Path, host: str, listen: str, port: int, authority: Made | None):
         self._process = process
-        self._address = {"host": host, "listen": listen}
-        authority = made("Test provider's CA", None, AUTHORITY)
+        self._address = {"host": host, "listen": listen, "port": port}
+        authority = authority or made("Test provider's CA", None, AUTHORITY)
         self._certificate = made(host, authority, hosts=[host]).with_key.decode()
         self.issuer = ""
         self.ca_pem = authority.pem.decode()
@@ -159,8 +159,16 @@ class IdentityProvider:
 
 
 @contextlib.asynccontextmanager
-async def identity_provider(folder: Path, *, host: str = "127.0.0.1", listen: str = "127.0.0.1", prefix=()):
-    """Runs a provider on a free port.
+async def identity_provider(
+    folder: Path,
+    *,
+    host: str = "127.0.0.1",
+    listen: str = "127.0.0.1",
+    port: int = 0,
+    authority: Made | None = None,
+    prefix=(),
+):
+    """Runs a provider, by default on a free port and with a new certificate authority.
 
     `host` is the name or address in its issuer URL. `prefix` precedes its command, as `ip netns exec NAME` does.
     """
@@ -177,7 +185,7 @@ async def identity_provider(folder: Path, *, host: str = "127.0.0.1", listen: st
         stderr=asyncio.subprocess.STDOUT,
     )
     try:
-        provider = IdentityProvider(process, folder, host, listen)
+        provider = IdentityProvider(process, folder, host, listen, port, authority)
         await provider.update()
         yield provider
     finally:
