@@ -37,7 +37,8 @@ class Site:
         self.directory = directory
         # The file with the contexts of commands.
         self.config = Path("/nonexistent")
-        self._within: list[str] = []
+        # The words that run a program in this network.
+        self.within: list[str] = []
         self._running: dict[str, asyncio.subprocess.Process] = {}
 
     async def __aenter__(self) -> Self:
@@ -49,15 +50,19 @@ class Site:
         assert self._holder.stdout is not None
         if await self._holder.stdout.readline():
             user = ["--user", "--preserve-credentials"] if user else []
-            self._within = ["nsenter", f"--target={self._holder.pid}", "--net", *user]
+            self.within = ["nsenter", f"--target={self._holder.pid}", "--net", *user]
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        await self.stop_all()
+        await self._holder.communicate(b"")
+
+    async def stop_all(self) -> None:
+        """Stops the masters and agents, in the reverse order of their starts."""
         for name in reversed(list(self._running)):
             await self.stop(name)
-        await self._holder.communicate(b"")
 
     async def start(self, name: str, *words: str, code: Path = ROOT) -> None:
         """Starts a master or an agent. code: the checkout whose version it is."""
@@ -69,7 +74,7 @@ class Site:
     ) -> asyncio.subprocess.Process:
         path = f"{code}:{code / 'agents'}"
         return await asyncio.create_subprocess_exec(
-            *self._within, sys.executable, "-c", ORCHESTRA, *words,
+            *self.within, sys.executable, "-c", ORCHESTRA, *words,
             stdin=asyncio.subprocess.DEVNULL, stdout=output, stderr=output, cwd=self.directory,
             env={**os.environ, "PYTHONPATH": path, "ORCHESTRA_CONFIG": str(self.config)},
         )  # fmt: skip
@@ -77,7 +82,7 @@ class Site:
     async def python(self, program: str, *words: str) -> asyncio.subprocess.Process:
         """Starts a program of the test's own there."""
         return await asyncio.create_subprocess_exec(
-            *self._within,
+            *self.within,
             sys.executable,
             "-c",
             program,
@@ -90,16 +95,31 @@ class Site:
     async def program(self, *words: str | Path) -> tuple[int, str]:
         """Runs a third-party program there. Returns its exit code, and its output and errors as one text."""
         process = await asyncio.create_subprocess_exec(
-            *self._within, *words,
+            *self.within, *words,
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, cwd=self.directory,
         )  # fmt: skip
         output, _ = await process.communicate()
         return await process.wait(), output.decode()
 
+    async def connect(self, address: str, other: Self, other_address: str) -> None:
+        """Joins two sites with a veth pair, whose ends get these addresses in CIDR notation. It needs root."""
+        await self.output_of(
+            "ip", "link", "add", "lan", "type", "veth", "peer", "lan", "netns", str(other._holder.pid)
+        )
+        for site, own_address in ((self, address), (other, other_address)):
+            await site.output_of("ip", "address", "add", own_address, "dev", "lan")
+            await site.output_of("ip", "link", "set", "lan", "up")
+
+    async def output_of(self, *words: str | Path) -> str:
+        """Returns the output of a third-party program that must succeed."""
+        code, output = await self.program(*words)
+        assert code == 0, f"{words}: {output}"
+        return output
+
     async def until_listening(self, address: str, port: int) -> None:
         """Waits for a TCP listener. That costs far less than repeating a command until it reaches the server."""
         # The holder has exited if the site is in the machine's own network.
-        tables = Path(f"/proc/{self._holder.pid if self._within else 'self'}/net")
+        tables = Path(f"/proc/{self._holder.pid if self.within else 'self'}/net")
         number = int.from_bytes(socket.inet_aton(address), sys.byteorder)
         # Local address, remote address, and the state LISTEN. Source: proc_net(5).
         listener = re.compile(f"{number:08X}:{port:04X} 0+:0000 0A")

@@ -22,11 +22,16 @@ async def printed(server: str, *words: str) -> str:
 
 
 def objects(text: str) -> Objects:
-    """The objects of a printed list by kind, namespace and name."""
+    """The objects of a printed list by kind, namespace and name.
+
+    The nodes' Leases are left out: they are not stored, but derived from the Nodes.
+    """
     found = {}
     for each in yaml.load(text, yaml.CSafeLoader)["items"]:
         metadata = each["metadata"]
-        found[each["kind"], metadata.get("namespace", ""), metadata["name"]] = each
+        key = each["kind"], metadata.get("namespace", ""), metadata["name"]
+        if key[:2] != ("Lease", "kube-node-lease"):
+            found[key] = each
     return found
 
 

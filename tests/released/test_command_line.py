@@ -13,7 +13,9 @@ def test_every_line_is_understood(release: Path) -> None:
     for line in lines:
         words, *forms = line.split(" | ")
         command, rest = find_command(words.split())
-        assert (command.name, rest) == (words, [])
+        assert command.name == words
+        # `compose exec` and `compose run` get a separator before the container's command.
+        assert rest in ([], ["--"])
         for form in forms:
             parsed = parse((*command.flags, *GLOBAL_FLAGS), form.split(" "))
             assert (len(parsed.given_flags), parsed.arguments) == (1, []), f"{words} {form}"

@@ -10,11 +10,14 @@ import pytest
 import yaml
 
 from tests.integration.access import load
-from tests.needs import needs_root, require
+from tests.needs import needs, needs_root
+from tests.released import features
 from tests.released.conftest import unpack
 from tests.released.group import (
     MASTERS,
+    NODE_ON_LAN,
     SERVER,
+    connect_lan,
     pods,
     reset_agent,
     start_agent,
@@ -23,7 +26,7 @@ from tests.released.group import (
 )
 from tests.released.site import Site
 from tests.released.stored import KEYS, Objects, kinds, lost, objects, released_objects
-from tests.released.versions import is_at_least, live_versions
+from tests.released.versions import VERSIONS, is_at_least, live_versions
 from tests.waiting import until
 
 # What changes when masters and their node come back: it says so, and its containers are started once more.
@@ -39,6 +42,7 @@ MOVES = {
     "DaemonSet",
     "PodDisruptionBudget",
     "Ingress",
+    "Gateway",
 }
 # The cluster has issued this certificate for 90 days, and renews it if the test runs later than that.
 RENEWED = ("Secret", "shop", "issued-tls")
@@ -80,23 +84,27 @@ def check_objects(before: Objects, now: Objects) -> None:
 
 
 @needs_root
+@needs("curl", "haproxy", "kubectl", "ip", "nft", "wg", "wireguard-go", "restic", "node")
 @pytest.mark.parametrize("release", list(live_versions()), indirect=True)
 async def test_the_cluster_goes_on(release: Path, masters: dict[str, Path], tmp_path: Path) -> None:
     has_rest_api = is_at_least(release.name, "0.5.0")
-    if has_rest_api:
-        require("curl", "haproxy", "kubectl")
+    has_mesh = is_at_least(release.name, "0.6.0")
+    address = NODE_ON_LAN if has_mesh else "127.84.0.11"
     before = released_objects(release)
     unpack(release / "agent.tar.gz", tmp_path)
     # A node's containers are told from others by this number, and this test may run twice at a time.
     (tmp_path / "n1" / "spawner.tag").write_text(str(random.SystemRandom().randrange(1, 1 << 40)))
-    async with Site(tmp_path) as site:
+    async with Site(tmp_path) as site, Site(tmp_path) as laptop:
+        if has_mesh:
+            await connect_lan(site, laptop)
+            mesh_keys = features.mesh_keys(site)
         for name in masters:
             await start_master(site, name)
         await until_masters_listen(site, *MASTERS)
         # A new leader has not heard from all of them yet.
         started = [[name, "started"] for name in MASTERS]
         await until(lambda: statuses(site), lambda found: found == started)
-        await start_agent(site, "n1", "127.84.0.11", 21000)
+        await start_agent(site, "n1", address, 21000)
         try:
             await site.until_done("wait", "node/n1", "--for=condition=Ready", "--timeout=30s", "-s", SERVER)
             apps = "pods", "-n", "shop", "-l", "app", "--timeout=60s", "-s", SERVER
@@ -114,8 +122,16 @@ async def test_the_cluster_goes_on(release: Path, masters: dict[str, Path], tmp_
                 await close_under_load(site)
             if has_rest_api:
                 await use_custom_resource(site)
-                await use_ingresses(site, release)
+                await use_ingresses(site, release, address)
                 await use_kubeconfigs(site, release)
+            if has_mesh:
+                await features.use_mesh(site, mesh_keys)
+                await features.use_vpn(laptop, release)
+                await features.use_gateway(site)
+                await features.use_compose_project(site, release)
+                await features.use_restic_backup(site, release)
+                await features.use_volume_snapshot(site, release)
+                await features.use_sign_in(site, release)
         finally:
             await reset_agent(site, "n1")
 
@@ -146,14 +162,14 @@ async def use_custom_resource(site: Site) -> None:
     assert await site.printed("patch", *widget, *grow, *shown) == "4 grün Built"
 
 
-async def use_ingresses(site: Site, release: Path) -> None:
+async def use_ingresses(site: Site, release: Path, address: str) -> None:
     """Both Ingresses serve HTTPS to a client that trusts only the certificates that it trusted at the release.
 
     The first host has a user's certificate, which is valid for thousands of years. The second has one of the
     cluster's own authority, which the cluster must renew with the same root once it has expired.
     """
     for host in ("shop.example.org", "shop.home.arpa"):
-        options = "--cacert", release / "ingress-roots.pem", "--resolve", f"{host}:443:127.84.0.11"
+        options = "--cacert", release / "ingress-roots.pem", "--resolve", f"{host}:443:{address}"
         assert "Directory listing" in await site.until_answered(f"https://{host}/", *options)
 
 
@@ -162,7 +178,11 @@ async def use_kubeconfigs(site: Site, release: Path) -> None:
     # The default form names the Python and the profile of its credential plugin by their paths.
     with_plugin = yaml.safe_load((release / "kubeconfig.yaml").read_text())
     plugin = with_plugin["users"][0]["user"]["exec"]
-    plugin["command"] = sys.executable
+    if is_at_least(release.name, "0.6.0"):
+        # The command is `sh -c SCRIPT PYTHON ...`.
+        plugin["args"][2] = sys.executable
+    else:
+        plugin["command"] = sys.executable
     plugin["args"][-1] = str(shutil.copy(release / "kubeconfig-profile.json", site.directory))
     (site.directory / "kubeconfig.yaml").write_text(yaml.safe_dump(with_plugin))
     for kubeconfig in (release / "kubeconfig-direct.yaml", site.directory / "kubeconfig.yaml"):
@@ -189,9 +209,20 @@ async def close_under_load(site: Site) -> None:
 
 
 async def test_a_backup_begins_a_new_cluster(release: Path, tmp_path: Path) -> None:
-    async with Site(tmp_path) as site:
-        backup = str(release / "backup.snapshot")
-        await site.printed("snapshot", "restore", backup, "--data-dir", "restored")
+    await restore_and_check(release, tmp_path, str(release / "backup.snapshot"))
+
+
+@needs("restic")
+@pytest.mark.parametrize("release", VERSIONS[VERSIONS.index("0.6.0") :], indirect=True)
+async def test_a_restic_backup_and_its_password_begin_a_new_cluster(release: Path, tmp_path: Path) -> None:
+    unpack(release / "restic.tar.gz", tmp_path)
+    await restore_and_check(release, tmp_path, "backups", "--password-file=backup-password")
+
+
+async def restore_and_check(release: Path, folder: Path, *backup: str) -> None:
+    """Restores a backup, and checks the rollout history, a custom resource and an encrypted Secret."""
+    async with Site(folder) as site:
+        await site.printed("snapshot", "restore", *backup, "--data-dir", "restored")
         await site.start("m1", "master", "--data-dir", "restored", "--listen", "127.84.0.1:7170")
         await until_masters_listen(site, "m1")
         history = ("rollout", "history", "-n", "shop", "deploy/front", "-s", "127.84.0.1:7170")

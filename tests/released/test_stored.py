@@ -10,6 +10,7 @@ from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Range
+from orchestra.store.objects.bundled import bundled_definitions
 from orchestra.store.persistence.backup_archive import snapshot_length
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.snapshots import read_chunks
@@ -34,12 +35,10 @@ async def check(release: Path, backup: Path, *, status_differs: tuple[str, ...] 
     store = MemoryStore(machine=machine)
     if keys := restored_keys(machine, release / KEYS):
         store = EncryptedStore(store, MasterKeys("m1", None, (), keys))
-    async with serving(store) as master:
+    async with serving(store, bundled_definitions=bundled_definitions()) as master:
         now = objects(await printed(master.address, "get", kinds(before), "-A", "-o", "yaml"))
         history = await printed(master.address, "rollout", "history", "-n", "shop", "deploy/front")
-    # A node's Lease is not stored, but derived from its Node.
-    node_leases = {("Lease", "kube-node-lease", name) for kind, _, name in before if kind == "Node"}
-    assert now.keys() - node_leases == before.keys()
+    assert now.keys() == before.keys()
     for key, each in before.items():
         if key[0] in status_differs:
             assert not list(lost(each.get("spec", {}), now[key].get("spec", {}))), key
@@ -64,4 +63,6 @@ async def test_a_data_directory_holds_what_was_printed(
 ) -> None:
     """The node, and what runs on it, differ: the agent was stopped after the objects were printed."""
     save_offline(masters[name], tmp_path / "backup")
-    await check(release, tmp_path / "backup", status_differs=("Node", "DaemonSet", "Ingress"))
+    await check(
+        release, tmp_path / "backup", status_differs=("Node", "DaemonSet", "Ingress", "Gateway", "Service")
+    )

@@ -210,7 +210,8 @@ async def test_pods_and_requests_go_on(version: str, tmp_path: Path) -> None:
                     if name != "once":
                         assert await site.until_done(*exec_, name, "--", "echo", "here") == "here\n"
                 if has_custom_kinds_and_ingress:
-                    await until_requests_are_counted(site, silent_nodes=[] if upgraded else ["n1"])
+                    counts_requests = upgraded or is_at_least(version, "0.6.0")
+                    await until_requests_are_counted(site, silent_nodes=[] if counts_requests else ["n1"])
             sets = await site.printed("get", "rs", "-n", "shop", "-o", "name", "-s", SERVER)
             assert sets.count("/limited-") == 1
             if has_custom_kinds_and_ingress:

@@ -10,7 +10,7 @@ from scripts.installer.programs import ROOT
 
 RELEASED = ROOT / "tests" / "testdata" / "released"
 # The commit of each release, oldest first.
-COMMITS = {"0.3.0": "cc5876a1", "0.4.0": "59b1a1ee", "0.5.0": "559652d3"}
+COMMITS = {"0.3.0": "cc5876a1", "0.4.0": "59b1a1ee", "0.5.0": "559652d3", "0.6.0": "66dc0d2b"}
 VERSIONS = list(COMMITS)
 
 
