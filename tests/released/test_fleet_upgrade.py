@@ -14,7 +14,7 @@ from tests.integration.fleet.machines import Machines
 from tests.needs import needs, needs_pod_network
 from tests.released.versions import VERSIONS, old_code
 
-pytestmark = [needs_pod_network, needs("haproxy", "curl"), pytest.mark.exhaustive, pytest.mark.timeout(1800)]
+pytestmark = [needs_pod_network, needs("haproxy", "curl"), pytest.mark.timeout(1800)]
 
 # The StatefulSet's pod calls the Service by its name, and records each status on its volume.
 INGRESS_AND_CALLER = """
