@@ -11,15 +11,13 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
-import yaml
-
 from orchestra.aio.loop_monitor import BUCKET_BOUNDS_SECONDS
 from scripts.cost_fuzzer.masters import CLOCKS, Masters, Reading, running_masters
 from scripts.cost_fuzzer.search import KNOWN, SMALL, Input, Search
 from scripts.cost_fuzzer.sending import Sender, Sent
 from scripts.cost_fuzzer.trial import carry_out
+from scripts.harness.bundled_crds import gateway_crd
 from scripts.harness.own_network import own_network
-from scripts.installer.programs import TOOLS
 
 PAUSE_SECONDS_MAX: Final = 0.1
 _MOST_EXPENSIVE_SHOWN: Final = 5
@@ -57,11 +55,10 @@ def _inputs(options: argparse.Namespace, search: Search) -> Iterator[Input]:
 
 async def _install_gateway_api(sender: Sender) -> None:
     """These large real definitions are inputs themselves."""
-    for path in sorted((TOOLS / "gateway-api").glob("*.yaml")):
-        if path.stem.endswith(("_gatewayclasses", "_gateways", "_httproutes")):
-            answer = await sender.write(Sent(yaml.load(path.read_bytes(), yaml.CSafeLoader)), "apply")
-            if not answer.is_success:
-                raise RuntimeError(f"{path.name} was refused: {answer.text}")
+    for plural in ("gatewayclasses", "gateways", "httproutes"):
+        answer = await sender.write(Sent(gateway_crd(plural)), "apply")
+        if not answer.is_success:
+            raise RuntimeError(f"the definition of {plural} was refused: {answer.text}")
 
 
 async def _fuzz(masters: Masters, options: argparse.Namespace) -> bool:

@@ -1,12 +1,11 @@
 """Generates the CustomResourceDefinitions that come with Orchestra, in `orchestra/store/objects/bundled`.
 
-The Gateway API's are the standard channel of the release that `scripts/official/gateway_suite/go.mod` pins. To
-move to another release, change that file and `orchestra/objects/network/gateways.py`. The definitions of
-VolumeSnapshots are from the release that `scripts/official/csi_programs/go.mod` pins. Then run:
-
-    ./scripts/install gateway-api snapshot-api && .venv/bin/python -m scripts.generators.bundled_definitions
+Give it checkouts of the two projects, at the tags that `scripts/official/gateway_suite/go.mod` and
+`scripts/official/csi_programs/go.mod` pin. To move to another release of the Gateway API, also change
+`orchestra/objects/network/gateways.py`.
 """
 
+import argparse
 import gzip
 import shutil
 from collections.abc import Iterable, Iterator
@@ -21,10 +20,10 @@ from orchestra.objects.strategies.custom_resource_definition import STRATEGY
 from orchestra.objects.volumes import snapshots
 from orchestra.pb import apiextensions
 from orchestra.store.objects.bundled import FOLDER, SNAPSHOTS_FOLDER
-from scripts.installer.programs import TOOLS
 
-GATEWAY_RELEASE = TOOLS / "gateway-api"
-SNAPSHOT_RELEASE = TOOLS / "snapshot-api"
+# The folder of the definitions in each project's repository.
+_GATEWAY_CRDS = "config/crd/standard"
+_SNAPSHOT_CRDS = "client/config/crd"
 _NOTICE = """\
 The files *.binpb and *.binpb.gz in this folder are the CustomResourceDefinitions of {source}.
 
@@ -46,11 +45,11 @@ def _definitions(paths: Iterable[Path]) -> Iterator[apiextensions.CustomResource
 
 
 def _files(
-    definitions: Iterable[apiextensions.CustomResourceDefinition], release: Path, source: str
+    definitions: Iterable[apiextensions.CustomResourceDefinition], checkout: Path, source: str
 ) -> dict[str, bytes]:
     """Returns the content of each file, by its name. The content of a .gz file is not compressed yet."""
     files = {
-        "LICENSE.txt": (release / "LICENSE").read_bytes(),
+        "LICENSE.txt": (checkout / "LICENSE").read_bytes(),
         "NOTICE.txt": _NOTICE.format(source=source).encode(),
     }
     for crd in definitions:
@@ -63,26 +62,42 @@ def _files(
     return files
 
 
-def gateway_files() -> dict[str, bytes]:
+def _gateway_files(checkout: Path) -> dict[str, bytes]:
     """Returns the files of the Gateway API's definitions."""
-    definitions = list(_definitions(GATEWAY_RELEASE.glob("*.yaml")))
+    definitions = list(_definitions(checkout.glob(f"{_GATEWAY_CRDS}/*.yaml")))
     version = definitions[0].metadata.annotations[f"{gateways.GROUP}/bundle-version"]
     source = (
         f"the standard channel of the\nKubernetes Gateway API, release {version} "
         "(https://github.com/kubernetes-sigs/gateway-api)"
     )
-    return _files(definitions, GATEWAY_RELEASE, source)
+    return _files(definitions, checkout, source)
 
 
-def snapshot_files() -> dict[str, bytes]:
+def _snapshot_files(checkout: Path) -> dict[str, bytes]:
     """Returns the files of the definitions of VolumeSnapshots, their contents and their classes."""
     source = "the VolumeSnapshot API\n(https://github.com/kubernetes-csi/external-snapshotter)"
-    return _files(_definitions(SNAPSHOT_RELEASE.glob(f"{snapshots.GROUP}_*.yaml")), SNAPSHOT_RELEASE, source)
+    return _files(_definitions(checkout.glob(f"{_SNAPSHOT_CRDS}/{snapshots.GROUP}_*.yaml")), checkout, source)
+
+
+def _options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser("python -m scripts.generators.bundled_definitions", description=__doc__)
+    parser.add_argument("gateway_api", type=Path, help="a checkout of kubernetes-sigs/gateway-api")
+    parser.add_argument("snapshotter", type=Path, help="a checkout of kubernetes-csi/external-snapshotter")
+    options = parser.parse_args()
+    for checkout, crds in ((options.gateway_api, _GATEWAY_CRDS), (options.snapshotter, _SNAPSHOT_CRDS)):
+        if not ((checkout / "LICENSE").is_file() and any(checkout.glob(f"{crds}/*.yaml"))):
+            parser.error(f"{checkout} must have the project's LICENSE, and its definitions in {crds}")
+    return options
 
 
 def main() -> None:
     """Replaces the folders of the bundled definitions."""
-    for folder, files in ((Path(FOLDER), gateway_files()), (Path(SNAPSHOTS_FOLDER), snapshot_files())):
+    options = _options()
+    generated = {
+        Path(FOLDER): _gateway_files(options.gateway_api),
+        Path(SNAPSHOTS_FOLDER): _snapshot_files(options.snapshotter),
+    }
+    for folder, files in generated.items():
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir()
         for name, content in files.items():

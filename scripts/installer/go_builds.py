@@ -93,42 +93,6 @@ def _dra_suite() -> None:
     make_once(folder.name, _SUITE.iterdir(), build)
 
 
-def _gateway_api() -> None:
-    """Copies the Gateway API's definitions and licence, in the version of its suite.
-
-    The folder has the standard channel, and its subfolder `experimental` has the experimental channel.
-    """
-    folder = TOOLS / "gateway-api"
-
-    def copy() -> None:
-        provide("go")
-        run("go", "mod", "download", "sigs.k8s.io/gateway-api", cwd=_GATEWAY_SUITE)
-        where = run("go", "list", "-m", "-f", "{{.Dir}}", "sigs.k8s.io/gateway-api", cwd=_GATEWAY_SUITE)
-        shutil.rmtree(folder, ignore_errors=True)
-        module = Path(where.splitlines()[-1])
-        run("cp", "-R", "--no-preserve=mode", module / "config/crd/standard", folder)
-        run("cp", "-R", "--no-preserve=mode", module / "config/crd/experimental", module / "LICENSE", folder)
-
-    make_once(folder.name, [_GATEWAY_SUITE / "go.mod", _GATEWAY_SUITE / "go.sum"], copy)
-
-
-def _snapshot_api() -> None:
-    """Copies the definitions of VolumeSnapshots and their licence, in the version of the CSI sidecars."""
-    pins = ROOT / "scripts/official/csi_programs"
-    name = "github.com/kubernetes-csi/external-snapshotter/client/v8"
-    folder = TOOLS / "snapshot-api"
-
-    def copy() -> None:
-        provide("go")
-        run("go", "mod", "download", name, cwd=pins)
-        module = Path(run("go", "list", "-m", "-f", "{{.Dir}}", name, cwd=pins).splitlines()[-1])
-        shutil.rmtree(folder, ignore_errors=True)
-        run("cp", "-R", "--no-preserve=mode", module / "config/crd", folder)
-        run("cp", "--no-preserve=mode", module / "LICENSE", folder)
-
-    make_once(folder.name, [pins / "go.mod"], copy)
-
-
 def _gateway_suite() -> None:
     """Builds the Gateway API's own suite, and the echo server of its images."""
     folder = TOOLS / "gateway-suite"
@@ -335,8 +299,6 @@ STEPS = {
     "conformance-suite": _conformance_suite,
     "dra-suite": _dra_suite,
     "csi-sidecars": _csi_sidecars,
-    "gateway-api": _gateway_api,
-    "snapshot-api": _snapshot_api,
     "gateway-suite": _gateway_suite,
     "cert-manager": _cert_manager,
     "device-plugins": _device_plugins,

@@ -191,8 +191,6 @@ NAMES = [
     "conformance-suite",
     "dra-suite",
     "csi-sidecars",
-    "gateway-api",
-    "snapshot-api",
     "gateway-suite",
     "soak-stack",
     "soak-manifests",

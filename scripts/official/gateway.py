@@ -11,17 +11,25 @@ import tempfile
 from ipaddress import ip_network
 from pathlib import Path
 
-from orchestra.objects.network.gateways import GROUP
+from scripts.harness.bundled_crds import gateway_crd
 from scripts.installer.programs import TOOLS
 from scripts.official import images
 from scripts.official.cluster import POOL, NotStarted
 
 SUITE = TOOLS / "gateway-suite"
-DEFINITIONS = TOOLS / "gateway-api"
 _ECHO_TAGS = ("v1.5.1", "v1.6.0-dev.2", "v1.6.0-dev.3")
 _ECHO_IMAGES = [f"gateway-api/echo-basic:{tag}" for tag in _ECHO_TAGS]
 # The backend of the tests of UDPRoutes.
 _DNS_IMAGE = "coredns/coredns:v1.12.2"
+# The field `retry` of an HTTPRoute's rule, which only the experimental channel has.
+_RETRY_SCHEMA = {
+    "type": "object",
+    "properties": {
+        "attempts": {"type": "integer"},
+        "backoff": {"type": "string"},
+        "codes": {"type": "array", "items": {"type": "integer"}},
+    },
+}
 _RESULT = re.compile(r"^    --- (PASS|FAIL): TestConformance/(\w+) ", re.MULTILINE)
 
 
@@ -38,14 +46,18 @@ def provide(registry: str) -> None:
 
 
 def install_definitions() -> None:
-    """Installs two definitions of the experimental channel, and waits for the GatewayClass.
+    """Installs two of the bundled definitions as CRDs, and waits for the GatewayClass.
 
-    The tests of retries need the experimental HTTPRoute, and the definition of GatewayClasses makes Orchestra
-    create its class before any Gateway exists. All other kinds keep their built-in definitions.
+    That of HTTPRoutes gets the field `retry` for the tests of retries. That of GatewayClasses makes Orchestra
+    create its class before any Gateway exists.
     """
-    for plural in ("gatewayclasses", "httproutes"):
-        path = DEFINITIONS / "experimental" / f"{GROUP}_{plural}.yaml"
-        subprocess.run(["orchestra", "apply", "--server-side", "-f", path], check=True)
+    routes = gateway_crd("httproutes")
+    for version in routes["spec"]["versions"]:
+        spec = version["schema"]["openAPIV3Schema"]["properties"]["spec"]
+        spec["properties"]["rules"]["items"]["properties"]["retry"] = _RETRY_SCHEMA
+    for crd in (gateway_crd("gatewayclasses"), routes):
+        command = ["orchestra", "apply", "--server-side", "-f", "-"]
+        subprocess.run(command, input=json.dumps(crd), text=True, check=True)
     for condition in ("create", "condition=Accepted"):
         subprocess.run(["kubectl", "wait", f"--for={condition}", "gatewayclass/orchestra"], check=True)
 

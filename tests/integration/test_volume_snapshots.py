@@ -1,19 +1,13 @@
 """VolumeSnapshots and clones of Orchestra's own volumes, on a cluster of real processes."""
 
-import gzip
-from pathlib import Path
-
 import pytest
 
 from orchestra.base.errors import NotFound
 from orchestra.objects import volumes
 from orchestra.objects.kinds import EVENT, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
 from orchestra.objects.volumes.snapshots import GROUP
-from orchestra.store.objects.bundled import SNAPSHOTS_FOLDER
-from scripts.generators.bundled_definitions import snapshot_files
 from tests.conformance.place import message
 from tests.integration.clusters import cluster_of, until_objects
-from tests.integration.installed_tools import program
 from tests.integration.test_volume_copies import Database, is_of_one_moment
 from tests.waiting import until
 
@@ -174,13 +168,3 @@ async def test_veleros_data_mover_binds_a_volume_of_its_own_to_a_waiting_claim()
         )
         await patch_volume(spec={"persistentVolumeReclaimPolicy": "Delete"})
         assert await copied_folder(db, "target", there) == folder
-
-
-@pytest.mark.exhaustive
-def test_the_bundled_definitions_are_those_of_the_pinned_release():
-    program("snapshot-api")
-    bundled = {
-        path.name: gzip.decompress(path.read_bytes()) if path.suffix == ".gz" else path.read_bytes()
-        for path in Path(SNAPSHOTS_FOLDER).iterdir()
-    }
-    assert bundled == snapshot_files()

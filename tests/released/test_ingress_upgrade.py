@@ -1,7 +1,7 @@
-"""A cluster of 0.5.0 is upgraded while its proxy serves Ingresses with ingress-nginx's annotations.
+"""A released cluster is upgraded while its proxy serves Ingresses with ingress-nginx's annotations.
 
-That release ignored some of these annotations, and refused an Ingress with a password. Its proxy keeps
-running through the upgrade, so the same HAProxy has to accept today's configuration.
+The proxy keeps running through the upgrade, so the same HAProxy has to accept today's configuration.
+0.5.0 ignored some of these annotations, and refused an Ingress with a password.
 """
 
 import json
@@ -9,20 +9,16 @@ from pathlib import Path
 
 import pytest
 
-from scripts.installer.programs import TOOLS, how_to_get
+from scripts.harness.bundled_crds import gateway_crd
 from tests.needs import needs_root, require
 from tests.released import ingress_client
 from tests.released.site import ROOT, Site
-from tests.released.versions import old_code
+from tests.released.versions import live_versions, old_code
 from tests.unit.control.edge.tls import pair
+from tests.variants import exhaustive_except
 from tests.waiting import until
 
-DEFINITIONS = TOOLS / "gateway-api"
-pytestmark = [
-    needs_root,
-    pytest.mark.exhaustive,
-    pytest.mark.skipif(not DEFINITIONS.exists(), reason=how_to_get("gateway-api")),
-]
+pytestmark = needs_root
 MASTER = "127.84.0.1"
 NODE = "127.84.0.11"
 SERVER = ("-s", f"{MASTER}:7170")
@@ -62,7 +58,6 @@ spec:
   selector: {app: web}
   ports: [{name: http, port: 80, targetPort: 8080}, {name: https, port: 443, targetPort: 8443}]
 """
-# 0.5.0 had no built-in definitions for these kinds, so its users have installed the CRDs themselves.
 GATEWAY = """
 apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
@@ -150,13 +145,22 @@ async def proxy_containers(site: Site) -> str:
     return await site.until_done("get", "pods", "-n", "kube-system", "-o", fields, *SERVER)
 
 
-@pytest.mark.parametrize("order", [("master", "agent"), ("agent", "master")], ids="-then-".join)
+async def install_gateway_crds(site: Site, folder: Path, code: Path) -> None:
+    """Does what the users of 0.5.0 had to do, because it had no built-in definitions."""
+    for plural in ("gatewayclasses", "gateways", "httproutes", "grpcroutes", "referencegrants"):
+        path = folder / f"{plural}.json"
+        path.write_text(json.dumps(gateway_crd(plural)))
+        await site.until_done("apply", "--server-side", "-f", str(path), *SERVER, code=code)
+
+
+@pytest.mark.parametrize("order", exhaustive_except(["master-agent"], ["master-agent", "agent-master"]))
+@pytest.mark.parametrize("version", list(live_versions("0.5.0")))
 async def test_served_ingresses_never_fail_and_a_protected_one_never_opens(
-    order: tuple[str, str], tmp_path: Path
+    version: str, order: str, tmp_path: Path
 ) -> None:
     require("curl")
     require("haproxy")
-    old = old_code("0.5.0")
+    old = old_code(version)
     to_node = "--insecure", "--noproxy", "*", "--connect-to", f"::{NODE}:"
     end = tmp_path / "end"
     (tmp_path / "objects.yaml").write_text(manifests())
@@ -165,16 +169,15 @@ async def test_served_ingresses_never_fail_and_a_protected_one_never_opens(
             await site.start(name, *command, code=old)
         try:
             await site.until_listening(MASTER, 7170)
-            for kind in ("gatewayclasses", "gateways", "httproutes", "grpcroutes", "referencegrants"):
-                definition = str(DEFINITIONS / f"gateway.networking.k8s.io_{kind}.yaml")
-                await site.until_done("apply", "--server-side", "-f", definition, *SERVER, code=old)
+            if version == "0.5.0":
+                await install_gateway_crds(site, tmp_path, old)
             await site.until_done("apply", "-f", "objects.yaml", *SERVER, code=old)
             for url in SERVED:
                 await site.until_answered(url, *to_node)
             proxy = await until(lambda: proxy_containers(site), str.split)
             program = Path(ingress_client.__file__).read_text()
             client = await site.python(program, str(end), NODE, PROTECTED, *SERVED)
-            for name in order:
+            for name in order.split("-"):
                 await site.stop(name)
                 await site.start(name, *COMMANDS[name], code=ROOT)
                 # A new host is served only once the node has got all routes from the current master.
@@ -192,7 +195,7 @@ async def test_served_ingresses_never_fail_and_a_protected_one_never_opens(
             output, errors = await client.communicate()
             assert not errors, errors.decode()
             results = json.loads(output)
-            assert results.pop(PROTECTED) == ["401", "503"]
+            assert results.pop(PROTECTED) == (["401", "503"] if version == "0.5.0" else ["401"])
             assert results == {url: [result] for url, result in SERVED.items()}
             assert await proxy_containers(site) == proxy
         finally:

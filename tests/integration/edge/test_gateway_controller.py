@@ -1,9 +1,7 @@
-"""The Gateway API's controller with the real definitions, on a master in memory. A report stands for a node."""
+"""The Gateway API's controller with the bundled definitions, on a master in memory. A report stands for a node."""
 
 import asyncio
-import gzip
 from contextlib import asynccontextmanager
-from pathlib import Path
 
 import pytest
 import yaml
@@ -18,25 +16,17 @@ from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ENDPOINT_SLICE, 
 from orchestra.objects.network.gateways import GROUP
 from orchestra.pb import core, discovery, meta, networking
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra.store.objects.bundled import FOLDER, bundled_definitions
-from scripts.generators.bundled_definitions import gateway_files
-from scripts.installer.programs import TOOLS, how_to_get
+from orchestra.store.objects.bundled import bundled_definitions
+from scripts.harness.bundled_crds import gateway_crd
 from tests.contract.apis.grpc_api import grpc_api
 from tests.unit.control.controllers.cluster import World
 from tests.unit.control.edge.gateways.planning import HTTP, TO_WEB, said
 from tests.waiting import until
 
-DEFINITIONS = TOOLS / "gateway-api"
-pytestmark = pytest.mark.skipif(not DEFINITIONS.exists(), reason=how_to_get("gateway-api"))
-
 
 def manifest(kind, name, spec):
     made = {"apiVersion": f"{GROUP}/v1", "kind": kind, "metadata": {"name": name}}
     return {**made, "spec": yaml.safe_load(spec)}
-
-
-def definition(plural):
-    return yaml.load((DEFINITIONS / f"{GROUP}_{plural}.yaml").read_bytes(), yaml.CSafeLoader)
 
 
 @pytest.fixture
@@ -79,18 +69,9 @@ async def status(world, kind, name, holds):
     return await until(look, lambda found: found and holds(found))
 
 
-@pytest.mark.exhaustive
-def test_the_bundled_definitions_are_those_of_the_pinned_release():
-    bundled = {
-        path.name: gzip.decompress(path.read_bytes()) if path.suffix == ".gz" else path.read_bytes()
-        for path in Path(FOLDER).iterdir()
-    }
-    assert bundled == gateway_files()
-
-
 async def test_installing_the_definitions_creates_the_class(world):
     async with grpc_api(world.objects) as client, leading(world):
-        await client.create(definition("gatewayclasses"))
+        await client.create(gateway_crd("gatewayclasses"))
         await status(world, "GatewayClass", "orchestra", lambda found: "supportedFeatures" in found)
 
 
@@ -117,7 +98,7 @@ async def test_life_of_a_gateway(world):
             await world.until(SERVICE, "default", "g-orchestra", lambda it: "new" in it.metadata.labels)
             assert "old" not in services.get("default", "g-orchestra").metadata.labels
 
-            await client.create(definition("gateways"))
+            await client.create(gateway_crd("gateways"))
             await client.apply(
                 manifest("HTTPRoute", "r", f"{{parentRefs: [{{name: g}}], rules: [{{{TO_WEB}}}]}}")
             )
