@@ -20,7 +20,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from scripts.installer import go_builds, soak_manifests
+from scripts.installer import go_builds
 from scripts.installer.programs import (
     CONDA,
     DEBIAN,
@@ -202,7 +202,6 @@ def main() -> int:
     steps += [partial(provide_pinned, name) for name in names if name in PINNED]
     other_steps = {
         **go_builds.STEPS,
-        "soak-manifests": soak_manifests.install,
         "kopf": _kopf,
         "ansible": _ansible,
         "grpc-js": partial(_from_npm, "grpc-js", EXTERNAL_TOOLS / "node"),

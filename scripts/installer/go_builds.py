@@ -1,4 +1,4 @@
-"""The steps of `./scripts/install` that build programs from Go modules, or copy files from them.
+"""The steps of `./scripts/install` that build programs from unmodified Go modules.
 
 A module's `go.mod` pins the versions. `STEPS` has the tools that are more than one program of `GO_PROGRAMS`.
 """
@@ -12,7 +12,7 @@ from pathlib import Path
 from scripts.installer.programs import EXTERNAL_TOOLS, GO_PROGRAMS, PINNED, ROOT, TOOLS
 from scripts.installer.steps import APT, NotInstalled, make_once, provide, run, say
 
-SOAK_MODULE = ROOT / "scripts/soak_test/programs"
+_SOAK_MODULE = ROOT / "scripts/soak_test/programs"
 _UNOPTIMIZED = "-N -l -dwarf=false"
 _GATEWAY_SUITE = ROOT / "scripts/official/gateway_suite"
 _SUITE = ROOT / "scripts/official/suite"
@@ -108,7 +108,7 @@ def _gateway_suite() -> None:
 
 
 def _csi_sidecars() -> None:
-    """Builds the sidecars of CSI drivers and the snapshot controller, and copies Kubernetes' add-on for it.
+    """Builds the sidecars of CSI drivers and the snapshot controller.
 
     It also builds Kubernetes' sample device plugin, which one spec of `./scripts/conformance --dra` runs.
     """
@@ -125,16 +125,12 @@ def _csi_sidecars() -> None:
         _go(module, "build", *flags, "tool")
         _go(provisioner, "build", *flags, "tool")
         _go(_SUITE, "build", *flags, "k8s.io/kubernetes/test/images/sample-device-plugin")
-        source = run("go", "list", "-m", "-f", "{{.Dir}}", "k8s.io/kubernetes", cwd=_SUITE).splitlines()[-1]
-        add_on = folder / "snapshot-add-on"
-        shutil.rmtree(add_on, ignore_errors=True)
-        run("cp", "-R", "--no-preserve=mode", Path(source, "cluster/addons/volumesnapshots"), add_on)
 
     make_once(folder.name, [*module.iterdir(), *provisioner.iterdir()], build)
 
 
 def _cert_manager() -> None:
-    """Builds cert-manager's programs, and puts its chart together as its own Makefile does."""
+    """Builds cert-manager's three programs."""
     module = EXTERNAL_TOOLS / "cert_manager"
     folder = TOOLS / "cert-manager"
 
@@ -143,13 +139,6 @@ def _cert_manager() -> None:
         say("building cert-manager (once; it takes about five minutes of a core)")
         shutil.rmtree(folder, ignore_errors=True)
         _go(module, "build", f"-gcflags=all={_UNOPTIMIZED}", "-ldflags=-s -w", "-o", f"{folder}/", "tool")
-        where = ("go", "list", "-m", "-f", "{{.Dir}}", "github.com/cert-manager/cert-manager")
-        source = Path(run(*where, cwd=module).strip(), "deploy")
-        chart = folder / "chart"
-        run("cp", "-R", "--no-preserve=mode", source / "charts/cert-manager", chart)
-        (chart / "Chart.template.yaml").rename(chart / "Chart.yaml")
-        for definition in source.glob("crds/*.yaml"):
-            shutil.copyfile(definition, chart / "templates" / definition.name)
 
     make_once(folder.name, module.iterdir(), build)
 
@@ -175,48 +164,6 @@ def _device_plugins() -> None:
     make_once(folder.name, module.iterdir(), build)
 
 
-def _ingress_nginx() -> None:
-    """Builds ingress-nginx's controller, copies its template and Lua code, and unpacks the modules they need.
-
-    The modules are not installed, because their LuaJIT would replace the one that the machine has.
-    """
-    module = EXTERNAL_TOOLS / "ingress_nginx"
-    folder = TOOLS / "ingress-nginx"
-    modules = ("libnginx-mod-http-lua", "libnginx-mod-http-ndk", "libnginx-mod-http-set-misc")
-    packages = {*modules, "lua-cjson", "lua-resty-core", "lua-resty-lrucache"}
-
-    def build() -> None:
-        if not shutil.which("apt-get"):
-            raise NotInstalled("ingress-nginx needs modules of Debian's nginx, and apt-get is missing")
-        provide("go")
-        say("building ingress-nginx (once; it takes about two minutes of a core)")
-        shutil.rmtree(folder, ignore_errors=True)
-        flags = (f"-gcflags=all={_UNOPTIMIZED}", "-ldflags=-s -w")
-        _go(module, "build", *flags, "-o", folder / "controller", "k8s.io/ingress-nginx/cmd/nginx")
-        source = run("go", "list", "-m", "-f", "{{.Dir}}", "k8s.io/ingress-nginx", cwd=module).strip()
-        run("cp", "-R", "--no-preserve=mode", Path(source, "rootfs/etc"), Path(source, "LICENSE"), folder)
-        if os.geteuid() == 0:
-            run(*APT, "update")
-        plan = run(*APT, "--simulate", "install", "--no-install-recommends", *packages)
-        with tempfile.TemporaryDirectory(dir=TOOLS) as work:
-            run(*APT, "download", *packages.union(re.findall(r"^Inst (\S+)", plan, re.MULTILINE)), cwd=work)
-            for package in Path(work).iterdir():
-                run("dpkg-deb", "--extract", package, folder / "debian")
-
-    make_once(folder.name, module.iterdir(), build)
-
-
-def _prometheus(module: Path, *flags: object) -> None:
-    """Builds Prometheus with service discovery only for Kubernetes. The clouds' SDKs are most of its code."""
-    path = "github.com/prometheus/prometheus"
-    source = Path(run("go", "list", "-m", "-f", "{{.Dir}}", path, cwd=module).splitlines()[-1])
-    with tempfile.TemporaryDirectory(dir=TOOLS) as work:
-        main = Path(work, "main.go")
-        text = (source / "cmd/prometheus/main.go").read_text()
-        main.write_text(text.replace(f'"{path}/plugins"', f'"{path}/discovery/kubernetes"'))
-        _go(module, "build", *flags, main)
-
-
 def _monitoring() -> None:
     """Builds the programs of the monitoring charts, and unpacks Debian's Alertmanager and node-exporter."""
     modules = [ROOT / "scripts/official/monitoring" / name for name in ("programs", "metrics_server")]
@@ -227,10 +174,9 @@ def _monitoring() -> None:
         if not shutil.which("apt-get"):
             raise NotInstalled("Alertmanager and node-exporter are Debian's, and apt-get is missing")
         provide("go")
-        say("building Prometheus, its operator and two exporters (once; about ten minutes of a core)")
+        say("building Prometheus, its operator and two exporters (once; over ten minutes of a core)")
         for module in modules:
             _go(module, "build", *flags, "-o", f"{folder}/", "tool")
-        _prometheus(modules[0], *flags, "-o", folder / "prometheus")
         if os.geteuid() == 0:
             run(*APT, "update")
         with tempfile.TemporaryDirectory(dir=TOOLS) as work:
@@ -239,30 +185,6 @@ def _monitoring() -> None:
                 run("dpkg-deb", "--extract", package, folder / "debian")
 
     make_once(folder.name, [path for module in modules for path in module.iterdir()], build)
-
-
-def _trim_keda(work: Path) -> Path:
-    """Copies KEDA with only its Redis scaler, and returns a go.mod that uses the copy.
-
-    The client libraries of its other scalers are most of its code.
-    """
-    path = "github.com/kedacore/keda/v2"
-    # Listing a package downloads its module.
-    _go(SOAK_MODULE, "list", f"{path}/version")
-    source = _go(SOAK_MODULE, "list", "-m", "-f", "{{.Dir}}", path).splitlines()[-1]
-    copy = work / "keda"
-    run("cp", "-R", "--no-preserve=mode", source, copy)
-    for file in copy.glob("pkg/scalers/*.go"):
-        if file.name not in ("scaler.go", "redis_scaler.go"):
-            file.unlink()
-    # The Redis scaler uses these constants of deleted files.
-    constants = 'const externalMetricType, stringEnable, stringDisable = "External", "enable", "disable"'
-    (copy / "pkg/scalers/constants.go").write_text(f"package scalers\n{constants}\n")
-    builder = copy / "pkg/scaling/scalers_builder.go"
-    builder.write_text(re.sub(r'\tcase "(?!redis").*\n\t\treturn scalers\.New.*\n', "", builder.read_text()))
-    shutil.copy(SOAK_MODULE / "go.sum", work)
-    (work / "go.mod").write_text(f'{(SOAK_MODULE / "go.mod").read_text()}\nreplace {path} => "{copy}"\n')
-    return work / "go.mod"
 
 
 def _soak_stack() -> None:
@@ -284,14 +206,12 @@ def _soak_stack() -> None:
     def build() -> None:
         provide("go")
         say(
-            "building Flux, CloudNativePG, the Prometheus operator and KEDA (once; about 15 minutes of a core)"
+            "building Flux, CloudNativePG, the Prometheus operator and KEDA (once; over 15 minutes of a core)"
         )
-        with tempfile.TemporaryDirectory(dir=TOOLS) as work:
-            pins = f"-modfile={_trim_keda(Path(work))}"
-            for name, package in packages.items():
-                _go(SOAK_MODULE, "build", pins, *flags, "-o", folder / name, f"github.com/{package}")
+        for name, package in packages.items():
+            _go(_SOAK_MODULE, "build", *flags, "-o", folder / name, f"github.com/{package}")
 
-    make_once(folder.name, SOAK_MODULE.iterdir(), build)
+    make_once(folder.name, _SOAK_MODULE.iterdir(), build)
 
 
 STEPS = {
@@ -302,6 +222,5 @@ STEPS = {
     "gateway-suite": _gateway_suite,
     "cert-manager": _cert_manager,
     "device-plugins": _device_plugins,
-    "ingress-nginx": _ingress_nginx,
     "soak-stack": _soak_stack,
 }

@@ -182,7 +182,6 @@ NAMES = [
     "oidc-provider",
     "page-tools",
     "debian-root",
-    "ingress-nginx",
     "kopf",
     "ansible",
     "monitoring",
@@ -193,7 +192,6 @@ NAMES = [
     "csi-sidecars",
     "gateway-suite",
     "soak-stack",
-    "soak-manifests",
 ]
 _FOR_BENCHMARKS = (
     "http",
@@ -225,7 +223,6 @@ _NOT_FOR_TESTS = (
     "flux",
     "soak-tools",
     "soak-stack",
-    "soak-manifests",
 )
 # The name `tests` stands for these.
 FOR_TESTS = [name for name in NAMES if name not in _NOT_FOR_TESTS]

@@ -87,6 +87,12 @@ def _options() -> argparse.Namespace:
         "the folder has the driver's program and manifests",
     )
     parser.add_argument(
+        "--snapshot-add-on",
+        type=Path,
+        metavar="FOLDER",
+        help="for --csi: the folder cluster/addons/volumesnapshots of Kubernetes' repository",
+    )
+    parser.add_argument(
         "--spec-minutes",
         type=float,
         default=15,
@@ -133,6 +139,9 @@ def _options() -> argparse.Namespace:
         if problem := nfs_driver.why_incomplete(options.nfs):
             parser.error(problem)
         options.vm = 2
+    problem = drivers.why_no_add_on(options.snapshot_add_on)
+    if problem and options.drivers == "csi":
+        parser.error(problem)
     if options.drivers == "mirrored" and options.vm < 2:
         parser.error("--mirrored needs at least two nodes")
     if options.vm and options.gateway:

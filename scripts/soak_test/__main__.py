@@ -16,9 +16,9 @@ import time
 from functools import partial
 from pathlib import Path
 
-from scripts.installer.programs import PINNED, TOOLS, search_path
+from scripts.installer.programs import TOOLS, search_path
 from scripts.official.cluster import NotStarted, Terminated, cluster, raise_on_sigterm
-from scripts.soak_test import git_server, gitops, images, machines, report
+from scripts.soak_test import git_server, gitops, images, machines, manifests, report
 from scripts.soak_test.journal import PATIENCE_SECONDS, Journal, eventually
 from scripts.soak_test.long_run import LongRun
 from scripts.soak_test.stack import Stack
@@ -32,8 +32,12 @@ _SETTLING_SECONDS = 60
 
 def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser("./scripts/soak", description=__doc__)
-    argo_manifest = f"manifests/core-install.yaml of Argo CD {PINNED['argocd'].partition('==')[2]}"
-    parser.add_argument("--argo-cd", type=Path, metavar="FILE", help=f"the file {argo_manifest}")
+    parser.add_argument(
+        "--manifests",
+        type=Path,
+        metavar="FOLDER",
+        help="the other projects' manifests; without this option, the script lists them",
+    )
     parser.add_argument("--minutes", type=float, default=120, help="how long the load runs (default: 120)")
     parser.add_argument("--output", type=Path, help="a new folder for the samples, the plots and the logs")
     parser.add_argument("--stages", nargs="*", choices=_STAGES, default=_STAGES, help="default: all")
@@ -44,8 +48,9 @@ def _options() -> argparse.Namespace:
     )
     parser.add_argument("--attach", action="store_true", help="use the cluster that is held in --output")
     options = parser.parse_args()
-    if "install" in options.stages and not (options.argo_cd and options.argo_cd.is_file()):
-        parser.error(f"the stage `install` needs --argo-cd with the file {argo_manifest}")
+    missing = manifests.why_incomplete(options.manifests)
+    if missing and "install" in options.stages:
+        parser.error(f"the stage `install` needs these in the folder of --manifests:\n{missing}")
     if options.attach and not (options.output and (options.output / "enter").exists()):
         parser.error("--attach needs the --output of a cluster that is running")
     if not options.attach and options.output and any(options.output.glob("*")):
@@ -73,7 +78,7 @@ def _run_stages(options: argparse.Namespace, output: Path) -> int:
     journal = Journal(output / "steps.jsonl")
     stack = Stack(output, journal)
     if "install" in options.stages:
-        stack.install(options.argo_cd)
+        stack.install(options.manifests)
     if "check" in options.stages:
         _check(stack)
         journal.step("KEDA scales up and down", stack.scale_workers)

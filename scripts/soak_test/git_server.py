@@ -13,23 +13,14 @@ from collections.abc import Iterator, Mapping
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from scripts.installer.programs import ROOT, TOOLS
-from scripts.installer.soak_manifests import FOLDER as MANIFESTS
+from scripts.installer.programs import ROOT
 from scripts.official.cluster import LAN
+from scripts.soak_test import manifests
 from scripts.soak_test.images import postgres_home
 from scripts.soak_test.journal import command
 
 _HOST = f"{LAN}.1"
 _PORT = 8418
-# The repository's folder for each third-party manifest.
-_THIRD_PARTY = {
-    "flux": "flux-system",
-    "cloudnative-pg": "cloudnative-pg",
-    "prometheus-operator": "prometheus-operator",
-    "keda": "keda",
-    "csi-provisioner": "csi",
-    "csi-attacher": "csi",
-}
 
 
 class Repository:
@@ -40,7 +31,7 @@ class Repository:
         self._work = work
         self._lock = threading.Lock()
 
-    def fill(self, argo_manifest: Path) -> str:
+    def fill(self, supplied: Path) -> str:
         """Creates the repository, or resets its files. Returns the commit."""
         command("git", "init", "--initial-branch=main", self.folder)
         placeholders = {
@@ -51,18 +42,14 @@ class Repository:
             "@CSI_STORAGE@": str(self._work / "csi-storage"),
             "@POSTGRES_VERSION@": postgres_home().name,
         }
-        files = {
-            f"{folder}/{name}.yaml": (MANIFESTS / f"{name}.yaml").read_text()
-            for name, folder in _THIRD_PARTY.items()
-        }
-        files["argo-cd/argo-cd.yaml"] = argo_manifest.read_text()
+        files = manifests.repository_files(supplied)
         own = Path(__file__).with_name("repository")
         for path in own.rglob("*.yaml"):
             text = path.read_text()
             for placeholder, value in placeholders.items():
                 text = text.replace(placeholder, value)
             files[str(path.relative_to(own))] = text
-        shutil.copytree(TOOLS / "cert-manager/chart", self.folder / "cert-manager", dirs_exist_ok=True)
+        shutil.copytree(supplied / manifests.CHART, self.folder / "cert-manager", dirs_exist_ok=True)
         return self.commit(files)
 
     def commit(self, files: Mapping[str, str | None]) -> str:

@@ -55,10 +55,10 @@ class Stack:
         self._rows = 0
         self._rows_until = "-infinity"
 
-    def install(self, argo_manifest: Path) -> None:
-        """Fills the Git repository and the registry, and installs both GitOps tools."""
+    def install(self, supplied: Path) -> None:
+        """Fills the Git repository and the registry, and installs both GitOps tools. See `manifests.py`."""
         git = self.repository.folder
-        self.journal.step("fill the Git repository", partial(self.repository.fill, argo_manifest))
+        self.journal.step("fill the Git repository", partial(self.repository.fill, supplied))
         manifests = "\n".join(path.read_text() for path in git.rglob("*.yaml"))
         for image in images.catalog():
             self.journal.step(

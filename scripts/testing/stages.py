@@ -57,7 +57,6 @@ def all_stages() -> list[Stage]:
     from scripts.chaos_scenarios.catalogue import SCENARIOS
 
     for_tests = [name for name in FOR_TESTS if name in DEBIAN]
-    cert_manager = "tests/integration/kubernetes/operators/cert_manager.py"
     device_plugins = "tests/integration/agents/devices/real_plugins.py"
     chaos = [Step(name, f"./scripts/chaos {name}") for name in SCENARIOS]
 
@@ -78,11 +77,6 @@ def all_stages() -> list[Stage]:
         pytest_stage("exhaustive", "./scripts/test tests --exhaustive -m exhaustive"),
         pytest_stage("scenarios", f"ORCHESTRA_TEST_SEEDS={_SCENARIO_SEEDS} ./scripts/test tests/simulation"),
         *(Stage(f"simulate-{world}", _simulation_steps(world), summarize_seeds) for world in _SEEDS),
-        pytest_stage(
-            "cert-manager",
-            f"./scripts/install cert-manager && ./scripts/test {cert_manager}",
-            needs_root=True,
-        ),
         pytest_stage(
             "device-plugins",
             f"./scripts/install device-plugins && ./scripts/test {device_plugins}",

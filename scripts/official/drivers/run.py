@@ -42,15 +42,24 @@ def cluster(
             start(work, logs, options.masters, provide, storage=storage) as kubeconfig,
         ):
             if options.drivers == "csi":
-                _install_snapshot_controller(kubeconfig)
+                _install_snapshot_controller(options.snapshot_add_on, kubeconfig)
             yield kubeconfig
     finally:
         loop_devices.release(work.glob("*-disk/lib/csi-hostpath-data/*"))
 
 
-def _install_snapshot_controller(kubeconfig: Path) -> None:
+def why_no_add_on(folder: Path | None) -> str:
+    """Returns what the user must do to supply the add-on for snapshots, or "" if the folder has it."""
+    if folder and all(any(folder.glob(f"{name}/*.yaml")) for name in ("crd", "volume-snapshot-controller")):
+        return ""
+    return (
+        "--csi needs --snapshot-add-on with the folder cluster/addons/volumesnapshots of Kubernetes' repository, "
+        "release 1.34. It has the subfolders crd and volume-snapshot-controller"
+    )
+
+
+def _install_snapshot_controller(add_on: Path, kubeconfig: Path) -> None:
     """Installs Kubernetes' add-on with the snapshot CRDs and their controller, as a cluster's administrator does."""
-    add_on = images.SIDECARS / "snapshot-add-on"
     command = ["kubectl", "--kubeconfig", kubeconfig, "create", "--recursive", "--filename", add_on]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:

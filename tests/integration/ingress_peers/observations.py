@@ -1,23 +1,27 @@
 """Runs a scenario against one proxy, and describes what the client and the backends have seen.
 
 An observation maps the name of each "aspect", such as `status` or `a: header host`, to its value. Only what
-varies by nature is normalized: dates, generated ids and cookie values, the proxy's name, and its error pages.
+varies by nature is normalized: dates, generated ids, certificates and cookie values, the proxy's name, and its
+error pages.
 """
 
 import gzip
 import hashlib
 import re
 from collections import defaultdict
+from urllib.parse import quote
 
 from tests.integration.ingress_peers.backends import Received
 from tests.integration.ingress_peers.clients import Outcome, parse_request, send
 from tests.integration.ingress_peers.messages import Message
+from tests.integration.ingress_peers.objects import IDENTITIES
 from tests.waiting import until
 
 Observation = dict[str, object]
 _GENERATED_ID = re.compile(r"[0-9a-f]{32}")
 # The cookies that a backend sets in the scenarios have shorter values.
 _GENERATED_COOKIE = re.compile(r"(^|; )([\w-]+)=[\w.|-]{12,}(?=;|$)")
+_CERTIFICATES = {quote(it.certificate, safe=""): f"CERTIFICATE OF {name}" for name, it in IDENTITIES.items()}
 
 
 def _cookie(text: str) -> str:
@@ -33,6 +37,8 @@ def _value(name: str, value: str) -> str:
         return _cookie(value)
     if name == "cookie":
         return _GENERATED_COOKIE.sub(r"\1\2=GENERATED", value)
+    if value in _CERTIFICATES:
+        return _CERTIFICATES[value]
     if name in ("date", "expires"):
         return "DATE"
     return _GENERATED_ID.sub("ID", value) if len(value) < 200 else _summary(value.encode())

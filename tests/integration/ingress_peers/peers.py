@@ -1,6 +1,6 @@
-"""Runs the real ingress-nginx and the real Traefik for the differential test, each on its own address.
+"""Runs the real Traefik for the differential test, and the real ingress-nginx for its recordings.
 
-Both programs are unmodified. They read their objects from a small stand-in for the API server.
+Each has its own address, and reads its objects from a small stand-in for the API server.
 ingress-nginx's controller renders its own template, and runs its own Lua code in Debian's nginx.
 `_adjust_template` and the folder `resty` make up for what that nginx lacks.
 """
@@ -20,9 +20,10 @@ from pathlib import Path
 
 from scripts.installer.programs import NGINX_HEADERS_MORE
 from tests.integration.ingress_peers.backends import NAME_SERVER
+from tests.integration.ingress_peers.clients import parse_request, send
 from tests.integration.ingress_peers.messages import read_body, read_head
 from tests.integration.ingress_peers.objects import ENDPOINTS
-from tests.integration.installed_tools import program
+from tests.waiting import until
 
 ADDRESSES = {"orchestra": "127.0.0.1", "nginx": "127.0.0.2", "traefik": "127.0.0.3"}
 _KINDS = {
@@ -127,6 +128,21 @@ def _running(folder: Path, command: list[str], **variables: str) -> Iterator[sub
         process.wait()
 
 
+async def wait_until_serving(peer: str, process: subprocess.Popen, log: Path, probe: str | None) -> None:
+    """Waits until `probe` gets its certificate and its backend. Without a probe, any response will do."""
+
+    async def serves() -> bool:
+        assert process.poll() is None, log.read_text()
+        assert not re.search(r"\[emerg\]|init_by_lua error", log.read_text()), log.read_text()
+        with contextlib.suppress(ConnectionError):
+            outcome = await send(ADDRESSES[peer], parse_request("ready", probe or "/"))
+            is_served = outcome.response is not None and outcome.response.get("served-by") == "a"
+            return probe is None or (is_served and outcome.certificate == "CN=ready-0")
+        return False
+
+    await until(serves, seconds=60)
+
+
 def _adjust_template(template: str, modules: Path) -> str:
     """Makes the template fit Debian's nginx. No directive that handles an HTTP request changes."""
     names = ("ndk_http", "ngx_http_lua", "ngx_http_set_misc")
@@ -147,11 +163,11 @@ def _adjust_template(template: str, modules: Path) -> str:
 
 @contextlib.asynccontextmanager
 async def running_nginx(
-    folder: Path, objects: list[dict], settings: dict[str, str]
+    supplied: Path, folder: Path, objects: list[dict], settings: dict[str, str]
 ) -> AsyncIterator[subprocess.Popen]:
-    installed = Path(program("ingress-nginx"))
-    debian = installed / "debian"
-    etc = shutil.copytree(installed / "etc", folder / "etc", ignore=shutil.ignore_patterns("test"))
+    """`record_ingress_nginx.py` says what the folder `supplied` has."""
+    debian = supplied / "debian"
+    etc = shutil.copytree(supplied / "etc", folder / "etc", ignore=shutil.ignore_patterns("test"))
     shutil.copy("/etc/nginx/mime.types", etc / "nginx")
     (etc / "ingress-controller/telemetry").mkdir(parents=True)
     (etc / "ingress-controller/geoip").mkdir()
@@ -178,7 +194,7 @@ async def running_nginx(
     libraries = f"lib/{sysconfig.get_config_var('MULTIARCH')}"
     async with _api_server([*objects, config_map]) as api:
         command = [
-            str(installed / "controller"),
+            str(supplied / "controller"),
             f"--apiserver-host={api}",
             "--configmap=default/settings",
             "--update-status=false",

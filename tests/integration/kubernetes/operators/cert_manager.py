@@ -1,13 +1,13 @@
 """cert-manager, installed from its own chart, issues and renews a certificate, also when the leader dies.
 
-Its build takes minutes, so a whole run does not collect this file. CONTRIBUTING.md has the command.
-ORCHESTRA_TEST_CERT_MANAGER may name a folder with the three programs and the `chart` of another release.
+The developer supplies the chart, so no test run collects this file. CONTRIBUTING.md has the command.
 """
 
 import base64
 import os
 from pathlib import Path
 
+import pytest
 from cryptography import x509
 
 from tests.integration.installed_tools import program
@@ -22,14 +22,28 @@ V1 = "cert-manager.io/v1"
 IMAGES = {"controller": "image", "webhook": "webhook.image", "cainjector": "cainjector.image"}
 
 
-async def install(site) -> None:
-    release = Path(os.environ.get("ORCHESTRA_TEST_CERT_MANAGER") or program("cert-manager"))
+@pytest.fixture
+def supplied() -> Path:
+    folder = os.environ.get("ORCHESTRA_TEST_CERT_MANAGER")
+    if not (folder and Path(folder, "cert-manager/Chart.yaml").is_file()):
+        pytest.fail(
+            "ORCHESTRA_TEST_CERT_MANAGER must name a folder with the chart in cert-manager/. This puts it there:\n"
+            "  helm pull cert-manager --repo https://charts.jetstack.io --version v1.11.5 --untar\n"
+            f"For another release, the folder must also have its programs: {', '.join(IMAGES)}",
+            pytrace=False,
+        )
+    return Path(folder).resolve()
+
+
+async def install(site, supplied: Path) -> None:
+    programs = supplied if (supplied / "controller").exists() else Path(program("cert-manager"))
     # The chart's hook needs a further image. It only waits until the webhook answers.
     values = ["installCRDs=true", "startupapicheck.enabled=false"]
     for name, place in IMAGES.items():
-        site.push_program(f"library/{name}:v1", release / name)
+        site.push_program(f"library/{name}:v1", programs / name)
         values += [f"{place}.repository={name}", f"{place}.tag=v1"]
-    line = f"install cert-manager {release / 'chart'} -n cert-manager --create-namespace --set {','.join(values)}"
+    chart = supplied / "cert-manager"
+    line = f"install cert-manager {chart} -n cert-manager --create-namespace --set {','.join(values)}"
     await site.admin.good(f"{line} --wait --timeout={DEADLINE_SECONDS}s", program="helm")
 
 
@@ -41,7 +55,6 @@ async def issued(site, name: str) -> x509.Certificate:
 
 
 async def issue_and_renew(site) -> None:
-    await install(site)
     # The webhook answers once cainjector has given its authority to the configurations.
     await until(lambda: site.apply(V1, "Issuer", "self", {"selfSigned": {}}), "".__eq__)
     root = {"isCA": True, "commonName": "root", "secretName": "root", "issuerRef": {"name": "self"}}
@@ -64,6 +77,7 @@ async def issue_and_renew(site) -> None:
     await site.admin.good("uninstall cert-manager -n cert-manager --wait", program="helm")
 
 
-async def test_cert_manager_issues_and_renews_a_certificate_of_its_own_authority(tmp_path):
+async def test_cert_manager_issues_and_renews_a_certificate_of_its_own_authority(supplied, tmp_path):
     async with site_in(tmp_path) as site:
+        await install(site, supplied)
         await issue_and_renew(site)
