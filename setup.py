@@ -44,12 +44,12 @@ def dependencies() -> list[str]:
     if found is None:
         raise SystemExit(f"grpcio-tools does not say which protobuf its code needs: {asked}")
     protobuf, major = found.groups()
-    grpc = f">={version('grpcio-tools')},<2"
     return [
-        f"grpcio{grpc}",
-        f"grpcio-health-checking{grpc}",
-        f"grpcio-reflection{grpc}",
-        f"grpcio-status{grpc}",
+        f"grpcio>={version('grpcio-tools')},<2",
+        # Generated code imports none of these three, and not every release of grpcio comes with all of them.
+        "grpcio-health-checking>=1.76,<2",
+        "grpcio-reflection>=1.76,<2",
+        "grpcio-status>=1.76,<2",
         f"protobuf>={protobuf},<{int(major) + 2}",
         "pyyaml>=6,<7",
         # Only masters and agents use it, and Windows has none.
