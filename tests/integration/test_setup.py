@@ -7,6 +7,8 @@ import sys
 import zipfile
 from pathlib import Path
 
+import pytest
+
 from scripts.installer.programs import ROOT
 
 PYPROJECT = """
@@ -101,3 +103,26 @@ def test_up_installs_the_product_and_setup_adds_the_tools(tmp_path: Path) -> Non
     assert "  unpacking\n" in run("up").stderr
     assert has_tool()
     assert "adding the developer tools" in run("setup").stderr
+
+    # The environment of another Python than the named one is replaced.
+    python = checkout / ".venv/bin/python"
+    python.unlink()
+    python.write_text("#!/bin/sh\necho Python 3.99 in /elsewhere")
+    python.chmod(0o755)
+    replaced = run("up")
+    assert replaced.stdout == "up\n", replaced.stderr
+    assert "replacing .venv, which is for Python 3.99 in /elsewhere" in replaced.stderr
+    assert not has_tool()
+    assert run("up").stderr == ""
+
+
+@pytest.mark.parametrize("python", ["/no such/python3", "false", "true"])
+def test_a_named_python_that_is_unusable_is_an_error(tmp_path: Path, python: str) -> None:
+    make_checkout(tmp_path)
+    environment = {**os.environ, "PYTHON": python, "PIP_NO_INDEX": "1"}
+    done = subprocess.run(
+        [tmp_path / "scripts/up"], env=environment, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 1
+    assert f"PYTHON={python} is not Python 3.11 or newer" in done.stderr
+    assert not (tmp_path / ".venv").exists()
