@@ -4,8 +4,11 @@
 `orchestra status` and `orchestra down` use this module too.
 """
 
+import os
 import shlex
+import shutil
 import socket
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -67,9 +70,16 @@ def data_dir_flag(data_dir: Path) -> str:
     return "" if data_dir == default_data_dir() else f" --data-dir={shlex.quote(str(data_dir))}"
 
 
+def own_command() -> str:
+    """Returns how the user can run this program again: by its name, or by its path if PATH lacks it."""
+    if os.path.basename(sys.argv[0]) != "orchestra" or shutil.which("orchestra"):
+        return "orchestra"
+    return shlex.quote(os.path.abspath(sys.argv[0]))
+
+
 def down_command(data_dir: Path) -> str:
     """Returns the command that stops the cluster in a data directory."""
-    return f"orchestra down{data_dir_flag(data_dir)}"
+    return f"{own_command()} down{data_dir_flag(data_dir)}"
 
 
 def advice_lines(local: LocalClusters, server: str) -> list[str]:
@@ -92,7 +102,7 @@ def advice_lines(local: LocalClusters, server: str) -> list[str]:
     if local.stopped:
         return [
             f"Your local cluster is stopped. Its objects and volumes are in {local.stopped}",
-            "To start it again: orchestra up -d",
+            f"To start it again: {own_command()} up -d",
         ]
     fleet = "  orchestra fleet up USER@HOST...  launches one on Linux machines, over SSH"
     if not IS_LINUX:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from orchestra.base.addresses import host_port
 from orchestra.cli.config import DEFAULT_NAMESPACE, resolve_settings
 from orchestra.cli.dashboard import sign_in_link
-from orchestra.cli.no_cluster import down_command
+from orchestra.cli.no_cluster import down_command, own_command
 from orchestra.cli.printing.published_ports import port_lines
 from orchestra.client.contexts import load_config
 from orchestra.client.credentials import DEFAULT_SERVER
@@ -65,7 +65,7 @@ async def print_state(client: "Client", cluster: ClusterRecord, ingress_url_line
     # --server, the command below would use that server, or else the default address.
     needs_server_flag = resolve_settings().is_server_configured or first_server != DEFAULT_SERVER
     flag = f" --server={first_server}" if needs_server_flag else ""
-    print(f"for kubectl, helm and k9s: orchestra config kubeconfig{flag}", flush=True)
+    print(f"for kubectl, helm and k9s: {own_command()} config kubeconfig{flag}", flush=True)
 
 
 def _service_url_lines(
@@ -139,7 +139,8 @@ def how_to_reach(
         if not is_reached and (is_elsewhere or is_detached)
         else ""
     )
+    command = own_command()
     if is_detached:
-        lines.append(f"the cluster runs in the background; to see how it is doing: orchestra status{flags}")
+        lines.append(f"the cluster runs in the background; to see how it is doing: {command} status{flags}")
         return [*lines, f"to stop it, and keep its objects and volumes: {down_command(data_dir)}"]
-    return [*lines, f"the cluster runs until Ctrl-C; in another terminal: orchestra get pods -w{flags}"]
+    return [*lines, f"the cluster runs until Ctrl-C; in another terminal: {command} get pods -w{flags}"]

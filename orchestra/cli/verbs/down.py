@@ -19,6 +19,7 @@ from orchestra.cli.no_cluster import (
     data_dir_flag,
     down_command,
     find_local_clusters,
+    own_command,
 )
 from orchestra.cli.session import Session
 from orchestra.hosts.local.records import ClusterRecord, default_data_dir, find_record, has_cluster
@@ -150,7 +151,7 @@ def _stop(session: Session, data_dir: Path) -> None:
             session.print_line(f"Other files are still there: {', '.join(others[:_NAMES_MAX])}{more}")
     elif has_cluster(data_dir):
         session.print_line(f"Its objects, volumes and images are kept in {data_dir}")
-        session.print_line(f"  to start it again:  orchestra up -d{data_dir_flag(data_dir)}")
+        session.print_line(f"  to start it again:  {own_command()} up -d{data_dir_flag(data_dir)}")
         session.print_line(f"  to delete them:     {down_command(data_dir)} --delete-data")
     elif record is not None and record.is_temporary:
         session.print_line("Its data directory was temporary and had no data in volumes, so it is removed.")

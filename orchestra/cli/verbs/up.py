@@ -42,7 +42,7 @@ from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.local.report import print_state
 from orchestra.cli.local.starting import announce_start, finish_start
 from orchestra.cli.local.supervising import record_cluster, run_and_report
-from orchestra.cli.no_cluster import down_command
+from orchestra.cli.no_cluster import down_command, own_command
 from orchestra.cli.session import Session
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.haproxy_provider import HAProxyProvider
@@ -195,7 +195,7 @@ async def _run_detached(session: Session, applications: Deployable, stop: asynci
     if cluster is not None and cluster.is_running:
         server = "" if cluster.listens_at(session.settings.server) else f" --server={cluster.server}"
         session.warn(
-            f"The cluster keeps running. `orchestra status{server}` shows its state, and "
+            f"The cluster keeps running. `{own_command()} status{server}` shows its state, and "
             f"`{down_command(data_dir)}` stops it."
         )
     return INTERRUPTED if stop.is_set() else FAILED

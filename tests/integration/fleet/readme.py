@@ -18,7 +18,7 @@ from tests.integration.fleet.machines import Machines
 from tests.waiting import until
 
 README = (ROOT / "README.md").read_text()
-SETUP = "./scripts/setup --product"
+UP = "./scripts/up -d -f examples/web.yaml"
 DASHBOARD = "orchestra dashboard"
 INSTALL = "sudo python3 orchestra install"
 ADD_MACHINES = "orchestra fleet add pi@pi2 pi@pi3 --roles master,agent"
@@ -103,10 +103,6 @@ def stand_in_images(reader: Reader, folder: Path) -> Iterator[None]:
         yield
 
 
-async def _check_setup(reader: Reader, _said: str) -> None:
-    reader.type("test -x .venv/bin/orchestra")
-
-
 async def _check_path(reader: Reader, _said: str) -> None:
     assert reader.type("command -v orchestra") == f"{reader.checkout}/.venv/bin/orchestra\n"
 
@@ -116,6 +112,11 @@ async def _check_up(reader: Reader, said: str) -> None:
     # For root, this also shows that the proxy works with a data directory below /root, whose mode is 700.
     (address,) = re.findall(r"web in a browser: +(\S+)", said)
     assert "version 1 from web-" in reader.type(f"curl -sS {address}")
+    # PATH has no `orchestra` yet.
+    (status,) = re.findall(r"to see how it is doing: (.*)", said)
+    await _check_status(reader, reader.type(status))
+    (down,) = re.findall(r"to stop it, .*: (.*)", said)
+    assert down == f"{reader.checkout}/.venv/bin/orchestra down"
 
 
 async def _check_status(_reader: Reader, said: str) -> None:
@@ -160,9 +161,8 @@ async def _check_tests(_reader: Reader, said: str) -> None:
 
 # For each command of the page, in its order: a function that gets the command's output and checks its effect.
 CHECKS: dict[str, Callable[[Reader, str], Awaitable[None]]] = {
-    SETUP: _check_setup,
+    UP: _check_up,
     'export PATH="$PWD/.venv/bin:$PATH"': _check_path,
-    "orchestra up -d -f examples/web.yaml": _check_up,
     "orchestra status": _check_status,
     DASHBOARD: _check_dashboard,
     "orchestra down": _check_down,

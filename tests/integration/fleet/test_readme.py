@@ -15,7 +15,7 @@ from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from scripts.installer.programs import TOOLS
 from tests.integration.fleet.laptop import ROOT
 from tests.integration.fleet.machines import Machines
-from tests.integration.fleet.readme import ADD_MACHINES, INSTALL, SETUP, TEST, Reader, follow, stand_in_images
+from tests.integration.fleet.readme import ADD_MACHINES, INSTALL, TEST, Reader, follow, stand_in_images
 from tests.needs import needs, needs_pod_network
 
 pytestmark = [needs_pod_network, needs("haproxy", "curl"), pytest.mark.timeout(1500)]
@@ -33,8 +33,9 @@ async def test_an_ordinary_user_tries_and_installs_orchestra(tmp_path):
         parents = {*ROOT.parents, *Path(sys.prefix).parents, *Path(sys.base_prefix).parents}
         closed = [str(each) for each in parents if not each.stat().st_mode & 0o001]
         reader.terminal.root(f"chmod o+x / {' '.join(closed)} && install -d -o pi {reader.checkout}")
+        reader.type(f"ln -s {ROOT}/examples . && ln -s {sys.prefix} .venv && mkdir scripts")
+        reader.type(f"cp {ROOT}/scripts/up scripts && ln -s /bin/true scripts/setup")
         replacements = {
-            SETUP: f"ln -s {ROOT}/examples . && ln -s {sys.prefix} .venv",
             INSTALL: f"sudo XDG_CACHE_HOME={CACHE} .venv/bin/orchestra install",
             ADD_MACHINES: None,
             TEST: None,

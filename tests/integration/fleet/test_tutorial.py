@@ -77,8 +77,8 @@ def without_root(commands: list[tuple[str, str]]) -> list[tuple[str, str]]:
 
 def test_the_page_has_no_command_that_no_test_runs():
     assert len(steps(PAGE)) == PAGE.count("\n$ ")
-    # The commands without a prompt install Orchestra. test_readme_with_pip.py runs them.
-    assert commands_of(PAGE) == commands_of(README)[:2]
+    # The commands without a prompt install Orchestra. test_readme_with_pip.py runs them, the first through `up`.
+    assert commands_of(PAGE) == ["./scripts/setup --product", commands_of(README)[1]]
 
 
 @pytest.mark.parametrize(
