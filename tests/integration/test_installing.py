@@ -39,6 +39,8 @@ def test_generated_code_takes_every_version_that_is_allowed() -> None:
     services = "".join(path.read_text() for path in generated.glob("*_pb2_grpc.py"))
     assert set(re.findall(r"Protobuf Python Version: ([\d.]+)", messages)) == {allowed["protobuf"]}
     assert set(re.findall(r"GRPC_GENERATED_VERSION = '([\d.]+)'", services)) == {allowed["grpcio"]}
+    # So the versions of grpcio's companions need not follow the generator's.
+    assert not re.search(r"grpc_(health|reflection|status)", messages + services)
 
 
 def run(*words: str, at: Path, **variables: str) -> str:
