@@ -41,6 +41,7 @@ def make_checkout(checkout: Path) -> None:
     """Writes a project that requires `library`, and `tool` for developers."""
     for path in (
         "setup.py",
+        "agents/orchestra_agent/__init__.py",
         "scripts/generators/protoc.py",
         "protos/orchestra/pb/a.proto",
         "orchestra/pb/api_v1_pb2.py",
