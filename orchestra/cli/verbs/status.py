@@ -14,7 +14,13 @@ from orchestra.base.addresses import is_loopback
 from orchestra.base.errors import ApiError, DeadlineExceeded, NotSupported, Unauthorized, Unavailable
 from orchestra.cli.command import Command
 from orchestra.cli.errors import format_error
-from orchestra.cli.no_cluster import LocalClusters, advice_lines, down_command, find_local_clusters
+from orchestra.cli.no_cluster import (
+    LocalClusters,
+    advice_lines,
+    down_command,
+    find_local_clusters,
+    own_command,
+)
 from orchestra.cli.printing import status as printing
 from orchestra.cli.printing.tabs import align
 from orchestra.cli.session import Session
@@ -169,7 +175,7 @@ def _next_steps(session: Session, overview: pb.OverviewUpdate, record: ClusterRe
 
 
 def _command(session: Session, words: str) -> str:
-    return f"orchestra {words} {shlex.join(session.cluster_flags)}".rstrip()
+    return f"{own_command()} {words} {shlex.join(session.cluster_flags)}".rstrip()
 
 
 def _table(*rows: str) -> list[str]:
