@@ -16,11 +16,12 @@ import threading
 import uuid
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from signal import SIGKILL, pidfd_send_signal
+from signal import SIGKILL
 from typing import NamedTuple, Protocol, Self
 
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.runtime.spawner.control_groups import cgroupfs
+from orchestra_agent.runtime.spawner.linux.syscalls import pidfd_open, pidfd_send_signal
 from tests.integration.fleet import machine_boot, machine_files
 from tests.needs import require
 
@@ -143,7 +144,7 @@ class Machine:
         pid = process.stdout.readline()
         assert process.stdout.readline() == "up\n", (folder / "console.log").read_text()
         self._pid = int(pid)
-        undo.callback(self._cut_power, os.pidfd_open(self._pid))
+        undo.callback(self._cut_power, pidfd_open(self._pid))
         return process
 
     def _make_groups(self, name: str, undo: ExitStack) -> None:
