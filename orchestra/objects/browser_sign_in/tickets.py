@@ -25,6 +25,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
+from orchestra.base.base64url import decode_base64url
 from orchestra.base.errors import BadRequest
 
 APPLICATION_PATH: Final = "/sign-in/application"
@@ -75,7 +76,7 @@ def parse_request(key: bytes, query: Mapping[str, str]) -> SignInRequest:
     expected = _signature(key, REQUEST, authority, challenge, encoded_target)
     if not hmac.compare_digest(expected.encode(), query.get("signature", "").encode(errors="replace")):
         raise BadRequest("this link is outdated, or is not from an application of this cluster")
-    target = quote(base64.urlsafe_b64decode(encoded_target + "=="), safe="!$%&'()*+,/:;=?@[]^`{|}")
+    target = quote(decode_base64url(encoded_target + "=="), safe="!$%&'()*+,/:;=?@[]^`{|}")
     if len(target) > _TARGET_CHARS_MAX:
         target = target.partition("?")[0]
     if len(target) > _TARGET_CHARS_MAX or not target.startswith("/"):

@@ -4,10 +4,10 @@
 `timestamp()` and `format.date()` use them too. Each raises ValueError for a malformed string.
 """
 
-import base64
 import re
 from typing import Final
 
+from orchestra.base.base64url import decode_base64url
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.cel.values import Timestamp
 from orchestra.objects.times import parse_duration_ns, parse_rfc3339
@@ -69,4 +69,4 @@ def date(text: str) -> Timestamp:
 
 def decoded_bytes(text: str) -> bytes:
     """Parses the format `byte`: base64 in the standard or the URL-safe alphabet."""
-    return base64.b64decode(text, altchars=b"-_" if "-" in text or "_" in text else None, validate=True)
+    return decode_base64url(text, validate=True)

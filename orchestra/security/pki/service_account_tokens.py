@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 
 from orchestra.base.addresses import CLUSTER_TLS_NAME
+from orchestra.base.base64url import decode_base64url
 from orchestra.base.errors import Unauthorized
 from orchestra.base.uuids import uuid4_of
 from orchestra.security.auth.model import service_account_user
@@ -153,9 +154,7 @@ def unverified_secret_binding(token: bytes) -> tuple[str, str] | None:
     is not verified, so the result must not be used to grant access.
     """
     try:
-        header, content = (
-            json.loads(base64.urlsafe_b64decode(part + b"==")) for part in token.split(b".")[:2]
-        )
+        header, content = (json.loads(decode_base64url(part + b"==")) for part in token.split(b".")[:2])
         binding = str(header["kid"]), str(content["kubernetes.io"]["secret"]["uid"])
         return binding if content["iss"] == AUDIENCE else None
     except (ValueError, KeyError, TypeError, RecursionError):

@@ -20,6 +20,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
+from orchestra.base.base64url import decode_base64url
 from orchestra.base.errors import (
     BadRequest,
     NotSupported,
@@ -236,7 +237,7 @@ class SignInService:
         """Returns the provider's refresh token from one that `_response` has made. Raises: ApiError."""
         await self._keys.wait_ready()
         try:
-            numbered = base64.urlsafe_b64decode(text)
+            numbered = decode_base64url(text)
             key = self._keys.keyring.secret_keys[int.from_bytes(numbered[:_KEY_NUMBER_BYTES]) - 1]
             return unseal(key, numbered[_KEY_NUMBER_BYTES:], _location(provider)).decode()
         except (ValueError, IndexError):

@@ -11,6 +11,7 @@ from typing import Final, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
+from orchestra.base.base64url import decode_base64url
 from orchestra.base.errors import UsageError
 from orchestra.pb import mesh_v1_pb2 as mesh
 from orchestra.pb import sites_v1_pb2 as sites
@@ -55,7 +56,7 @@ def _decode(prefix: str, text: str, message: MessageT, noun: str, command: str) 
     damaged = UsageError(f"the {noun} is damaged: copy the whole line")
     decompressor = zlib.decompressobj()
     try:
-        compressed = base64.urlsafe_b64decode(line.removeprefix(prefix) + "==")
+        compressed = decode_base64url(line.removeprefix(prefix) + "==")
         message.ParseFromString(decompressor.decompress(compressed, BYTES_MAX))
     except (ValueError, zlib.error, DecodeError):
         raise damaged from None

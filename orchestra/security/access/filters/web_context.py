@@ -13,6 +13,7 @@ from typing import Any, Final, NoReturn, cast
 from orchestra.aio.rpc.contract import Context, Metadata, RequestOrigin
 from orchestra.aio.rpc.metadata import AUTHORIZATION, WARNING
 from orchestra.aio.rpc.web import HttpRequest, HttpResponse
+from orchestra.base.base64url import decode_base64url
 from orchestra.base.errors import ApiError
 from orchestra.security.access.calls import AccessRule
 from orchestra.security.access.filters.gate import ANONYMOUS_METADATA, Gate
@@ -45,7 +46,7 @@ class WebContext:
                 metadata.append((name, value.replace("%", "%25")))
             elif name == "sec-websocket-protocol" and TOKEN_PROTOCOL in value:
                 encoded = value.partition(TOKEN_PROTOCOL)[2].partition(",")[0].strip()
-                metadata.append((AUTHORIZATION, _bearer(base64.urlsafe_b64decode, f"{encoded}==")))
+                metadata.append((AUTHORIZATION, _bearer(decode_base64url, f"{encoded}==")))
         self._metadata: Metadata = tuple(metadata)
 
     @property

@@ -11,6 +11,7 @@ import json
 from dataclasses import replace
 from typing import Final
 
+from orchestra.base.base64url import decode_base64url
 from orchestra.base.errors import BadRequest, Expired
 from orchestra.base.records import dataclass
 
@@ -79,7 +80,7 @@ def revision_in(token: str) -> int:
 def _fields(token: str) -> tuple[object, bytes, int, int]:
     """Returns the fields of a token's ListPosition, with `start` relative to `prefix`. Raises: BadRequest."""
     try:
-        fields = json.loads(base64.b64decode(token + "=" * (-len(token) % 4), altchars=b"-_", validate=True))
+        fields = json.loads(decode_base64url(token + "=" * (-len(token) % 4), validate=True))
         version = fields["v"]
         token_prefix = fields["of"]
         start = fields["start"].encode()
