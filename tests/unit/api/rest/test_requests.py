@@ -84,7 +84,7 @@ def test_durations_are_read_as_go_writes_them():
         ("POST", MAPS, b'{"metadata": {"name": "a"', {}, 400, "not JSON"),
         ("POST", MAPS, b'{"data": {"a": NaN}}', {}, 400, "not JSON"),
         ("POST", MAPS, b"[]", {}, 400, "not an object"),
-        ("POST", MAPS, b"[" * 5000, {}, 400, "levels deep"),
+        ("POST", MAPS, b"[" * 5000 + b"]" * 5000, {}, 400, "levels deep"),
         ("POST", MAPS, b'{"a":' * 200 + b"1" + b"}" * 200, {}, 400, "levels deep"),
         ("POST", MAPS, b"a: [", {"content_type": "application/yaml"}, 400, "YAML"),
         ("POST", MAPS, b"{}", {"content_type": PROTOBUF}, 400, "begins with"),
