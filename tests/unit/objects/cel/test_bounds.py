@@ -11,6 +11,7 @@ from orchestra.objects import cel
 from orchestra.objects.cel import patterns
 from orchestra.objects.cel.compiler import chains, parser
 from orchestra.objects.cel.library import FUNCTIONS
+from tests.libraries import needs_cel
 
 ENVIRONMENT = cel.Environment(dict.fromkeys(("text", "items", "entries"), cel.DYN))
 VALUES = {"text": "a" * 10_000, "items": list(range(1000)), "entries": {str(n): n for n in range(1000)}}
@@ -23,6 +24,7 @@ def doubled(start: str, step: str) -> str:
 TREE = doubled("dyn([])", "dyn([x, x, x, x])")
 
 
+@needs_cel
 @pytest.mark.parametrize(
     "expression",
     [
@@ -49,6 +51,7 @@ def test_a_blow_up_ends_with_the_budget(expression: str) -> None:
     assert budget.cost_left < 0
 
 
+@needs_cel
 def test_one_expression_has_a_limit_below_the_budget() -> None:
     budget = cel.CostBudget()
     with pytest.raises(cel.CostLimitExceeded, match="operation cancelled: actual cost limit exceeded"):
@@ -56,6 +59,7 @@ def test_one_expression_has_a_limit_below_the_budget() -> None:
     assert budget.cost_left == cel.REQUEST_COST_MAX - cel.CALL_COST_MAX - 1
 
 
+@needs_cel
 def test_evaluations_share_a_budget() -> None:
     # Each round costs 5: the loop's condition 2, its result so far 1, the variable 1 and the comparison 1.
     program, budget = ENVIRONMENT.compile("items.all(a, a >= 0)"), cel.CostBudget(12_000)
@@ -67,6 +71,7 @@ def test_evaluations_share_a_budget() -> None:
         program.evaluate(VALUES, budget)
 
 
+@needs_cel
 def test_a_deep_value_is_an_error() -> None:
     deep: list[Any] = []
     for _ in range(5000):
@@ -75,6 +80,7 @@ def test_a_deep_value_is_an_error() -> None:
         ENVIRONMENT.compile("items == items").evaluate({"items": deep})
 
 
+@needs_cel
 @pytest.mark.parametrize(
     ("expression", "message"),
     [
@@ -96,11 +102,13 @@ def test_a_huge_expression_gets_a_short_refusal(expression: str, message: str) -
     assert len(str(refused.value)) < 5000
 
 
+@needs_cel
 def test_long_chains_and_lists_are_taken() -> None:
     assert ENVIRONMENT.compile(" || ".join(f"items[7] == {n}" for n in range(300))).evaluate(VALUES)
     assert ENVIRONMENT.compile(f"'999' in {list(VALUES['entries'])}").evaluate({})
 
 
+@needs_cel
 @pytest.mark.parametrize(
     ("expression", "value"),
     [
@@ -115,6 +123,7 @@ def test_a_chain_may_be_longer_than_the_library_takes(expression: str, value: ob
     assert ENVIRONMENT.compile(expression).evaluate({}) == value
 
 
+@needs_cel
 @pytest.mark.parametrize(("wrong", "message"), [("nope", "2:5: undeclared"), ("1 1", "2:7: Syntax error")])
 def test_a_mistake_in_a_long_chain_has_its_place(wrong: str, message: str) -> None:
     with pytest.raises(cel.CompileError, match=message):
@@ -186,6 +195,7 @@ def invented(chance: random.Random, depth: int) -> str:
     )
 
 
+@needs_cel
 @pytest.mark.parametrize("seed", range(4))
 def test_any_function_takes_any_values(seed: int) -> None:
     chance, values = random.Random(seed), {"text": "half of a pair: \ud800"}
@@ -195,6 +205,7 @@ def test_any_function_takes_any_values(seed: int) -> None:
             program.evaluate(values)
 
 
+@needs_cel
 def test_any_text_compiles_or_is_refused() -> None:
     chance, compiled = random.Random(0), 0
     for _ in range(1000):
@@ -207,6 +218,7 @@ def test_any_text_compiles_or_is_refused() -> None:
     assert compiled > 0
 
 
+@needs_cel
 def test_pieces_make_the_tree_of_the_whole(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(chains, "_LINKS_PER_PIECE", 1)
     chance = random.Random(0)

@@ -9,6 +9,9 @@ import pytest
 import yaml
 
 from orchestra.objects import cel
+from tests.libraries import needs_cel
+
+pytestmark = needs_cel
 
 DATA = Path(__file__).resolve().parents[3] / "testdata/cel"
 SELF = yaml.safe_load((DATA / "self.yaml").read_text(encoding="utf-8"))

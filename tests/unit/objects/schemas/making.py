@@ -2,10 +2,12 @@
 
 from pathlib import Path
 
+import pytest
 import yaml
 
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.schemas import CustomSchema
+from tests.libraries import needs_cel
 from tests.unit.objects.custom.samples import crd, version
 
 TEXT = {"type": "string"}
@@ -15,6 +17,13 @@ def table(name):
     return yaml.load(
         (Path(__file__).parents[3] / "testdata" / "schemas" / name).read_bytes(), yaml.CSafeLoader
     )
+
+
+def cases(rows):
+    """Returns the rows of a table for `parametrize`, with the mark for CEL on those that have rules."""
+    return [
+        pytest.param(row, marks=needs_cel if "x-kubernetes-validations" in str(row) else ()) for row in rows
+    ]
 
 
 def having(**properties):

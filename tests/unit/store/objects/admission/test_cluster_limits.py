@@ -13,6 +13,7 @@ from orchestra.store.objects import ObjectStore, WriteOptions
 from orchestra.store.objects.admission.plugins.cluster_limits import LIMITS, ClusterLimit
 from orchestra.store.objects.encoding import encode_for_storage
 from scripts.cost_fuzzer.growing import base_object, grow
+from tests.libraries import needs_cel
 from tests.unit.objects.custom.samples import custom, definition, version
 
 CALLER = WriteOptions("user")
@@ -40,7 +41,7 @@ def holding(point: str, name: str, count: int):
     "kind",
     [
         kinds.CUSTOM_RESOURCE_DEFINITION,
-        kinds.VALIDATING_ADMISSION_POLICY,
+        pytest.param(kinds.VALIDATING_ADMISSION_POLICY, marks=needs_cel),
         kinds.VALIDATING_ADMISSION_POLICY_BINDING,
     ],
 )
