@@ -8,7 +8,6 @@ from playwright.async_api import Browser, async_playwright
 
 from orchestra.cli.dashboard import sign_in_link
 from orchestra.client import Client
-from scripts.installer.programs import how_to_get
 
 # This build of Chromium has the same engine as the full browser. It has no window frame and no address bar, which
 # the full browser renders for each new context even when it is headless, at about a second of CPU time.
@@ -28,7 +27,7 @@ _NO_GPU = ("--disable-gpu", "--disable-software-rasterizer")
 async def chromium(*flags: str) -> AsyncIterator[Browser]:
     """Yields a browser without a window, with further flags. Raises: RuntimeError if the machine has none."""
     if (program := shutil.which(PROGRAM)) is None:
-        raise RuntimeError(f"{PROGRAM} is missing ({how_to_get(PROGRAM)})")
+        raise RuntimeError(f"{PROGRAM} is missing (./scripts/install browser)")
     async with async_playwright() as playwright:
         browser = await playwright.chromium.launch(executable_path=program, args=[*_FLAGS, *_NO_GPU, *flags])
         try:

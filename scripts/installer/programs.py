@@ -259,8 +259,3 @@ def is_available(name: str) -> bool:
     if name in NAMES and name not in DEBIAN:
         return (TOOLS / f"{name}.stamp").exists() and (TOOLS / name).exists()
     return is_installed(name)
-
-
-def how_to_get(program: str) -> str:
-    """Returns the command that installs a program, for messages."""
-    return f"./scripts/install {program}"

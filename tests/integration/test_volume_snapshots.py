@@ -1,7 +1,5 @@
 """VolumeSnapshots and clones of Orchestra's own volumes, on a cluster of real processes."""
 
-import pytest
-
 from orchestra.base.errors import NotFound
 from orchestra.objects import volumes
 from orchestra.objects.kinds import EVENT, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD

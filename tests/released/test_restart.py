@@ -84,7 +84,7 @@ def check_objects(before: Objects, now: Objects) -> None:
 
 
 @needs_root
-@needs("curl", "haproxy", "kubectl", "ip", "nft", "wg", "wireguard-go", "restic", "node")
+@needs("curl", "haproxy", "kubectl", "ip", "nft", "wg", "wireguard-go", "restic", "node", "oidc-provider")
 @pytest.mark.parametrize("release", list(live_versions()), indirect=True)
 async def test_the_cluster_goes_on(release: Path, masters: dict[str, Path], tmp_path: Path) -> None:
     has_rest_api = is_at_least(release.name, "0.5.0")

@@ -166,10 +166,10 @@ CHECKS: dict[str, Callable[[Reader, str], Awaitable[None]]] = {
     "orchestra status": _check_status,
     DASHBOARD: _check_dashboard,
     "orchestra down": _check_down,
+    TEST: _check_tests,
     INSTALL: _check_install,
     "orchestra apply -f examples/compose.yaml --wait": _check_compose_project,
     ADD_MACHINES: _check_added_machines,
-    TEST: _check_tests,
 }
 
 
