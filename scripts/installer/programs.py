@@ -3,8 +3,10 @@
 `./scripts/install` brings them. This file imports only the standard library, because that script does.
 """
 
+import hashlib
 import os
 import shutil
+from collections.abc import Iterable
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -251,11 +253,25 @@ def is_installable(name: str) -> bool:
     return name in NAMES or name in DEBIAN_PROGRAMS or name in CONDA
 
 
+def digest_of(sources: Iterable[Path]) -> str:
+    """Returns the content of the stamp of a tool that is made of these files."""
+    return hashlib.sha256(
+        b"".join(path.read_bytes() for path in sorted(sources) if path.exists())
+    ).hexdigest()
+
+
+def is_made_of(name: str, sources: Iterable[Path]) -> bool:
+    """Whether the cache has a tool, and made it of these files as they are now."""
+    stamp = TOOLS / f"{name}.stamp"
+    return (TOOLS / name).exists() and stamp.exists() and stamp.read_text() == digest_of(sources)
+
+
 def is_available(name: str) -> bool:
-    """Whether a program or a tool is there. A pinned one counts only in its version, whatever else PATH has."""
+    """Whether a program or a tool is there. A pinned or built one counts only in its current version."""
     if name in PINNED:
         stamp = TOOLS / "conda" / name / "package"
         return stamp.exists() and stamp.read_text() == PINNED[name]
     if name in NAMES and name not in DEBIAN:
-        return (TOOLS / f"{name}.stamp").exists() and (TOOLS / name).exists()
+        listed = TOOLS / f"{name}.sources"
+        return listed.exists() and is_made_of(name, [ROOT / path for path in listed.read_text().splitlines()])
     return is_installed(name)

@@ -4,7 +4,6 @@ A tool's *stamp* is a file in the cache with a digest of the sources from which 
 """
 
 import asyncio
-import hashlib
 import os
 import re
 import shutil
@@ -13,7 +12,7 @@ import sys
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from scripts.installer.programs import CONDA, PINNED, ROOT, TOOLS
+from scripts.installer.programs import CONDA, PINNED, ROOT, TOOLS, digest_of, is_made_of
 
 _CHANNEL = os.environ.get("ORCHESTRA_CONDA_CHANNEL") or "https://conda.anaconda.org/conda-forge"
 # A machine that has just started may be looking for its updates.
@@ -95,8 +94,10 @@ def fetch(package: str, folder: str) -> None:
 
 def make_once(name: str, sources: Iterable[Path], make: Callable[[], None]) -> None:
     """Calls `make`, unless the cache has `name` and made it of the same sources."""
-    stamp = TOOLS / f"{name}.stamp"
-    digest = hashlib.sha256(b"".join(path.read_bytes() for path in sorted(sources))).hexdigest()
-    if not ((TOOLS / name).exists() and stamp.exists() and stamp.read_text() == digest):
+    sources = list(sources)
+    if not is_made_of(name, sources):
+        digest = digest_of(sources)
         make()
-        stamp.write_text(digest)
+        (TOOLS / f"{name}.stamp").write_text(digest)
+    # With this list, a test run notices an edited source without starting the installer.
+    (TOOLS / f"{name}.sources").write_text("".join(f"{path.relative_to(ROOT)}\n" for path in sources))

@@ -185,6 +185,10 @@ def test_a_selection_installs_only_what_its_tests_need_and_says_so(project, npm_
     assert "installing" not in project.run("--install-programs", "-k", "not not_selected")[1]
     assert (npm_folder / "installed").read_text().split() == ["grpc-js", "oidc-provider"]
 
+    # A tool that was made of other sources is made again.
+    project.write("tools/grpc-js.stamp", "outdated")
+    assert "need: grpc-js\n" in project.run("--install-programs", "-k", "marked")[1]
+
 
 def test_a_program_that_cannot_be_installed_is_tried_once_and_its_tests_are_left_out(project, npm_folder):
     (npm_folder / "offline").touch()
