@@ -91,7 +91,6 @@ async def test_a_damaged_file_is_discarded():
         await until(file.exists, lambda exists: not exists)
 
 
-@pytest.mark.exhaustive
 @pytest.mark.parametrize(("masters", "processes"), [(1, 1), (1, 3), (3, 1)])
 async def test_samples_survive_the_end_of_the_whole_cluster(tmp_path, masters, processes):
     options = {"masters": masters, "master_flags": [*FLAGS, f"--processes={processes}"], "keep": False}

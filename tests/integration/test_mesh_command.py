@@ -79,7 +79,6 @@ async def test_a_backup_restores_the_members(tmp_path):
         assert "NotConnected" in await master.good("mesh status")
 
 
-@pytest.mark.exhaustive
 @pytest.mark.parametrize("flags", [[], ["--processes=3"]], ids=["one process", "several processes"])
 async def test_the_mesh_outlives_its_leader_and_loses_a_revoked_masters_machine(flags):
     async with (

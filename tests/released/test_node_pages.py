@@ -5,8 +5,6 @@ import os
 import sys
 from pathlib import Path
 
-import pytest
-
 from orchestra.objects.kinds import NODE
 from orchestra.objects.pods.readiness import is_ready
 from tests.integration.clusters import cluster_of, until_objects
@@ -16,7 +14,7 @@ from tests.integration.netns_cluster import ORCHESTRA
 from tests.needs import needs_root
 from tests.released.versions import old_code
 
-pytestmark = [needs_root, pytest.mark.exhaustive]
+pytestmark = needs_root
 
 PAGES = {
     "healthz": "ok",

@@ -3,8 +3,6 @@
 import os
 from pathlib import Path
 
-import pytest
-
 from tests.integration.backups.restic_clusters import site_of
 from tests.integration.backups.test_scheduled import RARELY
 from tests.released.site import Site
@@ -22,7 +20,6 @@ MASTER = ("master", "--data-dir", "m1", "--listen", ADDRESS)
 AGENT = ("agent", "--name", "n1", "--data-dir", "n1", "--master", ADDRESS, "--network", "host")
 
 
-@pytest.mark.exhaustive
 async def test_volumes_that_were_appended_to_a_backup_still_restore(tmp_path: Path) -> None:
     old = old_code("0.5.0")
     content = os.urandom(3 << 20)

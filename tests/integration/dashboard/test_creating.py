@@ -265,7 +265,6 @@ async def test_a_pasted_compose_file_gets_a_claim_for_the_volume_of_its_image(br
             assert await site.run("get pvc -n store -o name") == "persistentvolumeclaim/web-state\n"
 
 
-@pytest.mark.exhaustive
 async def test_a_compose_file_is_planned_and_applied_only_with_the_viewers_rights(site):
     text = "name: blog\nservices: {web: {image: nginx}}"
     async with (

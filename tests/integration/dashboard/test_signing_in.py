@@ -234,7 +234,6 @@ async def test_markup_stays_text_under_a_strict_policy(site):
 
 
 @needs("nginx", "openssl")
-@pytest.mark.exhaustive
 async def test_the_page_works_below_a_path_of_a_reverse_proxy(site, tmp_path):
     (port,) = free_ports(1)
     (tmp_path / "cluster.pem").write_bytes(await site.client.authorities())

@@ -4,8 +4,6 @@ import ssl
 from datetime import datetime
 from urllib.parse import unquote
 
-import pytest
-
 from tests.integration.haproxy.ingresses import serve
 from tests.integration.haproxy.rig import read_message
 from tests.integration.haproxy.tls_peers import ask, ask_resuming, client, connect
@@ -153,7 +151,6 @@ async def test_no_other_connection_stands_in_for_a_certificate(rig):
         connection.close()
 
 
-@pytest.mark.exhaustive
 async def test_unusable_or_conflicting_authorities_close_only_their_own_host(rig):
     await rig.services("web")
     damaged = b"-----BEGIN CERTIFICATE-----\nMAMCAQE=\n-----END CERTIFICATE-----\n"

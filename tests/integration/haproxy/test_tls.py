@@ -195,7 +195,6 @@ async def test_ciphers_and_versions_follow_the_settings_and_the_annotations(rig)
     assert await rig.certificate("unknown.com") is None
 
 
-@pytest.mark.exhaustive
 async def test_passthrough_takes_the_client_from_the_proxy_protocol(rig):
     await rig.services("web")
     rig.set_endpoints("pod", await rig.endpoint("pod", tls=server(POD)))

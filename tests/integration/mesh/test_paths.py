@@ -63,7 +63,6 @@ def test_each_pair_takes_the_best_path_and_keeps_its_connections_when_an_address
         until(lambda: paths(cluster)["pc", "pi"]["endpoint"], lambda found: found.startswith(address + ":"))
 
 
-@pytest.mark.exhaustive
 def test_two_sites_may_have_the_same_addresses(tmp_path: Path):
     sites = [PublicMachine("vm"), Lan("home", ["pi"]), Lan("office", ["pc"])]
     with SitesCluster(tmp_path, sites) as cluster:

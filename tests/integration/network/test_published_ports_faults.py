@@ -11,7 +11,7 @@ from tests.integration.netns_cluster import until
 from tests.integration.network.test_published_ports import Cluster, Manifest, deployment, headless, published
 from tests.needs import needs, needs_pod_network
 
-pytestmark = [needs_pod_network, needs("haproxy"), pytest.mark.exhaustive]
+pytestmark = [needs_pod_network, needs("haproxy")]
 
 INGRESS = {
     "apiVersion": "networking.k8s.io/v1",

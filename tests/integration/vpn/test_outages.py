@@ -100,7 +100,6 @@ def test_expiry_needs_no_agent_and_a_removal_reaches_a_returning_agent(tmp_path:
             until(lambda: not vpn_leftovers(cluster, "vm"))
 
 
-@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     "sites",
     [

@@ -225,7 +225,6 @@ async def test_silent_connections_lock_nobody_out(node):
         assert (await exchange(node, request.encode())).endswith(b"\r\n\r\nok")
 
 
-@pytest.mark.exhaustive
 async def test_the_certificate_follows_a_new_authority(node):
     async def issuer() -> object:
         context = refusals.client_tls(IdentityFiles(node.cluster.data_dir / "n1").authorities.read_bytes())
