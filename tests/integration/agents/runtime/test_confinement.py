@@ -47,9 +47,9 @@ async def test_a_confined_container_sees_programs_and_nothing_private(
     assert await sh(isolated, f"cd {of_node}; cat bin/* beside key /etc/hostname 2>/dev/null") == [
         "bin/public", "of-the-pod",
     ]  # fmt: skip
-    private = (
-        "/etc/shadow /etc/ssh /etc/ssl/private /etc/machine-id /var/lib /var/log/* /usr/local/etc /srv /mnt"
-    )
+    # The checkout, whose Python is shown, may be below one of these.
+    others = [top for top in ("/srv", "/mnt") if not any(path.startswith(top) for path in root.shown)]
+    private = f"/etc/shadow /etc/ssh /etc/ssl/private /etc/machine-id /var/lib /var/log/* /usr/local/etc {' '.join(others)}"
     assert await sh(isolated, f"ls -d {private} 2>/dev/null") == []
     assert await sh(
         isolated, f"touch /file /tmp/file && ! touch {of_node}/bin/new 2>/dev/null && id -un"
