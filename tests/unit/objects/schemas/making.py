@@ -20,7 +20,7 @@ def table(name):
 
 
 def cases(rows):
-    """Returns the rows of a table for `parametrize`, with the mark for CEL on those that have rules."""
+    """Returns a table's rows for `parametrize`. A row with CEL rules gets the mark `needs_cel`."""
     return [
         pytest.param(row, marks=needs_cel if "x-kubernetes-validations" in str(row) else ()) for row in rows
     ]
