@@ -129,8 +129,7 @@ class Agent:
             parts.node_port_proxy.on_port = parts.reporter.record_port
             if stored.services:
                 parts.node_port_proxy.catalog.load(stored.services)
-            # This creates the components that need the runtime. `lease_ns` is when the current `lease` ends.
-            parts.assemble(runtime, address, recovered.lease_ns)
+            parts.assemble(runtime, address, recovered)
             await asyncio.to_thread(parts.known_volumes.load)
             # If cluster IPs do not work on the host network, `fallback` gives each Service a loopback address
             # for the pods that use that network, and a substitute port if it cannot bind the Service's own.
@@ -157,6 +156,7 @@ class Agent:
                     from orchestra_agent.pods.managers.recovery import recover_pods
 
                     await recover_pods(recovered, parts.context, parts.registry)
+                    parts.resume_long_lease(recovered.sandboxes)
                 # Pods whose IP addresses are no longer routable fail, so that controllers replace them.
                 await parts.updates.fail_unroutable_pods()
                 # The event `synced` is set once a master has sent all objects for this node.

@@ -366,24 +366,19 @@ METRICS_LISTEN = Flag(
 )
 # The remaining flags are for `orchestra master`, and for `orchestra up`, which runs a whole cluster on this
 # machine.
-# Despite its name, --node-lease is only a timeout, and not a Lease object.
 NODE_LEASE = Flag(
     "node-lease",
-    "How long the masters wait before they replace the StatefulSet pods of an unreachable node. The node "
-    "stops these pods before then, by default after 20 seconds, so that none runs on two nodes at once. "
-    "In a cluster of more than 1,000 nodes, this time is automatically extended by up to 90 seconds.",
+    "Replace the StatefulSet pods of a silent node after this time, such as 30s, instead of after about five "
+    "minutes. A node stops these pods when it has reached no master for two thirds of the time, even if only "
+    "the masters are down. Above 1,000 nodes, the time is extended by up to 90 seconds.",
     type="duration",
-    default=30.0,
 )
 NODE_EVICTION_GRACE = Flag(
     "node-eviction-grace",
-    "How long to wait, after losing the connection to a node, before replacing the node's pods. "
-    "StatefulSet pods also wait until the node must have stopped them: see --node-lease of "
-    "`orchestra master`.",
+    "Evict the pods of a silent node after this time, although they may still be running. Without this flag, "
+    "stateless pods get temporary replicas at once, and pods are evicted after five minutes. With it, "
+    "StatefulSet pods also wait for the masters' --node-lease, which is then 30s unless you set it.",
     type="duration",
-    # In seconds. Orchestra deliberately reacts much sooner than Kubernetes, which waits for minutes.
-    # StatefulSet pods also wait for --node-lease.
-    default=0.4,
 )
 INSECURE = Flag(
     "insecure",

@@ -126,8 +126,8 @@ class ControlPlane:
             self.recorder.for_component("kubelet"),
             master=name,
             masters=masters,
-            lease_ms=settings.node_lease_ms,
-            eviction_grace_ms=settings.node_eviction_grace_ms,
+            lease_ms=settings.lease_ms,
+            eviction_grace_ms=settings.grace_ms,
             # These three receive the agents' reports: the traffic of Services (for scale-to-zero), the CPU
             # and memory usage of pods (for autoscalers), and the nodes' free disk space (for new volumes).
             service_use=self.controllers.service_use,
@@ -137,9 +137,10 @@ class ControlPlane:
             # Above this number of nodes, agents connect to any master, which relays to the leader.
             large_nodes=settings.large_nodes,
             sites=self.controllers.context.sites,
+            long_leases=self.controllers.context.long_leases,
         )
         self._lease_duration = LeaseDuration(
-            self.objects, self.informers.of(NODE), self.liveness, settings.node_lease_ms
+            self.objects, self.informers.of(NODE), self.liveness, settings.lease_ms
         )
         # The hub sends changes of Services and the like to all agents in batches, called rounds. It slows
         # them down during a "burst", which is a time in which the controllers create many pods at once.

@@ -15,7 +15,7 @@ from orchestra.base.records import dataclass
 from orchestra.master.backups.settings import BackupSettings
 from orchestra.objects.network.https import AcmeSettings
 from orchestra.objects.network.ranges import ClusterRanges
-from orchestra.objects.pods.fencing import LEASE_MS, SITE_CUT_TIMEOUT_MS
+from orchestra.objects.pods.fencing import SITE_CUT_TIMEOUT_MS
 from orchestra.security.access.filters.audit import AuditSettings
 from orchestra.security.auth.limits import CallerLimits
 from orchestra.security.auth.tokens import JoinString
@@ -73,11 +73,9 @@ class MasterSettings:
     data_dir: Path
     # The address on which the API listens.
     listen: str
-    # How long the connection of a node's agent (like the kubelet) may be down before its pods are evicted.
-    node_eviction_grace_ms: int
-    # Unlike a kubelet, an agent stops its StatefulSet pods when it has had no contact with the masters for
-    # this long, so that their replacements can start safely. For exceptions, see `objects/pods/fencing.py`.
-    node_lease_ms: int = LEASE_MS
+    # These two are None unless their flags are given. `ControllerSettings` describes them.
+    node_eviction_grace_ms: int | None = None
+    node_lease_ms: int | None = None
     # How long a site of which no node is connected keeps its pods.
     site_cut_timeout_ms: int = SITE_CUT_TIMEOUT_MS
     # The least time that an agent has to answer a ping. With 0, the cluster's size decides.

@@ -47,9 +47,9 @@ sections:
       by: you, or the StatefulSet controller
       means: >-
         `"true"`: the pod never runs at the same time as its replacement, because a node that loses contact
-        with the masters stops the pod. `"pinned"`: the pod's data is on one node, so the pod keeps running
-        when that node loses contact, and is replaced only after it has stopped. `"false"`: no such
-        protection. The leader also sets `"true"` on a VolumeAttachment that only such pods use.
+        with the masters stops the pod. `"pinned"`: the pod keeps running
+        when its node loses contact, and is replaced only after it has stopped. `"false"`: no such
+        protection, and the pod is evicted from a lost node at once. The leader also sets `"true"` on a VolumeAttachment that only such pods use.
       see: how-to/stateful-sets.md#at-most-one-pod-per-ordinal
     orchestra.dev/certificate:
       where: Ingress, Gateway, ListenerSet
@@ -340,6 +340,13 @@ sections:
       by: you, or the leader
       means: Selects the built-in controller for Gateways.
       see: how-to/gateways.md
+    orchestra.dev/Replaceable:
+      where: condition of a Pod
+      by: the leader
+      means: >-
+        True while the pod's node is silent, and the pod gets a temporary replica (reason `NodeSilent` or
+        `NodeFlapping`) or its mirrored volume may fail over (`VolumeFailover`).
+      see: concepts/node-failures.md#temporary-replicas
     health.orchestra.dev/:
       where: condition of a Pod
       by: the agent
@@ -459,13 +466,24 @@ sections:
         The namespaced resources of the aggregated API server, separated by commas. While that server is
         down, it blocks the deletion of namespaces only if its APIService has this annotation.
       see: how-to/aggregation.md
+    orchestra.dev/long-lease:
+      where: Pod, VolumeAttachment
+      by: the leader, or you
+      means: >-
+        The pod stops when its node's long lease expires, and can then be replaced. Only pods with a lease may
+        use a VolumeAttachment that has this annotation.
+      see: concepts/node-failures.md#the-long-lease
+    orchestra.dev/long-lease-terms:
+      where: Node
+      by: the leader
+      means: The duration of the node's long lease in milliseconds, followed by the names of its witnesses.
+      see: concepts/node-failures.md#the-long-lease
     orchestra.dev/own-toleration:
       where: Pod
       by: admission
       means: >-
         Present if the pod's manifest has a toleration for unreachable nodes that equals the one that
-        admission adds by default (300 s). When its node is lost, such a pod is replaced only after those
-        300 s. A toleration that admission has added causes no such delay.
+        admission adds by default (300 s). Fast failover overrides only a toleration that admission has added.
       see: concepts/admission.md
     orchestra.dev/pod-security:
       where: Pod
@@ -497,9 +515,8 @@ sections:
       where: Pod
       by: the ReplicaSet controller
       means: >-
-        The name of a pod at a site that was cut off. This pod was created as its temporary replica, and is
-        deleted when that pod is ready again.
-      see: concepts/nodes.md#when-a-site-is-cut-off
+        The name of a pod on a silent node. This pod was created as its temporary replica.
+      see: concepts/node-failures.md#temporary-replicas
     orchestra.dev/stopped-by-job:
       where: Pod
       by: the leader

@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 from scripts.installer.programs import DEBIAN, FOR_TESTS, ROOT
 
-_SEEDS = {"group": 1000, "cluster": 200, "attachments": 100, "mirrors": 5000}
-_SEEDS_PER_STEP = {"group": 200, "cluster": 25, "attachments": 25, "mirrors": 2500}
+_SEEDS = {"group": 1000, "cluster": 200, "attachments": 100, "outages": 100, "mirrors": 5000}
+_SEEDS_PER_STEP = {"group": 200, "cluster": 25, "attachments": 25, "outages": 25, "mirrors": 2500}
 # CI plays each scripted scenario of tests/simulation with seed 1.
 _SCENARIO_SEEDS = "2..3"
 _FUZZ_SECONDS = 60

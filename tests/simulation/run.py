@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from concurrent.futures import Future, ProcessPoolExecutor
 
 from tests.simulation import trace
-from tests.simulation.worlds import ALL, ATTACHMENTS, CLUSTER, GROUP, MIRRORS, Outcome, kind_of, play
+from tests.simulation.worlds import ALL, ATTACHMENTS, CLUSTER, GROUP, MIRRORS, OUTAGES, Outcome, kind_of, play
 
 # How many worlds wait for each process, so that none is idle.
 AHEAD = 3
@@ -48,7 +48,7 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--seeds", default="1..20", help="A..B, or one seed")
     parser.add_argument(
         "--world",
-        choices=(GROUP, CLUSTER, ATTACHMENTS, MIRRORS, ALL),
+        choices=(GROUP, CLUSTER, ATTACHMENTS, OUTAGES, MIRRORS, ALL),
         default=ALL,
         help="members of the store alone, whole clusters, clusters with CSI volumes, a mirrored "
         "volume, or (as usual) one of the first three by the seed",

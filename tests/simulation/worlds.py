@@ -11,6 +11,8 @@ GROUP = "group"
 CLUSTER = "cluster"
 # A whole cluster whose pods use CSI volumes.
 ATTACHMENTS = "attachments"
+# A whole cluster whose nodes and masters are away for minutes.
+OUTAGES = "outages"
 # One mirrored volume, with a model of DRBD.
 MIRRORS = "mirrors"
 # The seed chooses among the first three worlds.
@@ -64,7 +66,7 @@ def _group(seed: int, turbulent_seconds: float | None) -> Outcome:
 
 
 def _cluster(seed: int, kind: str, turbulent_seconds: float | None) -> Outcome:
-    stories = import_module(f"tests.simulation.cluster.{'attachments' if kind == ATTACHMENTS else 'stories'}")
+    stories = import_module(f"tests.simulation.cluster.{'stories' if kind == CLUSTER else kind}")
     world = stories.made(seed)
     length = stories.TURBULENT_SECONDS if turbulent_seconds is None else turbulent_seconds
     try:

@@ -83,6 +83,7 @@ class NodeStatus:
             takes_tokens=True,
             # The master may send pods that have ResourceClaims.
             prepares_claims=True,
+            can_witness=True,
             device_capacity=self._devices.capacity,
             device_allocatable=self._devices.allocatable,
             # The master may ask for the pages of the kubelet's API.

@@ -9,7 +9,7 @@ feature only when that is first needed.
 """
 
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -17,6 +17,7 @@ from orchestra.aio.rpc.services import channel_of
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_MS
+from orchestra.objects.pods.fencing import needs_long_lease
 from orchestra.objects.pods.resources import amount_of
 from orchestra_agent.daemon.local_store import NodeStateStore, boot_id
 from orchestra_agent.daemon.node_status import NodeStatus
@@ -53,6 +54,7 @@ from orchestra_agent.pods.managers.evictions import EvictionManager
 from orchestra_agent.pods.managers.lease import NodeLease
 from orchestra_agent.pods.managers.static_pods import StaticPodManager
 from orchestra_agent.pods.registry import PodRegistry
+from orchestra_agent.runtime.contract import RecoveredState
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.server.http.loader import KubeletApi
 from orchestra_agent.server.monitoring.metering import PodMeter
@@ -69,6 +71,7 @@ from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
 
 if TYPE_CHECKING:
     from orchestra_agent.daemon.sites import SiteSupport
+    from orchestra_agent.masters.session.long_lease import LongLeaseHolder
 
 
 class AgentParts:
@@ -151,6 +154,8 @@ class AgentParts:
         # None until the cluster has several sites.
         self._sites: SiteSupport | None = None
         self._has_site_tasks = False
+        # None until a pod needs the long lease.
+        self._long_lease: LongLeaseHolder | None = None
         # Returns this process's free memory to the operating system.
         self.memory_trimmer = memory.MemoryTrimmer()
         # Reports whether the machine has what mirrored volumes need.
@@ -158,13 +163,9 @@ class AgentParts:
         # Reboots the machine on the master's request.
         self.rebooter = Rebooter(settings.reboot_command, boot_id(), self.reporter.node_changed)
 
-    def assemble(self, runtime: LocalRuntime, address: NodeAddress, lease_ns: int) -> None:
-        """Creates the components that need the container runtime and the node's address.
-
-        The node's "lease" is not a Kubernetes Lease. It is the masters' promise not to start the node's pods
-        elsewhere until a certain time. Pods with the annotation `orchestra.dev/at-most-one: "true"` run only
-        while it lasts. `lease_ns` is the expiry time (CLOCK_BOOTTIME) of the previous agent process's lease.
-        """
+    def assemble(self, runtime: LocalRuntime, address: NodeAddress, recovered: RecoveredState) -> None:
+        """Creates the components that need the container runtime and the node's address."""
+        self._saved_long_lease = recovered.long_lease
         settings = self.settings
         self.runtime = runtime
         self.address = address
@@ -189,6 +190,7 @@ class AgentParts:
             record_event=self.reporter.record,
             ranges_changed=self._pod_cidrs_changed,
             is_connected=lambda: self.reporter.connected,
+            answer_as_witness=self.session.answer_as_witness,
         )
         self.network = NodeNetwork(
             settings, runtime, self.address, self.node_port_proxy, self.fallback, listener
@@ -199,7 +201,7 @@ class AgentParts:
         # The packet holder delays the packets to a Service that is scaled to zero until it has a pod again.
         # `network.pods.rules` writes the nftables rules of Services, and triggers the packets' release.
         self.scale_to_zero.install_packet_holder(self.network.pods.rules, partial(self.reporter.record, None))
-        lease = NodeLease(self.session, runtime, self.registry, lease_ns)
+        lease = NodeLease(self.session, runtime, self.registry, recovered.lease_ns)
         backoff = BackoffPlan(
             settings.backoff_initial_ms * NS_PER_MS,
             settings.backoff_max_ms * NS_PER_MS,
@@ -220,6 +222,7 @@ class AgentParts:
             resources_for=self.allocatable.resources_for,
             pod_resized=self.allocatable.retry_resizes,
             wait_for_lease=lease.wait_until_held,
+            wait_for_long_lease=lambda uid: self._start_long_lease().admit(uid),
             # An asyncio.Event that is set while this machine has the node's IP address.
             address_assigned=self.address.assigned,
             tokens=self.tokens,
@@ -375,6 +378,22 @@ class AgentParts:
             self.supervisor.start("sites", sites.run)
             self.supervisor.start("sites-first-probes", sites.probe_until_synced)
             self.supervisor.start("site-lease", sites.lease.run)
+
+    def resume_long_lease(self, sandboxes: Container[str]) -> None:
+        """Covers the adopted pods that need the long lease. `sandboxes` has the uids of the started pods."""
+        for pod in filter(needs_long_lease, self.registry.pods()):
+            if pod.metadata.uid in sandboxes:
+                self._start_long_lease().adopt(pod.metadata.uid)
+
+    def _start_long_lease(self) -> "LongLeaseHolder":
+        if self._long_lease is None:
+            from orchestra_agent.daemon.long_lease import AgentLeaseHost
+            from orchestra_agent.masters.session.long_lease import LongLeaseHolder
+
+            host = AgentLeaseHost(self.settings.name, self.registry, self.runtime, self.network)
+            self._long_lease = LongLeaseHolder(self.session, host, self._saved_long_lease)
+            self.supervisor.start("long-lease", self._long_lease.run)
+        return self._long_lease
 
     def _yield_host_ports(self, host_ports: Iterable[HostPortKey]) -> None:
         """Closes a port for health checks, metrics or the kubelet's API if a pod needs it as a hostPort."""

@@ -11,7 +11,7 @@ Two small files let a restarted agent continue in the middle of a cut. They are 
 """
 
 import asyncio
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from pathlib import Path
 from typing import Final
 
@@ -50,7 +50,7 @@ class SiteSupport:
         self._folder = folder
         self._boot_id = boot_id
         self._view = SiteView(network.catalog)
-        self.lease = SiteLeaseRenewer(session.registration, self._ask_witnesses, self._save_lease)
+        self.lease = SiteLeaseRenewer(session.registration, network.ask_witnesses, self._save_lease)
         # The path checks report only nodes that have answered this process, or that a master calls ready.
         # These are the other nodes that do not answer, until a master is reached.
         self._silent_since_start = frozenset[str]()
@@ -79,8 +79,6 @@ class SiteSupport:
         release_at = 0.0
         while True:
             has_changed = self._update_view()
-            if (prober := self._network.prober) is not None:
-                prober.is_witness = self._session.answer_as_witness
             if not self._session.connected:
                 if lost_session != registration.sessions:
                     self._view.keep_ready_endpoints()
@@ -142,10 +140,6 @@ class SiteSupport:
                 waiting = waiting[_PROBED_NODES_MAX:] + silent
                 self._silent_since_start = self._silent_since_start.difference(answered).union(silent)
         self._silent_since_start = frozenset()
-
-    async def _ask_witnesses(self, witnesses: Sequence[str]) -> bool:
-        prober = self._network.prober
-        return prober is not None and bool(await prober.ask(witnesses, ProbeKind.WITNESS_PING))
 
     def _save_lease(self, saved: wire.SavedSiteLease) -> None:
         saved.boot_id = self._boot_id

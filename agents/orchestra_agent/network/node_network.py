@@ -20,7 +20,7 @@ probes. It reports the network's state in two Node conditions of Orchestra's: Po
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -77,6 +77,8 @@ class NetworkListener:
     ranges_changed: Callable[[], Awaitable[None]]
     # Returns whether the agent is connected to a master.
     is_connected: Callable[[], bool]
+    # Returns whether to tell another node that this one reaches no master.
+    answer_as_witness: Callable[[], bool]
 
 
 class NodeNetwork:
@@ -144,6 +146,7 @@ class NodeNetwork:
             listener.is_connected,
             self._report_condition,
             self.mesh.encrypted_nodes,
+            listener.answer_as_witness,
         )
         # The DNS server, and the server that answers ARP and NDP for the addresses of LoadBalancer Services.
         self._servers = NetworkServers(
@@ -194,6 +197,10 @@ class NodeNetwork:
     def prober(self) -> "PathProber | None":
         """Sends probes to other nodes. It is None until the cluster has had a node on another machine."""
         return self._routes.prober
+
+    async def ask_witnesses(self, nodes: Sequence[str]) -> bool:
+        """Returns whether one of the nodes has confirmed that it reaches no master."""
+        return self.prober is not None and await self.prober.ask_witnesses(nodes)
 
     @property
     def is_mode_known(self) -> bool:

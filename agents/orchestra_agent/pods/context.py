@@ -104,10 +104,10 @@ class WorkerContext:
     pressure_conditions: Callable[[], set[str]] = set
     # Called when a pod's allocated resources have changed, which may make room for another pod's resize.
     pod_resized: Callable[[], None] = lambda: None
-    # Waits until the node holds a lease. That is no Lease object, but the master's promise not to replace the
-    # node's pods for some time. Only pods with the annotation `orchestra.dev/at-most-one: "true"` wait for it
-    # before they start, so that such a pod never runs at the same time as its replacement on another node.
+    # Waits until the node holds its lease.
     wait_for_lease: Callable[[], Awaitable[None]] = _do_nothing
+    # Waits until the node's long lease covers the pod with this uid.
+    wait_for_long_lease: Callable[[str], Awaitable[None]] = lambda uid: _do_nothing()
     # Set while the node's IP address is assigned to one of the machine's network interfaces.
     address_assigned: asyncio.Event = field(default_factory=_already_set_event)
     # The pods' ServiceAccount tokens.

@@ -161,6 +161,10 @@ class SpawnerClient:
         ) -> replies.Reply: ...
         @overload
         async def call(
+            self, op: Literal["long_lease"], **fields: Unpack[requests.LongLeaseRequest]
+        ) -> replies.Reply: ...
+        @overload
+        async def call(
             self, op: Literal["lease"], **fields: Unpack[requests.LeaseRequest]
         ) -> replies.Reply: ...
         @overload

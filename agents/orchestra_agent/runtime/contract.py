@@ -11,13 +11,13 @@ be of an older release of Orchestra. The other classes here are the arguments an
 - The node's lease is not a Lease object, but the time until which the masters (the control plane servers)
   promise not to replace the node's "leased" pods. These are killed when the lease expires, so that a pod and
   its replacement never run at the same time. A pod is leased if it has the annotation
-  `orchestra.dev/at-most-one: "true"`. A StatefulSet's pods get it unless their data ties them to one node.
+  `orchestra.dev/at-most-one: "true"`.
 - Unlike in Kubernetes, a container need not have an image: it can run a program installed on the node.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
 from dataclasses import field
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
@@ -335,6 +335,17 @@ class UnsupportedFeatures:
     user_namespaces: str = "this node's agent has no namespaces"
 
 
+class LongLeaseState(NamedTuple):
+    """The node's long lease, as the runtime enforces it."""
+
+    # When the pods with these uids are killed, by CLOCK_BOOTTIME.
+    kill_at_ns: int
+    pods: list[str]
+    # The terms, for the next agent. With the duration 0, the lease does not expire.
+    duration_ms: int
+    witnesses: list[str]
+
+
 @dataclass(frozen=True, slots=True)
 class RecoveredState:
     """The state that the spawner has kept from an earlier agent."""
@@ -349,6 +360,7 @@ class RecoveredState:
     exits: tuple[Exit, ...]
     # When the node's lease expires, by CLOCK_BOOTTIME.
     lease_ns: int = 0
+    long_lease: LongLeaseState | None = None
 
 
 class Runtime(Protocol):
@@ -494,6 +506,10 @@ class Runtime(Protocol):
 
     async def set_lease(self, until_ns: int) -> None:
         """Sets when leased pods are killed, by CLOCK_BOOTTIME. That also happens while no agent runs."""
+        ...
+
+    async def set_long_lease(self, state: LongLeaseState) -> bool:
+        """Replaces the long lease. Returns False if the runtime is too old to enforce it."""
         ...
 
     async def set_death_notice(

@@ -24,7 +24,7 @@ import os
 import socket
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from orchestra.base.log import get_logger
 from orchestra_agent.runtime import apparmor
@@ -44,6 +44,7 @@ from orchestra_agent.runtime.contract import (
     ControlGroups,
     ExecResult,
     Exit,
+    LongLeaseState,
     RecoveredState,
     ResourceLimits,
     ResourceUsage,
@@ -90,7 +91,8 @@ _OLD_SPAWNER = "this node's spawner could not be upgraded: restart the machine"
 _LIST_DEFAULTS: replies.ListReplyOptions = {
     "confines": False, "apparmor": False, "propagates": False, "why_no_users": _OLD_SPAWNER, "read_only": "",
     "stacks_layers": False, "groups": 0, "groups_missing": "not asked for", "groups_lacking": None,
-    "lease_ns": 0, "docker": False, "edits": False, "huge_pages": False,
+    "lease_ns": 0, "docker": False, "edits": False, "huge_pages": False, "long_leases": False,
+    "long_lease": None,
 }  # fmt: skip
 # "folders" has the directory of the cgroup that contains all pods, by controller. "pid" is the spawner's.
 _STATS_DEFAULTS: replies.StatsReplyOptions = {"folders": {}, "pid": 0}
@@ -116,6 +118,7 @@ class LocalRuntime:
         self._knows_docker_options = False
         self._knows_edits = False
         self._knows_huge_pages = False
+        self._knows_long_leases = False
         # This process's /proc/PID, or "" if it is not root. The spawner has its own mount namespace. It uses
         # this path to open hostPath volumes as the agent sees them, and to notice when a file system is
         # unmounted on the node, so that it can unmount its own copy.
@@ -440,6 +443,7 @@ class LocalRuntime:
         self._can_propagate_mounts = reply["propagates"]
         self._knows_docker_options = reply["docker"]
         self._knows_edits = reply["edits"]
+        self._knows_long_leases = reply["long_leases"]
         self._knows_huge_pages = reply["huge_pages"]
         # "isolated" says whether containers get Linux namespaces, rather than run as plain processes.
         self._isolation = "namespaces" if reply["isolated"] else "host"
@@ -475,8 +479,9 @@ class LocalRuntime:
                     state["pid"], state["started_ns"], state["signalled"], tuple(state["user"])
                 )
         pods = frozenset(reply["pods"])
+        long_lease = LongLeaseState(**reply["long_lease"]) if reply["long_lease"] else None
         # "records" has the checkpoints from `save_checkpoint`, by pod.
-        return RecoveredState(reply["records"], pods, running, tuple(exits), reply["lease_ns"])
+        return RecoveredState(reply["records"], pods, running, tuple(exits), reply["lease_ns"], long_lease)
 
     async def pids(self, pods: set[str]) -> list[int]:
         """Returns the pids of these pods' running containers, whose names start with the pod's uid."""
@@ -487,6 +492,11 @@ class LocalRuntime:
 
     async def set_lease(self, until_ns: int) -> None:
         await self._client.call("lease", until_ns=until_ns)
+
+    async def set_long_lease(self, state: LongLeaseState) -> bool:
+        if self._knows_long_leases:
+            await self._client.call("long_lease", lease=cast("requests.LongLease", state._asdict()))
+        return self._knows_long_leases
 
     async def set_death_notice(
         self, host: str, port: int, call: bytes, hold_s: float, tls: Sequence[str] = ()

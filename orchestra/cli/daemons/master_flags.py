@@ -198,7 +198,7 @@ def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
         raise UsageError("--node-ping-timeout must not be negative")
     if not 0 <= options.site_cut_timeout <= 7 * 24 * 3600:
         raise UsageError("--site-cut-timeout must be between 0 and 168h")
-    if options.node_lease < 1:
+    if "node-lease" in given_flags and options.node_lease < 1:
         raise UsageError("--node-lease must be at least 1s: agents could not renew a shorter one in time")
     if options.watch_progress_notify_interval <= 0:
         raise UsageError("--watch-progress-notify-interval must be more than 0, such as 10m")
@@ -224,8 +224,10 @@ def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
         name=options.name,
         data_dir=Path(options.data_dir),
         listen=_address("--listen", options.listen),
-        node_eviction_grace_ms=int(options.node_eviction_grace * 1000),
-        node_lease_ms=int(options.node_lease * 1000),
+        node_eviction_grace_ms=int(options.node_eviction_grace * 1000)
+        if "node-eviction-grace" in given_flags
+        else None,
+        node_lease_ms=int(options.node_lease * 1000) or None,
         site_cut_timeout_ms=int(options.site_cut_timeout * 1000),
         node_ping_timeout_ms=int(options.node_ping_timeout * 1000),
         advertise=_reachable_address("--advertise", options.advertise) if options.advertise else "",

@@ -174,7 +174,7 @@ def create_cluster(
         capacity=options.capacity,
         runtime=options.runtime,
         master_flags=[
-            f"--node-eviction-grace={options.node_eviction_grace:g}s",
+            *as_arguments({name: value for name, value in flags.items() if name == NODE_EVICTION_GRACE.name}),
             *(["--insecure"] if options.insecure else []),
             *network_flags.master_arguments(options),
             *acme_flags.master_arguments(options),

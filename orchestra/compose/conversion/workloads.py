@@ -147,14 +147,11 @@ def _set_start_order(context: Context, group: Group, kind: str, earlier: Mapping
 
 
 def _set_fencing(group: Group, kind: str) -> None:
-    """Keeps a stateful pod on an unreachable node from being replaced while it may still run."""
+    """Pins a stateful pod that cannot move. The controllers fence the others, by their claims' classes."""
     annotations = group.template.metadata.annotations
     if group.is_pinned or (kind == "Job" and group.local_claims):
         # It cannot run elsewhere, so it need not stop while its node reaches no master.
         annotations.setdefault(AT_MOST_ONE, PINNED)
-    elif kind == "Job":
-        # A StatefulSet chooses the value itself, by the classes of the claims.
-        annotations.setdefault(AT_MOST_ONE, "true")
 
 
 def _job_spec(group: Group) -> batch.JobSpec:

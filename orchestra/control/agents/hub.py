@@ -21,10 +21,6 @@ A *round* sends the collected changes of shared objects, such as Services, to al
 removes it. The *pace* is the set of heartbeat and ping intervals for the cluster's current size. An agent's
 *instance* is an id that is new at each start of its process.
 
-A *lease* here is not a Lease object. It is an agent's time-limited permission to run the pods that have the
-annotation `orchestra.dev/at-most-one: "true"`, and the leader renews it by answering heartbeats. An agent
-whose lease expires stops those pods, so that a replacement on another node never runs at the same time.
-
 A node's *spawner* is the process that starts containers. It outlives the agent, and then calls the leader
 (the RPCs Vouch and Attend) to say that the pods still run.
 """
@@ -55,6 +51,7 @@ from orchestra.control.agents.feeds.vpn import VpnFeed
 from orchestra.control.agents.health.crash_detection import CrashDetector
 from orchestra.control.agents.health.lease_extension import LeaseExtension
 from orchestra.control.agents.health.leases import LeaseRenewer
+from orchestra.control.agents.health.long_leases import LongLeaseGrants
 from orchestra.control.agents.health.master_reachability import MasterReachability
 from orchestra.control.agents.heartbeat_intervals import LARGE_NODES
 from orchestra.control.agents.inbox import Inbox, clamp_wait_seconds
@@ -71,6 +68,7 @@ from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.agents.site_health import SiteHealth
 from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.control.controllers.framework.long_leases import LongLeases
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.framework.sites import Sites
@@ -128,6 +126,7 @@ class AgentHub:
         space: CapacityTracker | None = None,
         large_nodes: int = LARGE_NODES,
         sites: Sites | None = None,
+        long_leases: LongLeases | None = None,
     ) -> None:
         self.informers = informers
         self.liveness = liveness
@@ -146,10 +145,18 @@ class AgentHub:
         self._objects = objects
         self._nodes = informers.of(NODE)
         site_index = sites or Sites(self._nodes, liveness, objects.clock, ControllerSettings())
+        long_leases = long_leases or LongLeases(self._nodes, liveness, objects.clock)
         self._registration_queue = RegistrationQueue()
         # Builds the Welcome messages, which accept an agent and tell it the masters' addresses and the pace.
         self._welcomes = WelcomeSender(
-            master, masters, lease_ms, self._node_count, large_nodes, liveness, site_index
+            master,
+            masters,
+            lease_ms,
+            self._node_count,
+            large_nodes,
+            liveness,
+            site_index,
+            long_leases.is_witness,
         )
         self._sessions = SessionTable(liveness, objects.clock)
         self.service_use = service_use or ServiceUse()
@@ -188,6 +195,9 @@ class AgentHub:
             objects=objects, nodes=self._nodes, liveness=liveness, sites=site_index, sessions=self._sessions,
             welcomes=self._welcomes, crash_detector=self._crash_detector, renew=self._renew_lease,
         )  # fmt: skip
+        self._long_leases = LongLeaseGrants(
+            objects, self._nodes, self._sessions, site_index, long_leases, self._renew_lease
+        )
         # Lengthens the leases in a large cluster, whose agents need longer to reach a new leader.
         self.lease_extension = LeaseExtension(objects, liveness, lease_ms)
         # `check_guards` raises an error if the store shows that this master no longer leads. It is called
@@ -197,6 +207,7 @@ class AgentHub:
             self._welcomes.pace,
             self.lease_extension.grant,
             self._site_health.site_lease,
+            self._long_leases.granted,
             objects.clock.monotonic_ns,
         )
         # A receipt is a hash of the resourceVersions of a node's pods. The agent gets it from the leader, and
@@ -208,7 +219,7 @@ class AgentHub:
             drain_notifier=self._drain_notifier, resources=self.resources, routes=self.routes,
             loads=self._loads, image_peers=self.image_peers, service_use=self.service_use, recorder=recorder,
             nodes=self._nodes, published_ports=published_ports, csi=self._csi, sites=self.sites,
-            site_heartbeat=self._site_health.record_heartbeat,
+            site_heartbeat=self._site_health.record_heartbeat, long_leases=self._long_leases,
         )  # fmt: skip
         # Limits the concurrent writes of pod statuses, for all sessions together.
         self._writes = asyncio.Semaphore(WRITES_AT_ONCE)
@@ -262,6 +273,7 @@ class AgentHub:
         self._loads.stop()
         self._leases.stop()
         self._site_health.stop()
+        self._long_leases.stop()
         # In batches, so that a large cluster's sessions do not all end in one event loop iteration.
         call_in_batches(self._sessions, lambda session: session.outbox.close(stopping_error()))
 
@@ -446,3 +458,4 @@ class AgentHub:
             session.outbox.close(Unavailable("the Node object was deleted: dial again to register"))
         self.liveness.forget(name)
         self._site_health.forget(name)
+        self._long_leases.forget(name)

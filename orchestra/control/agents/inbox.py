@@ -30,6 +30,7 @@ from orchestra.control.agents.feeds.resources import ResourceFeed
 from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.control.agents.health.crash_detection import CrashDetector
 from orchestra.control.agents.health.leases import LeaseRenewer
+from orchestra.control.agents.health.long_leases import LongLeaseGrants
 from orchestra.control.agents.mesh.assigner import SiteAssigner
 from orchestra.control.agents.reports.events import record_events
 from orchestra.control.agents.reports.image_peers import ImagePeers
@@ -98,6 +99,7 @@ class Inbox:
     sites: SiteAssigner
     # Receives the heartbeats of synced sessions, for a cluster of several sites.
     site_heartbeat: Callable[[str, agent.Heartbeat], None]
+    long_leases: LongLeaseGrants
     recorder: Recorder
     nodes: Informer[core.Node]
 
@@ -132,7 +134,7 @@ class Inbox:
         elif kind == "goodbye":
             # The agent is about to stop or restart. `mark_leaving` records that the session ends on purpose.
             goodbye = message.goodbye
-            self.liveness.mark_leaving(node)
+            self.liveness.mark_leaving(node, stops_pods=not goodbye.restarting)
             if goodbye.restarting:
                 session.restarting_seconds = clamp_wait_seconds(goodbye.restart_seconds)
                 # `spawner_calls` means that the spawner is expected to contact this master during the
@@ -200,6 +202,7 @@ class Inbox:
         self.welcomes.send_if_changed(session)
         if session.synced:
             self.site_heartbeat(session.node, heartbeat)
+            self.long_leases.record_heartbeat(session.node, heartbeat)
         self.renew_lease(session)
         # An agent asks for a receipt by sending the id under which it is to be issued.
         if heartbeat.receipt_id:

@@ -69,6 +69,9 @@ class AgentSession:
         self.follows_resources = register.HasField("disk_free_bytes")
         # A slower "pace": large clusters use longer intervals between heartbeats and between keepalive pings.
         self.follows_pace = register.follows_pace
+        # Being a witness of long leases, and whether the last Welcome has said that the node is one.
+        self.can_witness = register.can_witness
+        self.is_witness = False
         # Whether the agent has, or has been sent, a configuration as the gateway of the VPN for laptops and
         # phones. It is None if the agent does not support the VPN.
         self.has_vpn_config = register.has_vpn_config if register.HasField("has_vpn_config") else None

@@ -34,6 +34,7 @@ from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.objects.kinds import POD, POD_DISRUPTION_BUDGET
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.policies.budgets import selected_pods
+from orchestra.objects.temporary_replicas import STANDS_IN_FOR
 from orchestra.pb import core, meta, policy
 from orchestra.store.change_detection import NO_PART
 from orchestra.store.events import Recorder
@@ -80,7 +81,11 @@ class Preemptor:
 
     def may_preempt(self, pod: core.Pod) -> bool:
         """Whether the pod is allowed to preempt, and there is any pod of a lower priority."""
-        return pod.spec.preemptionPolicy != "Never" and pod.spec.priority > min(self._priorities)
+        if pod.spec.preemptionPolicy == "Never" or pod.spec.priority <= min(self._priorities):
+            return False
+        # A preemption cannot be taken back, so a temporary replica waits until its original is evicted.
+        original = pod.metadata.annotations.get(STANDS_IN_FOR)
+        return original is None or self._pods.get(pod.metadata.namespace, original) is None
 
     def plan(self, cache: SchedulerCache, pod: core.Pod, shape: PodShape) -> Preemption | None:
         """Returns a preemption that makes room for a pod that fits nowhere, or None.

@@ -1,29 +1,27 @@
-"""Fencing: keeps a StatefulSet's pod from being replaced while it may still run on an unreachable node.
+"""Fencing: keeps a pod from being replaced while it may still run on a lost node.
 
-Otherwise two pods with the same identity would run at once. The node agent is Orchestra's kubelet, and the
-master is the control plane server to which it is connected. A lease here is not a Lease object, but the
-agent's time-limited permission to run the pods that are marked "true" (see below). The master renews it by
-confirming the agent's heartbeats.
+The annotation AT_MOST_ONE has one of three values:
 
-The StatefulSet controller gives its pods the annotation AT_MOST_ONE, which has one of three values:
-
-- "true": the pod runs only while its node's agent holds a lease. When the lease expires, the agent stops the
-  pod. After the agent's connection has closed, the master waits for a whole lease duration plus a margin
-  (`safe_after_ns`) before it replaces the pod. By then the lease has certainly expired.
-- "pinned": the pod's data is on one node, so it could not run elsewhere. It needs no lease, and keeps running
-  if its agent cannot reach a master. It is replaced only after the agent has reported its termination.
+- "true": the pod runs only while its node holds the *lease*, which the leader renews at each heartbeat. It is
+  replaced `safe_after_ns` after the node's loss. That is fast, but an outage of the masters stops the pod.
+- "pinned": the pod needs no lease, and is replaced only once it is known to have stopped.
 - "false": the pod is not fenced.
 
-In a cluster of several sites, a node also holds a *site lease*: the permission to renew its own lease, for a
-limited time, while its whole site is cut off from the masters. Each renewal needs an answer from a *witness*,
-which is another node of the site that answers only while it reaches no master either. So if the witnesses are
-connected, a lost node's lease expires as usual. A node that is alone at its site needs no witness.
+A *witness* is another node that answers a node's question only while it reaches no master either. So if all
+of a lost node's witnesses are connected, the leader can tell that the node has had no answer.
+
+- A *site lease* lets a node renew its lease for a limited time, with the answer of a witness at its site. A
+  node that is alone at its site needs no witness.
+- The *long lease* covers the pods with the annotation LONG_LEASE. The leader and the witnesses both renew it,
+  without a time limit. A node without witnesses never stops these pods. Releases up to 0.6.0 ignore the
+  annotation, so they neither stop such a pinned pod nor replace it.
 
 A deletion that explicitly sets the grace period to 0, such as `delete --force`, bypasses fencing.
 """
 
 from typing import Final, NamedTuple
 
+from orchestra.base.units import NS_PER_MS
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import core
 
@@ -40,34 +38,58 @@ SITE_CUT_TIMEOUT_MS: Final = 900_000
 # A node's own renewal lasts as long as this many leases, so that it outlasts a restart of the node's agent
 # and a reboot of a witness.
 SELF_RENEWAL_LEASES: Final = 4
+# Marks a pod that stops when its node's long lease expires, and a VolumeAttachment of only leased pods.
+LONG_LEASE: Final = "orchestra.dev/long-lease"
+# The Node annotation with the terms of the long lease that the node has promised to enforce.
+LONG_LEASE_TERMS: Final = "orchestra.dev/long-lease-terms"
+# The shortest duration of a long lease, which is Kubernetes' default toleration.
+LONG_LEASE_MS: Final = 300_000
+# The time from a long lease's expiry, when its pods get their stop signal, until they are killed.
+LONG_LEASE_GRACE_NS: Final = 10_000_000_000
+# How many other nodes an agent proposes as its witnesses.
+WITNESS_CANDIDATES_MAX: Final = 8
 # How much faster the master's clock may run than the agent's.
 _CLOCK_DRIFT_PERCENT: Final = 2
 # The time that the agent may take to kill the pods after its lease has expired.
 _KILL_MARGIN_NS: Final = 2_000_000_000
 
 
-class SiteLease(NamedTuple):
-    """The terms on which a node may renew its own lease."""
+class LeaseTerms(NamedTuple):
+    """The terms of a site lease or a long lease."""
 
-    # Counted from the last heartbeat that a master has answered.
     duration_ms: int
     # Node names, sorted.
     witnesses: tuple[str, ...] = ()
 
     def annotation(self) -> str:
-        """Returns the value of the annotation SITE_LEASE."""
+        """Returns the value of the annotation SITE_LEASE or LONG_LEASE_TERMS."""
         return ",".join((str(self.duration_ms), *self.witnesses))
 
 
-def site_lease_of(node: core.Node) -> SiteLease | None:
+def _parse_terms(text: str) -> LeaseTerms | None:
+    duration, *witnesses = text.split(",")
+    if not (duration.isascii() and duration.isdecimal() and len(duration) < 12):
+        return None
+    return LeaseTerms(int(duration), tuple(witnesses))
+
+
+def site_lease_of(node: core.Node) -> LeaseTerms | None:
     """Returns the site lease that a node may hold. A damaged annotation counts as one without witnesses."""
     text = node.metadata.annotations.get(SITE_LEASE)
     if text is None:
         return None
-    duration, *witnesses = text.split(",")
-    if not (duration.isascii() and duration.isdecimal() and len(duration) < 12):
-        return SiteLease(SITE_CUT_TIMEOUT_MS)
-    return SiteLease(int(duration), tuple(witnesses))
+    return _parse_terms(text) or LeaseTerms(SITE_CUT_TIMEOUT_MS)
+
+
+def long_lease_of(node: core.Node | None) -> LeaseTerms | None:
+    """Returns the terms that a node enforces, or None if its long lease may never expire."""
+    terms = None if node is None else _parse_terms(node.metadata.annotations.get(LONG_LEASE_TERMS, ""))
+    return terms if terms and terms.witnesses and terms.duration_ms >= LONG_LEASE_MS else None
+
+
+def needs_long_lease(pod: core.Pod) -> bool:
+    """Whether the pod may run only while its node holds the long lease."""
+    return LONG_LEASE in pod.metadata.annotations
 
 
 def needs_lease(pod: core.Pod) -> bool:
@@ -76,22 +98,13 @@ def needs_lease(pod: core.Pod) -> bool:
 
 
 def is_pinned(pod: core.Pod) -> bool:
-    """Whether the pod is pinned and has not finished, so that only its agent can confirm its termination."""
+    """Whether the pod is pinned and has not finished."""
     return pod.metadata.annotations.get(AT_MOST_ONE) == PINNED and pod.status.phase not in FINISHED
 
 
 def is_fenced(pod: core.Pod) -> bool:
     """Whether the pod's object must stay in the store for as long as the pod may be running."""
     return needs_lease(pod) or is_pinned(pod)
-
-
-def fence(pod: core.Pod, *, has_local_data: bool) -> None:
-    """Annotates a new pod as fenced, unless it has already inherited AT_MOST_ONE from its pod template.
-
-    `has_local_data` says that the pod's data is on one node only.
-    """
-    if AT_MOST_ONE not in pod.metadata.annotations:
-        pod.metadata.annotations[AT_MOST_ONE] = PINNED if has_local_data else "true"
 
 
 def default_grace_seconds(pod: core.Pod) -> int:
@@ -107,6 +120,12 @@ def default_grace_seconds(pod: core.Pod) -> int:
 def safe_after_ns(lease_ns: int) -> int:
     """Returns how long after an agent's disconnection its pods that need a lease have certainly stopped."""
     return with_clock_drift_ns(lease_ns) + _KILL_MARGIN_NS
+
+
+def long_lease_safe_after_ns(duration_ms: int = LONG_LEASE_MS) -> int:
+    """Returns how long after the last renewal of a long lease its pods have certainly stopped."""
+    # A few more seconds cost little here, so the margin for clock drift is doubled.
+    return safe_after_ns(with_clock_drift_ns(duration_ms * NS_PER_MS + LONG_LEASE_GRACE_NS))
 
 
 def with_clock_drift_ns(duration_ns: int) -> int:

@@ -29,6 +29,7 @@ from orchestra.objects.pods.resources import pod_amounts
 from orchestra.objects.policies.amounts import Amounts, from_integers, in_shortest_format, parse_amounts
 from orchestra.objects.policies.scopes import in_scope
 from orchestra.objects.quantity import ZERO, quantity_of
+from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.objects.times import ns_of
 from orchestra.objects.volumes import storage_class_name_of
 from orchestra.pb import core
@@ -170,6 +171,8 @@ def usage_may_differ(old: Any, new: Any) -> bool:
     kind = kind_of(new)
     if kind is POD and (new.status.phase in FINISHED or counts_until_ns(old) != counts_until_ns(new)):
         return True
+    if kind is POD and is_silent_original(old) != is_silent_original(new):
+        return True
     if kind is PERSISTENT_VOLUME_CLAIM and old.status != new.status:
         # A quota's scope may select claims by VolumeAttributesClass, which a claim's status can also name.
         return True
@@ -179,7 +182,7 @@ def usage_may_differ(old: Any, new: Any) -> bool:
 
 def _usage(quota: core.ResourceQuota, obj: ApiObject, now_ns: int) -> Amounts:
     """Returns how much one object uses of the resources that the quota limits."""
-    if not in_scope(quota, obj):
+    if not in_scope(quota, obj) or (isinstance(obj, core.Pod) and is_silent_original(obj)):
         return {}
     kind = kind_of(obj)
     used = {_count_resource_name(kind): _ONE, kind.resource: _ONE}

@@ -8,13 +8,21 @@ may name one volume. The *unique name* joins the two, as in Node.status.volumesI
 
 A VolumeAttachment is *fenced* if it has the annotation `orchestra.dev/at-most-one: "true"`. Only pods that
 stop when their node's lease expires (see `objects/pods/fencing.py`) may use it, so the controller can detach
-the volume from an unreachable node as soon as that lease is over.
+the volume from an unreachable node as soon as that lease is over. With the annotation LONG_LEASE instead,
+pods with either lease may use it.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
 from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT
-from orchestra.objects.pods.fencing import AT_MOST_ONE, needs_lease
+from orchestra.objects.pods.fencing import (
+    AT_MOST_ONE,
+    LONG_LEASE,
+    long_lease_of,
+    needs_lease,
+    needs_long_lease,
+)
 from orchestra.objects.volumes import is_provisioned
 from orchestra.pb import core, storage
 
@@ -73,6 +81,20 @@ def is_fenced(attachment: "storage.VolumeAttachment") -> bool:
     return attachment.metadata.annotations.get(AT_MOST_ONE) == "true"
 
 
+def fencing_of(attachment: "storage.VolumeAttachment") -> str:
+    """Returns the annotation that limits an attachment to leased pods: AT_MOST_ONE, LONG_LEASE or ""."""
+    if is_fenced(attachment):
+        return AT_MOST_ONE
+    return LONG_LEASE if LONG_LEASE in attachment.metadata.annotations else ""
+
+
+def fencing_for(pods: Sequence[core.Pod], present: str = AT_MOST_ONE) -> str:
+    """Returns the strictest such annotation that admits all the pods, and is no stricter than `present`."""
+    if present == AT_MOST_ONE and all(map(needs_lease, pods)):
+        return AT_MOST_ONE
+    return LONG_LEASE if present and all(needs_lease(pod) or needs_long_lease(pod) for pod in pods) else ""
+
+
 def why_not_mountable(attachment: "storage.VolumeAttachment | None", pod: core.Pod) -> str:
     """Returns why a pod cannot use a volume with this VolumeAttachment yet, or "" if it can."""
     if attachment is None:
@@ -82,9 +104,10 @@ def why_not_mountable(attachment: "storage.VolumeAttachment | None", pod: core.P
     if not attachment.status.attached:
         error = attachment.status.attachError.message
         return f"the volume could not be attached: {error}" if error else "the volume is being attached"
-    if is_fenced(attachment) and not needs_lease(pod):
+    fencing = fencing_of(attachment)
+    if fencing_for([pod], fencing) != fencing:
         # The controller removes the annotation when it sees this pod.
-        return f"the volume's attachment is still reserved for pods with the annotation {AT_MOST_ONE}"
+        return f"the volume's attachment is still reserved for pods with the annotation {fencing}"
     return ""
 
 
@@ -102,7 +125,7 @@ def why_still_attached(
         return f"the driver is detaching it from node {node}"
     if not is_node_down:
         return f"node {node} has not unmounted it yet"
-    if is_fenced(attachment):
+    if is_fenced(attachment) or (fencing_of(attachment) and long_lease_of(node_object)):
         return f"node {node} is down, and the volume moves when the node's lease has expired"
     if node_object is None:
         return f"node {node} was deleted without unmounting it, and the volume moves after 6 minutes"

@@ -1,12 +1,16 @@
-"""The lease of a simulated node for pods that must never run twice, kept by its spawner."""
+"""The leases of a simulated node for pods that must never run twice, kept by its spawner."""
 
 import asyncio
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING
 
-from orchestra.objects.pods.fencing import needs_lease
+from orchestra.aio.waiting import first_of
+from orchestra.objects.pods.fencing import needs_lease, needs_long_lease
+from orchestra_agent.masters.session.long_lease import LongLeaseHolder, best_candidates
 from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.masters.session.registration import Registration
 from orchestra_agent.pod_model.lifecycle import events
+from orchestra_agent.runtime.contract import LongLeaseState
 
 if TYPE_CHECKING:
     from tests.simulation.cluster.node import Node
@@ -55,11 +59,97 @@ class Lease:
             else:
                 for pod in list(self._node.pods.values()):
                     if needs_lease(pod.pod) and pod not in self._waiting:
-                        self._end(pod)
+                        _kill(pod)
             await asyncio.sleep(LOOK_SECONDS)
 
-    @staticmethod
-    def _end(pod: "ModelPod") -> None:
-        pod.step(events.PodFailed("LeaseLost", "no master"))
-        for container, run in list(pod.running):
-            pod.exit(container, run, 137, 9)
+
+def _kill(pod: "ModelPod") -> None:
+    pod.step(events.PodFailed("LeaseLost", "no master"))
+    for container, run in list(pod.running):
+        pod.exit(container, run, 137, 9)
+
+
+class LongLease:
+    """The spawner and the network probes around the agent's real `LongLeaseHolder`, from boot to shutdown."""
+
+    def __init__(self, node: "Node") -> None:
+        self._node = node
+        self._state: LongLeaseState | None = None
+        self._killer: asyncio.TimerHandle | None = None
+        self._waiting: list[ModelPod] = []
+        self._has_news = asyncio.Event()
+
+    def admit(self, pod: "ModelPod") -> None:
+        """Starts a pod once the lease covers it."""
+        self._waiting.append(pod)
+        self._has_news.set()
+
+    async def run(self, session: MasterSession) -> None:
+        """The part of one agent process. Like the real agent, it starts with the first such pod."""
+        if self._node.is_old:
+            self._state = None
+            await self._start_pods(lambda uid: asyncio.sleep(0))
+        while not any(needs_long_lease(each.pod) for each in self._node.pods.values()):
+            self._has_news.clear()
+            await self._has_news.wait()
+        holder = LongLeaseHolder(session, self, self._state)
+        for uid, pod in self._node.pods.items():
+            if needs_long_lease(pod.pod) and pod not in self._waiting:
+                holder.adopt(uid)
+        await first_of(holder.run(), self._start_pods(holder.admit))
+
+    async def _start_pods(self, admit: Callable[[str], Awaitable[None]]) -> None:
+        while True:
+            self._has_news.clear()
+            while self._waiting:
+                await admit(self._waiting[0].pod.metadata.uid)
+                pod = self._waiting.pop(0)
+                pod.do(pod.machine.begin(pod.now()))
+            await self._has_news.wait()
+
+    def pod_uids(self) -> list[str]:
+        return [*self._node.pods, *(each.pod.metadata.uid for each in self._waiting)]
+
+    def candidates(self) -> list[str]:
+        node = self._node
+        reachable = [
+            name
+            for name, other in node.peers.items()
+            if other.up and node.reaches(name) and other.reaches(node.name)
+        ]
+        return best_candidates(node.name, reachable, lambda name: node.peers[name].site != node.site)
+
+    async def ask_witnesses(self, witnesses: Sequence[str]) -> bool:
+        await asyncio.sleep(0.001)
+        answers = [self._ask(self._node.peers[name]) for name in witnesses]
+        await asyncio.sleep(0.2 if any(answers) else 1.0)
+        return any(answers)
+
+    def _ask(self, witness: "Node") -> bool:
+        if (
+            witness.session is None
+            or witness.stopped
+            or witness.is_old
+            or not self._node.reaches(witness.name)
+        ):
+            return False
+        return witness.session.answer_as_witness() and witness.reaches(self._node.name)
+
+    async def enforce(self, state: LongLeaseState) -> bool:
+        await asyncio.sleep(0.001)
+        self._state = state
+        if self._killer is not None:
+            self._killer.cancel()
+        if state.duration_ms:
+            seconds = (state.kill_at_ns - self._node.clock.monotonic_ns()) / 1e9
+            self._killer = self._node.loop.call_later(max(0, seconds), self._kill_pods)
+        return True
+
+    def _kill_pods(self) -> None:
+        for uid, pod in list(self._node.pods.items()):
+            if self._state is not None and uid in self._state.pods:
+                _kill(pod)
+
+    async def stop_pod(self, uid: str) -> None:
+        if uid in self._node.pods:
+            self._node.pods[uid].step(events.PodFailed("LeaseLost", "no master and no witness"))

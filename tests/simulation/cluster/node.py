@@ -9,7 +9,7 @@ from typing import Any
 from orchestra.aio.waiting import first_of
 from orchestra.base.units import NS_PER_SECOND as NS
 from orchestra.objects.network.sites import SITE_LABEL
-from orchestra.objects.pods.fencing import needs_lease
+from orchestra.objects.pods.fencing import needs_lease, needs_long_lease
 from orchestra.objects.pods.network import NETWORK_LABEL, PODS
 from orchestra.objects.pods.readiness import is_marked_node_lost, is_ready
 from orchestra.pb import agent_v1_pb2 as wire
@@ -27,7 +27,7 @@ from orchestra_agent.server.autoscaling.simulated import (
     SimulatedSampler,
     idle,
 )
-from tests.simulation.cluster.leases import Lease
+from tests.simulation.cluster.leases import Lease, LongLease
 from tests.simulation.cluster.masters import RATE_ERROR, MachineClock
 from tests.simulation.cluster.pods import ModelPod
 from tests.simulation.cluster.wire import Wire
@@ -78,6 +78,11 @@ class Node:
         # The node's label orchestra.dev/site, or "". `sites.py` sets it, and `run_beside_session`.
         self.site = ""
         self.run_beside_session: Callable[[MasterSession], Awaitable[None]] | None = None
+        # The other nodes, and the names of those to which its packets are dropped.
+        self.peers: dict[str, Node] = {}
+        self.unreached: set[str] = set()
+        # Whether its agent is like that of 0.6.0, which knows no long lease.
+        self.is_old = False
         self.conditions: list[core.NodeCondition] = []
         self.reboot: Callable[[wire.Reboot], None] = lambda order: None
         # Called when a pod changes.
@@ -129,6 +134,9 @@ class Node:
         assert self.process is not None
         return MachineClock(self.process, self._wire.timeline, lambda: self.skew_ns)
 
+    def reaches(self, peer: str) -> bool:
+        return peer not in self.unreached
+
     def _wall_ns(self) -> int:
         return self.clock.wall_ns()
 
@@ -155,6 +163,7 @@ class Node:
         dial = partial(self._wire.dial, self.name, process)
         if self.lease is None:
             self.lease = Lease(self)
+            self._long_lease = LongLease(self)
         registration = self.lease.registration()
         session = self._session = MasterSession(
             known,
@@ -170,10 +179,8 @@ class Node:
     async def _begin_agent(self, session: MasterSession) -> None:
         # The masters notice the end of the old process before the new one has started.
         await asyncio.sleep(START_SECONDS)
-        if self.run_beside_session is None:
-            await session.run()
-        else:
-            await first_of(session.run(), self.run_beside_session(session))
+        others = [self.run_beside_session(session)] if self.run_beside_session else []
+        await first_of(self._long_lease.run(session), session.run(), *others)
 
     async def stop_agent(self) -> None:
         """Restarts the agent in an orderly way; the pods keep running."""
@@ -263,6 +270,7 @@ class Node:
             instance=self._instance,
             follows_loads=True,
             prepares_claims=True,
+            can_witness=not self.is_old,
             bookmark=self._shared.start_session(),
             labels={"zone": f"z{len(self.name) % 2}", NETWORK_LABEL: PODS},
             pods=[pod.report() for pod in self.pods.values()],
@@ -349,6 +357,9 @@ class Node:
         made = self.pods[pod.metadata.uid] = ModelPod(self, pod, machine)
         if self.refuses(pod):
             made.step(events.PodFailed(REFUSED, "Pod was rejected: the node has no port for it"))
+            return
+        if needs_long_lease(pod):
+            self._long_lease.admit(made)
             return
         if needs_lease(pod) and self.lease is not None:
             self.lease.admit(made)

@@ -11,7 +11,7 @@ from typing import Any
 
 from orchestra.objects import intstr
 from orchestra.objects.kinds import DEPLOYMENT, NAMESPACE, NODE, POD, REPLICA_SET, Kind
-from orchestra.objects.pods.readiness import is_marked_cut_off
+from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.pb import apps, core
 from tests.simulation.cluster.state import (
     State,
@@ -192,7 +192,7 @@ class Rollouts:
         now, since = self._now(), self._now() - self._lag
         allowed = max(_since(kept.allowed, since))
         pods = self._pods(deployment)
-        active = [p for p in pods if is_active(p) and not is_marked_cut_off(p)]
+        active = [p for p in pods if is_active(p) and not is_silent_original(p)]
         if self._is_meddled(deployment) or "paused" in _since(kept.strategies, since):
             return
         if kept.scaled_at >= since or kept.grown_at < kept.scaled_at:

@@ -45,6 +45,8 @@ class Sites:
     def cut(self, site: str) -> None:
         """Drops all packets between a site and the others."""
         self._world.trace.say(f"site {site} is cut off")
+        for node in self._world.nodes.values():
+            node.unreached.update(name for name in node.peers if self._is_cut(site, node.name, name))
         masters = list(self._world.masters.nodes.values())
         for master in masters:
             for name in self._world.nodes:
@@ -67,6 +69,8 @@ class Sites:
         """Ends all faults of the network."""
         self._world.trace.say("the network is repaired")
         self.unplugged.clear()
+        for node in self._world.nodes.values():
+            node.unreached.clear()
         self._world.network.cuts.clear()
         self._world.masters.network.repair()
 

@@ -15,7 +15,7 @@ from tests.simulation.cluster.wire import SILENCE_SECONDS
 from tests.simulation.cluster.world import World
 from tests.variants import exhaustive_except
 
-GRACE_SECONDS = ControllerSettings().node_eviction_grace_ms / 1000
+GRACE_SECONDS = ControllerSettings().grace_ms / 1000
 INTERVAL_SECONDS = ControllerSettings().disrupted_eviction_interval_ms / 1000
 STARTUP_SECONDS = ControllerSettings().startup_grace_ms / 1000
 

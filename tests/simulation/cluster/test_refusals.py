@@ -13,7 +13,7 @@ from tests.simulation.cluster.scenes import current, deployment, edit, new_versi
 from tests.simulation.cluster.state import is_finished
 from tests.simulation.cluster.world import World
 
-GRACE_SECONDS = ControllerSettings().node_eviction_grace_ms / 1000
+GRACE_SECONDS = ControllerSettings().grace_ms / 1000
 # Retries after 1, 2, 4 … 256 s, and the first attempts.
 TRIES_IN_TEN_MINUTES = 15
 

@@ -9,7 +9,7 @@ from tests.simulation.cluster.scenes import current, play, pods, ready, wants
 from tests.simulation.cluster.world import World
 from tests.webhook_servers import EVERYTHING, Servers, configuration, dead, deny, hang, hook, rule
 
-GRACE_SECONDS = ControllerSettings().node_eviction_grace_ms / 1000
+GRACE_SECONDS = ControllerSettings().grace_ms / 1000
 SLOW = {"matchExpressions": [{"key": "app", "operator": "NotIn", "values": ["web"]}]}
 
 

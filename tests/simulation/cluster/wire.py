@@ -295,6 +295,8 @@ class Wire:
         self.timeline = timeline
         self.cuts: set[tuple[str, str]] = set()
         self.slow: dict[str, float] = {}
+        # The share of each node's packets that are lost.
+        self.loss: dict[str, float] = {}
         self.masters: dict[str, Master] = {}
         # Whether two masters do not reach each other, by their names.
         self.are_apart: Callable[[str, str], bool] = lambda one, other: False
@@ -303,7 +305,16 @@ class Wire:
 
     def delay_seconds(self, node: str) -> float:
         """The delay of a message."""
-        return (0.1 + self._rng.random() ** 3 * 5.0) * self.slow.get(node, 1.0) / 1000
+        return (0.1 + self._rng.random() ** 3 * 5.0) * self.slow.get(
+            node, 1.0
+        ) / 1000 + self._retransmission_seconds(node)
+
+    def _retransmission_seconds(self, node: str) -> float:
+        """TCP waits 0.2 s for a lost packet, and twice as long after each further loss."""
+        losses = 0
+        while node in self.loss and losses < 6 and self._rng.random() < self.loss[node]:
+            losses += 1
+        return 0.2 * (2**losses - 1)
 
     def open(self, connection: Connection) -> Link:
         """A new link on a connection."""
@@ -373,6 +384,9 @@ class Wire:
         now = self.timeline.now
         for link in self.links():
             if not link.up.silent and self.are_apart(link.node, link.master):
+                link.silence()
+            ping_seconds = self._retransmission_seconds(link.node) + self._retransmission_seconds(link.node)
+            if ping_seconds > SESSION_KEEPALIVE.timeout_ms / 1000 and not link.up.silent:
                 link.silence()
             if not (link.agent.stopped or link.server.stopped):
                 link.frozen_at = None

@@ -71,6 +71,7 @@ class World:
             for i in range(1, nodes + 1)
         }
         for node in self.nodes.values():
+            node.peers = {name: other for name, other in self.nodes.items() if other is not node}
             node.began = self._container_began
             node.told_to_stop = self._told_to_stop
         self._check_masters = self.masters._after_turn

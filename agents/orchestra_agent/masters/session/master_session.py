@@ -149,14 +149,17 @@ class MasterSession:
         self._requests.wake.set()
 
     def request_lease(self) -> None:
-        """Requests the node's lease with a heartbeat now, and keeps renewing it.
-
-        This is no Lease object. It applies to pods with the annotation `orchestra.dev/at-most-one: "true"`,
-        which must never run on two nodes at once. The node stops those pods before its lease expires, and the
-        leader starts no replacements for them on other nodes until it has expired.
-        """
+        """Requests the node's lease with a heartbeat now, and keeps renewing it."""
         self.registration.lease_wanted = True
         self._requests.request_heartbeat()
+
+    def request_long_lease(self, report: wire.LongLeaseReport | None) -> None:
+        """Keeps renewing the long lease. A changed report is sent at once."""
+        registration = self.registration
+        if not registration.long_lease_wanted or report != registration.long_lease_report:
+            registration.long_lease_wanted = True
+            registration.long_lease_report = report
+            self._requests.request_heartbeat()
 
     def report_silent_neighbors(self, nodes: Iterable[str]) -> None:
         """Tells the leader which nodes of this node's site do not answer its network probes."""
@@ -166,10 +169,11 @@ class MasterSession:
             self._requests.request_heartbeat()
 
     def answer_as_witness(self) -> bool:
-        """Returns whether to tell another node that this one has no session, and records it if so."""
-        if not self._connected:
-            self.registration.witnessed_ns = self.registration.now()
-        return not self._connected
+        """Returns whether to tell another node that this one misses the masters, and records it if so."""
+        if self._connected and not self.registration.is_leader_stalled:
+            return False
+        self.registration.witnessed_ns = self.registration.now()
+        return True
 
     async def say_goodbye(self, *, restarting_s: int = 0, attended: bool = False) -> None:
         """Tells the master that this agent is exiting. It waits for at most one second.

@@ -1,15 +1,7 @@
-"""The state of the agent's registration with the masters: whether they accept its name, and its lease.
+"""The state of the agent's registration with the masters: whether they accept its name, and its leases.
 
-The agent is the node's daemon, like the kubelet. The masters are the control plane servers, and one of them,
-the leader, runs the controllers. A session is the agent's long-lived stream to a master. `master_session.py`
-runs it and writes this state, and other parts of the agent wait for changes.
-
-The lease keeps a pod from running on a disconnected node while its replacement runs elsewhere. It applies to
-pods with the annotation `orchestra.dev/at-most-one: "true"`, which the StatefulSet controller sets. Each
-heartbeat that the leader acknowledges renews the lease. The node stops those pods before its lease ends, and
-the leader does not replace them until it has ended. It is not a Kubernetes Lease object.
-
-All times are by CLOCK_BOOTTIME, which counts during a suspend and cannot be set.
+`objects/pods/fencing.py` has the rules of the leases. All times are by CLOCK_BOOTTIME, which counts during a
+suspend and cannot be set.
 """
 
 import asyncio
@@ -23,6 +15,7 @@ from orchestra.pb import agent_v1_pb2 as wire
 _HEARTBEATS_PER_LEASE = 6
 # A refused agent retries within ten seconds, so a refusal that was not repeated for this long is obsolete.
 _REFUSAL_LIFETIME_NS = 60_000 * NS_PER_MS
+_STALL_NS = 60_000 * NS_PER_MS
 
 
 def boot_time_ns() -> int:
@@ -65,6 +58,15 @@ class Registration:
         # When the agent last answered as a witness of another node's site lease. An earlier agent process may
         # have done that until this one started.
         self.witnessed_ns = now()
+        # Whether the leader has made this node a witness of a long lease.
+        self.is_witness = False
+        # The terms of the long lease in the last answer, or None if no answer to this process has had any.
+        self.long_lease: wire.LongLease | None = None
+        self.long_lease_wanted = False
+        # Sent with each heartbeat.
+        self.long_lease_report: wire.LongLeaseReport | None = None
+        # When the oldest unanswered heartbeat asked for an answer, or None.
+        self.unanswered_since_ns: int | None = None
         # Counts changes, so that `wait_for_change` misses none.
         self.version = 0
         self._changed = asyncio.Event()
@@ -101,6 +103,16 @@ class Registration:
         """Whether a master has reported within the last minute that another agent has this node's name."""
         return self.taken and self.now() - self._refused_ns < _REFUSAL_LIFETIME_NS
 
+    @property
+    def wants_answers(self) -> bool:
+        """Whether heartbeats ask the leader for the message Heard."""
+        return self.lease_wanted or self.long_lease_wanted or self.is_witness
+
+    @property
+    def is_leader_stalled(self) -> bool:
+        """Whether the leader has stopped answering heartbeats, as it does when its store hangs."""
+        return self.unanswered_since_ns is not None and self.now() - self.unanswered_since_ns > _STALL_NS
+
     def renew_lease(
         self, sent_ns: int, extension_ms: int = 0, site_lease: wire.SiteLease | None = None
     ) -> None:
@@ -111,6 +123,7 @@ class Registration:
         """
         self.site_lease = site_lease
         self.acknowledged_ns = sent_ns
+        self.unanswered_since_ns = None
         self.lease_until_ns = max(self.lease_until_ns, sent_ns + self.lease_ns + extension_ms * NS_PER_MS)
         self.notify()
 

@@ -9,12 +9,6 @@ acknowledges. The messages are defined in `agent_v1.proto`.
 Register normally has the statuses of all pods. A *receipt* is the leader's confirmation that it has stored
 them, which lets the next Register omit them (see `outbox.py`). The *pace* is the set of heartbeat and ping
 intervals. They are longer in a *large* cluster: one with more nodes than the leader's setting `large_nodes`.
-
-The *lease* is not a Kubernetes Lease object. It is the time for which the node may keep running StatefulSet
-pods without hearing from the leader. The node stops them before the lease ends, so that they never run at the
-same time as their replacements (see `registration.py`). While the node has such a pod, `lease_wanted` is
-true, and each heartbeat asks for a renewal by setting `asked_ns` to the agent's monotonic time. The master
-answers with the message Heard, which renews the lease from that time on.
 """
 
 import asyncio
@@ -155,6 +149,7 @@ class SessionStream:
         self._interval_s = welcome.heartbeat_interval_ms / 1000 or _HEARTBEAT_DEFAULT_S
         self._context.masters.apply_pace(welcome.pace)
         self._context.masters.site_ping_timeout_ms = welcome.site_ping_timeout_ms
+        self._context.registration.is_witness = welcome.is_witness
         if welcome.site_ping_timeout_ms and not self._context.registration.lease_wanted:
             # Even a node without at-most-one pods needs the answers, as a witness of its neighbors' leases.
             self._context.registration.lease_wanted = True
@@ -276,6 +271,8 @@ class SessionStream:
 
     def _handle_heard(self, heard: wire.Heard) -> None:
         site_lease = heard.site_lease if heard.HasField("site_lease") else None
+        if heard.HasField("long_lease"):
+            self._context.registration.long_lease = heard.long_lease
         # In a large cluster, a change of leader takes longer, so the leader lengthens the lease by
         # `extension_ms`.
         self._context.registration.renew_lease(heard.asked_ns, heard.extension_ms, site_lease)
@@ -326,7 +323,7 @@ class SessionStream:
         # When to send an early heartbeat that requests a receipt, or None if none is due.
         receipt_heartbeat_at = None
         reports = context.outbox.pod_report_count
-        if not context.registration.lease_wanted:
+        if not context.registration.wants_answers:
             # Spreads the heartbeats of many agents that register together.
             next_heartbeat += self._interval_s * (0.5 + context.rng.random() / 2)
         while True:
@@ -381,11 +378,13 @@ class SessionStream:
         requests.has_tried_masters = False
         heartbeat.heard_ns = self._heard_ns
         heartbeat.silent_neighbors[:] = requests.silent_neighbors
-        if context.registration.lease_wanted:
-            heartbeat.asked_ns = context.registration.now()
-            heartbeat.ms_since_witnessing = (
-                heartbeat.asked_ns - context.registration.witnessed_ns
-            ) // NS_PER_MS
+        registration = context.registration
+        if registration.wants_answers:
+            heartbeat.asked_ns = registration.now()
+            heartbeat.ms_since_witnessing = (heartbeat.asked_ns - registration.witnessed_ns) // NS_PER_MS
+            registration.unanswered_since_ns = registration.unanswered_since_ns or heartbeat.asked_ns
+        if registration.long_lease_report is not None:
+            heartbeat.long_lease.CopyFrom(registration.long_lease_report)
         if context.masters.is_large_cluster and self.is_synced:
             # A nonzero id requests a receipt. The id is 0 while a pod report is unsent.
             heartbeat.receipt_id = context.outbox.receipt_id()

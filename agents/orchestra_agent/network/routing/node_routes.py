@@ -68,7 +68,9 @@ class NodeRoutes:
         is_connected: Callable[[], bool],
         on_change: Callable[[], None],
         encrypted_nodes: Callable[[], set[str]],
+        answer_as_witness: Callable[[], bool],
     ) -> None:
+        self._answer_as_witness = answer_as_witness
         self._encrypted_nodes = encrypted_nodes
         self._peers = peers
         self._topology = topology
@@ -193,6 +195,7 @@ class NodeRoutes:
             from orchestra_agent.network.routing.paths.checks import PathChecks
 
             self._checks = PathChecks(self._is_ready, self._check_results_changed.set, random.Random())
+            self._checks.prober.is_witness = self._answer_as_witness
             # Keep the overrides from before the agent's restart, which `sync` has read from the kernel.
             self._checks.overrides = dict(self.state.overrides)
         if self._checks is not None:

@@ -4,11 +4,6 @@ This is part of the node agent, Orchestra's kubelet. The pod's worker (`pods/wor
 the instructions of the pod's state machine. Before the container runtime creates the sandbox, the pod waits
 for its volumes, and if necessary for the node's IP address and for the node's lease.
 
-The lease is not a Lease object. It is the control plane's promise that, for some time, it will start no
-replacements for the node's pods. A pod with the annotation `orchestra.dev/at-most-one: "true"`, which
-Orchestra's StatefulSet controller sets, is "leased": it is stopped when the lease expires, so that it cannot
-still run on an unreachable node when its replacement starts.
-
 RuntimeLost means that the container runtime's process has ended, and every container with it. MailboxClosed
 means that the queue of events for the pod's state machine has been closed.
 """
@@ -22,7 +17,7 @@ from pathlib import Path
 from orchestra.aio.mailbox import MailboxClosed
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.dns import hostname_of
-from orchestra.objects.pods.fencing import needs_lease
+from orchestra.objects.pods.fencing import needs_lease, needs_long_lease
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS
 from orchestra.objects.pods.restrictions import has_user_namespace
 from orchestra.pb import core
@@ -192,6 +187,10 @@ class PodSandbox:
 
     async def _wait_for_lease(self) -> bool:
         """Waits until the node has its lease, if the pod needs that. Returns False if the pod stops first."""
+        if needs_long_lease(self.pod):
+            await self._wait_unless_stopping(self._context.wait_for_long_lease(self.pod.metadata.uid))
+            if self._stopping.is_set():
+                return False
         if self.leased or not needs_lease(self.pod):
             return True
 

@@ -48,6 +48,7 @@ class WelcomeSender:
         large_nodes: int,
         liveness: Liveness,
         sites: Sites,
+        is_witness: Callable[[str], bool],
     ) -> None:
         self._master = master
         self._masters = masters
@@ -56,6 +57,7 @@ class WelcomeSender:
         self._large_nodes = large_nodes
         self._liveness = liveness
         self._sites = sites
+        self._is_witness = is_witness
         self._pace = SMALL_CLUSTER_PACE
 
     def pace(self) -> Pace:
@@ -116,7 +118,8 @@ class WelcomeSender:
         pace = self._pace_for(session)
         # The session has the `masters` and the `pace` of its last Welcome.
         has_new_timeout = self._site_ping_timeout_ms() != session.site_ping_timeout_ms
-        if masters != session.masters or pace is not session.pace or has_new_timeout:
+        has_new_role = self._is_witness(session.node) != session.is_witness
+        if masters != session.masters or pace is not session.pace or has_new_timeout or has_new_role:
             session.outbox.send(self._welcome(session, masters, pace))
         elif session.site_ping_timeout_ms:
             # The neighbor that has reported this node as silent may have disconnected since.
@@ -156,4 +159,5 @@ class WelcomeSender:
             pace=pace.message(has_sites=session.site_ping_timeout_ms > 0),
         )
         welcome.site_ping_timeout_ms = session.site_ping_timeout_ms
+        welcome.is_witness = session.is_witness = self._is_witness(session.node)
         return agent.MasterMessage(welcome=welcome)

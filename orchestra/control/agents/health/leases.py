@@ -1,12 +1,6 @@
 """Renews the leases of nodes, by answering their agents' heartbeats with the message Heard.
 
-A lease here is not a Lease object, but a node's time-limited permission to run certain pods: those that must
-be stopped before a replacement starts, such as a StatefulSet's. Unlike in Kubernetes, a node kills these pods
-when its lease expires, so that they can safely be replaced even if the node is unreachable. The node's agent
-(its daemon) asks for a renewal with each heartbeat.
-
-Only the leader among the masters (control plane servers) renews leases. It may have lost the leadership
-without noticing, so it first confirms with the cluster's key-value store that it still leads.
+The leader may have lost the leadership without noticing, so it first confirms with the store that it leads.
 """
 
 import asyncio
@@ -40,6 +34,7 @@ class LeaseRenewer:
             to the agents. If the write fails, it returns no more than the value that was recorded before,
             because a later leader reads that record to learn how long leases can last.
         site_lease: returns the site lease to send to a node now, if any (see `site_leases.py`).
+        long_lease: likewise for the terms of its long lease.
         now_ns: the monotonic clock.
     """
 
@@ -49,12 +44,14 @@ class LeaseRenewer:
         pace: Callable[[], Pace],
         extend: Callable[[int], Awaitable[int]],
         site_lease: Callable[[str], agent.SiteLease | None],
+        long_lease: Callable[[str], agent.LongLease],
         now_ns: Callable[[], int],
     ) -> None:
         self._confirm = confirm
         self._pace = pace
         self._extend = extend
         self._site_lease = site_lease
+        self._long_lease = long_lease
         self._now_ns = now_ns
         # For each agent's outbox (its send queue): `Heartbeat.asked_ns` of its last unanswered heartbeat.
         self._unanswered: dict[Outbox, int] = {}
@@ -91,6 +88,7 @@ class LeaseRenewer:
                         extension_ms=extension_ms,
                         sent_ns=self._now_ns(),
                         site_lease=self._site_lease(outbox.node),
+                        long_lease=self._long_lease(outbox.node),
                     )
                     outbox.send(agent.MasterMessage(heard=heard))
             if self._pace().is_large:

@@ -16,20 +16,16 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from orchestra.base.errors import ApiError
-from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.agents.health.long_leases import write_terms
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.sites import Sites
-from orchestra.objects.kinds import NODE
-from orchestra.objects.pods.fencing import SITE_LEASE, SiteLease, site_lease_of
+from orchestra.objects.pods.fencing import SITE_LEASE, LeaseTerms, site_lease_of
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.store.informer import Informer
 from orchestra.store.objects import ObjectStore
-
-log = get_logger("agents")
 
 # With two witnesses, one of them may fail during a cut. More would delay the replacement of a dead node's
 # pods more often, because that needs all of its witnesses to be connected.
@@ -43,7 +39,7 @@ class _Change:
     """An unfinished change of one node's site lease."""
 
     # It stays the same until a write has succeeded, because a failed write may still be applied later.
-    target: SiteLease | None
+    target: LeaseTerms | None
     # Since when the answers carry no site lease.
     revoked_ns: int
     # The task that writes the annotation, if one was started.
@@ -103,7 +99,7 @@ class SiteLeases:
         for name in tuple(self._changes):
             self.forget(name)
 
-    def _wanted(self, name: str, current: SiteLease | None) -> SiteLease | None:
+    def _wanted(self, name: str, current: LeaseTerms | None) -> LeaseTerms | None:
         if not self._sites.tolerates_cuts(name):
             return None
         now_ns = self._objects.clock.monotonic_ns()
@@ -124,21 +120,9 @@ class SiteLeases:
             filter(is_available, self._sites.neighbors(name)),
             key=lambda neighbor: (neighbor not in present, neighbor < name, neighbor),
         )
-        return SiteLease(self._sites.settings.site_cut_timeout_ms, tuple(sorted(candidates[:WITNESSES_MAX])))
+        return LeaseTerms(self._sites.settings.site_cut_timeout_ms, tuple(sorted(candidates[:WITNESSES_MAX])))
 
     async def _write(self, name: str, change: _Change) -> None:
-        def annotate(live: core.Node) -> None:
-            if change.target is None:
-                live.metadata.annotations.pop(SITE_LEASE, None)
-            else:
-                live.metadata.annotations[SITE_LEASE] = change.target.annotation()
-
-        try:
-            written = await self._objects.mutate(NODE, "", name, annotate)
-            await self._nodes.wait_revision(int(written.metadata.resourceVersion))
-        except ApiError as error:
-            # The node's next heartbeat starts another attempt.
-            log.warning("cannot store a node's site lease", node=name, why=error)
-            return
-        del self._changes[name]
-        self._renew(name)
+        if await write_terms(self._objects, self._nodes, name, SITE_LEASE, change.target):
+            del self._changes[name]
+            self._renew(name)

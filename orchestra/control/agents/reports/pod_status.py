@@ -9,6 +9,7 @@ from typing import Final
 from orchestra.objects.copying import copy_field, copy_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_agent_condition
+from orchestra.objects.temporary_replicas import REPLACEABLE, mark_returned
 from orchestra.pb import core, meta
 
 # The API server and the scheduler set these fields. If a report lacks one, its stored value is kept.
@@ -116,6 +117,9 @@ def _merge_conditions(
         if type_ in agent_owned or type_ not in _TEMPORARY_CONDITIONS
     }
     merged |= agent_owned
+    if REPLACEABLE in merged:
+        merged[REPLACEABLE] = copy_of(merged[REPLACEABLE])
+        mark_returned(merged[REPLACEABLE], now)
     # A kubelet puts PodScheduled last, and `kubectl describe` shows the order.
     merged["PodScheduled"] = _scheduled_condition(merged.pop("PodScheduled", None), new.observedGeneration)
     for type_, condition in merged.items():

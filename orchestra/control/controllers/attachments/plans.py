@@ -27,7 +27,7 @@ from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
 from orchestra.objects.nodes.out_of_service import is_out_of_service
-from orchestra.objects.pods.fencing import AT_MOST_ONE, needs_lease, safe_after_ns
+from orchestra.objects.pods.fencing import safe_after_ns
 from orchestra.objects.times import ns_of
 from orchestra.objects.volumes import csi
 from orchestra.pb import core, storage
@@ -54,6 +54,7 @@ class NodeObserved(NamedTuple):
     node: core.Node | None
     # The monotonic time since which the node's agent has been away, or None while it is connected.
     down_since_ns: int | None
+    is_long_lease_over: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,8 +97,8 @@ class VolumePlan:
 
     attach: list[storage.VolumeAttachment] = field(default_factory=list)
     detach: list[Detach] = field(default_factory=list)
-    # The fenced attachments that a pod without a lease wants to use. They lose their annotation.
-    unfence: list[storage.VolumeAttachment] = field(default_factory=list)
+    # The attachments whose fencing excludes a pod that wants them, each with its new `csi.fencing_of`.
+    unfence: list[tuple[storage.VolumeAttachment, str]] = field(default_factory=list)
     # One for each user.
     events: list[PodEvent] = field(default_factory=list)
     # In how many nanoseconds the plan changes, even if its inputs do not.
@@ -184,8 +185,8 @@ def _new_attachment(node: str, users: Sequence[VolumeUser]) -> storage.VolumeAtt
     attachment = storage.VolumeAttachment()
     attachment.metadata.name = csi.attachment_name(source.driver, source.volumeHandle, node)
     attachment.metadata.annotations[csi.ATTACHED_VOLUME] = csi.unique_name_of(volume)
-    if all(needs_lease(user.pod) for user in users):
-        attachment.metadata.annotations[AT_MOST_ONE] = "true"
+    if fencing := csi.fencing_for([user.pod for user in users]):
+        attachment.metadata.annotations[fencing] = "true"
     attachment.spec.attacher = source.driver
     attachment.spec.nodeName = node
     attachment.spec.source.persistentVolumeName = volume.metadata.name
@@ -200,8 +201,9 @@ def _plan_existing(
     wall_ns: int,
 ) -> None:
     """Adds the actions for an attachment that its node wants."""
-    if csi.is_fenced(attachment) and not all(needs_lease(user.pod) for user in users):
-        plan.unfence.append(attachment)
+    fencing = csi.fencing_for([user.pod for user in users], csi.fencing_of(attachment))
+    if fencing != csi.fencing_of(attachment):
+        plan.unfence.append((attachment, fencing))
     status = attachment.status
     error = ""
     if _is_being_deleted(attachment):
@@ -232,7 +234,7 @@ def _plan_detach(
     plan: VolumePlan, observed: VolumeObserved, attachment: storage.VolumeAttachment, now_ns: int
 ) -> None:
     """Adds the deletion of an attachment that its node does not want, or the time at which it is due."""
-    node, down_since_ns = observed.nodes[attachment.spec.nodeName]
+    node, down_since_ns, is_long_lease_over = observed.nodes[attachment.spec.nodeName]
     # A Node that a user has created again, while its agent was away, has an empty list that proves nothing.
     has_agents_list = down_since_ns is None or _accepts_attachments(node)
     if node is not None and has_agents_list and observed.name not in node.status.volumesInUse:
@@ -244,7 +246,7 @@ def _plan_detach(
     if node is not None and is_out_of_service(node):
         plan.detach.append(Detach(attachment, "the node is marked as out of service"))
         return
-    if csi.is_fenced(attachment):
+    if csi.is_fenced(attachment) or (csi.fencing_of(attachment) and is_long_lease_over):
         wait_ns = safe_after_ns(observed.lease_ns)
         why = "the node is down, and its lease has expired"
     elif node is None:

@@ -10,6 +10,7 @@ protect a volume's data are preconditions of the transactions:
 
 import asyncio
 from collections.abc import Iterable
+from functools import partial
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import ApiError, Forbidden, Invalid
@@ -25,7 +26,7 @@ from orchestra.control.controllers.framework.contract import ControllerContext, 
 from orchestra.control.controllers.framework.writes import OwnWrites, delete_options
 from orchestra.objects.kinds import CSI_DRIVER, NODE, VOLUME_ATTACHMENT
 from orchestra.objects.nodes.out_of_service import is_out_of_service
-from orchestra.objects.pods.fencing import AT_MOST_ONE, needs_lease, safe_after_ns, with_clock_drift_ns
+from orchestra.objects.pods.fencing import safe_after_ns, with_clock_drift_ns
 from orchestra.objects.volumes import are_bound, csi, is_foreign_ephemeral_claim
 from orchestra.objects.volumes.matching import claim_keys, reservation_key
 from orchestra.pb import core, storage
@@ -149,8 +150,8 @@ class AttachDetachReconciler:
             await informer.wait_revision(max(revisions, default=0))
         observed, plan = self._plan(key)
         self._record_events(key, plan.events)
-        for attachment in plan.unfence:
-            await self._writes.mutate(key, attachment, _unfence)
+        for attachment, fencing in plan.unfence:
+            await self._writes.mutate(key, attachment, partial(_unfence, fencing))
         for detach in plan.detach:
             await self._detach(key, detach, observed)
         if plan.attach:
@@ -172,7 +173,11 @@ class AttachDetachReconciler:
             users=users,
             attachments=attachments,
             nodes={
-                name: NodeObserved(self._nodes.get("", name), self._down_since_ns(name))
+                name: NodeObserved(
+                    self._nodes.get("", name),
+                    self._down_since_ns(name),
+                    self._context.long_leases.is_over(name),
+                )
                 for name in node_names
             },
             lease_ns=self._context.lease_ns,
@@ -274,9 +279,9 @@ class AttachDetachReconciler:
             self._last_events[key] = after
 
 
-def _demand(pod: core.Pod | None) -> tuple[bool, bool]:
+def _demand(pod: core.Pod | None) -> tuple[bool, str]:
     """Returns the changeable properties of a pod on which the plans of its volumes depend."""
-    return (False, False) if pod is None else (plans.wants_volumes(pod), needs_lease(pod))
+    return (False, "") if pod is None else (plans.wants_volumes(pod), csi.fencing_for([pod]))
 
 
 def _attach_settings(node: core.Node) -> tuple[bool, bool]:
@@ -284,5 +289,11 @@ def _attach_settings(node: core.Node) -> tuple[bool, bool]:
     return csi.CONTROLLER_MANAGED in node.metadata.annotations, is_out_of_service(node)
 
 
-def _unfence(attachment: storage.VolumeAttachment) -> bool:
-    return attachment.metadata.annotations.pop(AT_MOST_ONE, None) is not None
+def _unfence(fencing: str, attachment: storage.VolumeAttachment) -> bool:
+    present = csi.fencing_of(attachment)
+    if present in ("", fencing):
+        return False
+    del attachment.metadata.annotations[present]
+    if fencing:
+        attachment.metadata.annotations[fencing] = "true"
+    return True

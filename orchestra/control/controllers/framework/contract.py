@@ -18,6 +18,7 @@ from orchestra.base.clock import Clock
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.control.controllers.framework.long_leases import LongLeases
 from orchestra.control.controllers.framework.pod_bursts import PodBursts
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.control.controllers.framework.selector_index import PodSelectorIndex
@@ -120,6 +121,7 @@ class ControllerContext:
     bursts: PodBursts = field(init=False)
     # Knows the nodes' sites, and how long to wait for a lost node whose site may be cut off.
     sites: Sites = field(init=False)
+    long_leases: LongLeases = field(init=False)
 
     @property
     def rng(self) -> random.Random:
@@ -133,20 +135,16 @@ class ControllerContext:
         object.__setattr__(self, "bursts", PodBursts(self.clock, is_bulk_work_waiting))
         sites = Sites(self.informers.of(NODE), self.liveness, self.clock, self.settings)
         object.__setattr__(self, "sites", sites)
+        object.__setattr__(
+            self, "long_leases", LongLeases(self.informers.of(NODE), self.liveness, self.clock)
+        )
         # With `replays=False`, the handler is not called for the pods that are cached already.
         self.informers.of(POD).subscribe(self.bursts.pod_changed, replays=False)
 
     @property
     def lease_ns(self) -> int:
-        """The longest time for which a node may keep running StatefulSet pods without reaching a master.
-
-        A master is a control plane server. Unlike a kubelet, a node agent kills these pods before this time
-        is over, so that they never run at the same time as their replacements. The time is called the node's
-        "lease", but it is not a Lease object. In a large cluster, the control plane lengthens the configured
-        time by up to `lease_extension_ns`, so the result includes that. It also covers the longer leases of
-        an earlier leader.
-        """
-        lease_ms = max(self.settings.node_lease_ms, self.liveness.former_lease_ms)
+        """The longest lease that a node may hold, from this leader or an earlier one."""
+        lease_ms = max(self.settings.lease_ms, self.liveness.former_lease_ms)
         return lease_ms * NS_PER_MS + self.liveness.lease_extension_ns
 
     def lease_ns_of(self, node: str, lost_at_ns: int) -> int:

@@ -44,6 +44,8 @@ class NodeState:
     shutdown: ShutdownDeadlines | None = None
     # Whether the agent announced that it or its machine is stopping, so that its absence is not a crash.
     is_leaving: bool = False
+    # Whether it announced that it stops its pods too.
+    stops_pods: bool = False
 
     def suspect_since_ns(self) -> int | None:
         """Returns the time from which the node is suspected to have failed, or None while it is connected.
@@ -89,9 +91,7 @@ class Liveness:
         self.slack_ns = 0
         # The same for a master whose process is frozen. It is at least `slack_ns`.
         self.frozen_slack_ns = 0
-        # An agent that reaches no master for `ControllerSettings.node_lease_ms` kills its StatefulSet pods,
-        # so that they can safely be replaced on other nodes. In a large cluster, the leader lengthens that
-        # timeout. This is an upper bound on the added time. Controllers add it to their wait for those kills.
+        # An upper bound on the time that the leader of a large cluster adds to the nodes' leases.
         self.lease_extension_ns = 0
         # After --node-lease was lowered: the former duration, for as long as a node may have it. Otherwise 0.
         self.former_lease_ms = 0
@@ -122,11 +122,11 @@ class Liveness:
         if previous is not None and previous.connected:
             self._set(replace(previous, shutdown=shutdown, is_leaving=True))
 
-    def mark_leaving(self, node: str) -> None:
+    def mark_leaving(self, node: str, *, stops_pods: bool = False) -> None:
         """Records that a connected agent is about to end its session on purpose."""
         previous = self._states.get(node)
         if previous is not None and previous.connected:
-            self._set(replace(previous, is_leaving=True))
+            self._set(replace(previous, is_leaving=True, stops_pods=stops_pods))
 
     def heartbeat(self, node: str, now_ns: int) -> None:
         """Records a message from a connected agent. Subscribers are not called."""

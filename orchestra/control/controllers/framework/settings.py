@@ -8,6 +8,9 @@ from orchestra.base.records import dataclass
 from orchestra.objects.network.https import AcmeSettings
 from orchestra.objects.pods.fencing import LEASE_MS, SITE_CUT_TIMEOUT_MS
 
+# If only an agent's master has failed, this is enough time for the agent to reconnect.
+_GRACE_MS = 400
+
 
 @dataclass(frozen=True, slots=True)
 class ControllerSettings:
@@ -17,13 +20,10 @@ class ControllerSettings:
     lost at once, which points to a network problem rather than to failed machines.
     """
 
-    # How long a lost node keeps its pods before they are evicted. If only the agent's master has failed, this
-    # is enough time for the agent to reconnect.
-    node_eviction_grace_ms: int = 400
-    # An agent that reaches no master for this long kills its pods with the annotation
-    # `orchestra.dev/at-most-one: "true"`, which the StatefulSet controller adds to most of its pods. Such a
-    # pod is replaced only after a longer wait, so it never runs on two nodes. No Lease object is involved.
-    node_lease_ms: int = LEASE_MS
+    # --node-eviction-grace, if given: how long a lost node keeps its pods, instead of the default toleration.
+    node_eviction_grace_ms: int | None = None
+    # --node-lease, if given: the duration of a node's lease.
+    node_lease_ms: int | None = None
     # How long a site of which no node is connected keeps its pods. With 0, its nodes count as failed at once.
     site_cut_timeout_ms: int = SITE_CUT_TIMEOUT_MS
     # How long agents have to connect after the master has started, or after a disruption has ended.
@@ -31,7 +31,7 @@ class ControllerSettings:
     # In a cluster with more nodes than this, agents connect to any master instead of only to the leader, and
     # send heartbeats less often.
     large_nodes: int = 100
-    # During a disruption, the pods of only one node are evicted in each such interval.
+    # During a disruption, the pods of only one node are replaced in each such interval.
     disrupted_eviction_interval_ms: int = 10_000
     # Normally a lost node's pods leave the EndpointSlices after each pod's status is written as not ready.
     # While at least this many nodes are lost, their pods are removed without waiting for those writes.
@@ -46,3 +46,18 @@ class ControllerSettings:
     default_objects: bool = False
     # The ACME server that issues certificates for public host names. With None, no such server is called.
     acme: AcmeSettings | None = None
+
+    @property
+    def grace_ms(self) -> int:
+        """How long after a node's loss the first of its pods may be replaced."""
+        return _GRACE_MS if self.node_eviction_grace_ms is None else self.node_eviction_grace_ms
+
+    @property
+    def lease_ms(self) -> int:
+        """The duration of a node's lease."""
+        return self.node_lease_ms or LEASE_MS
+
+    @property
+    def wants_fast_failover(self) -> bool:
+        """Whether StatefulSet pods get the lease instead of the long lease."""
+        return self.node_eviction_grace_ms is not None or self.node_lease_ms is not None

@@ -20,6 +20,7 @@ from typing import Final, NamedTuple
 from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.framework.liveness import Liveness, NodeState
+from orchestra.control.controllers.framework.long_leases import QuietPeriod, quiet_period
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.objects.network.sites import MESH_MEMBERS_MAX, SITE_LABEL
 from orchestra.objects.nodes.out_of_service import is_out_of_service
@@ -44,10 +45,7 @@ class Hold(NamedTuple):
 class _Report(NamedTuple):
     """The content of a node's last heartbeat."""
 
-    # A time at which the agent certainly had its current session, or 0.
-    confirmed_ns: int = 0
-    # The latest time at which the agent may have answered as a witness.
-    witnessed_ns: int = 0
+    quiet: QuietPeriod = QuietPeriod()
     # The neighbors that do not answer the node's probes.
     silent_neighbors: frozenset[str] = frozenset()
 
@@ -131,11 +129,8 @@ class Sites:
         """Records a node's heartbeat. Returns the neighbors that it has begun or ceased to report."""
         now_ns = self._clock.monotonic_ns()
         neighbors = self.neighbors(node) if self.are_several else ()
-        quiet_ns = max(0, heartbeat.ms_since_witnessing) * NS_PER_MS
-        drift_ns = with_clock_drift_ns(quiet_ns) - quiet_ns
         report = _Report(
-            confirmed_ns=min(heartbeat.heard_ns, now_ns),
-            witnessed_ns=now_ns - quiet_ns + drift_ns,
+            quiet=quiet_period(heartbeat, now_ns),
             silent_neighbors=frozenset(each for each in heartbeat.silent_neighbors if each in neighbors),
         )
         changed = self._set_report(node, report)
@@ -173,14 +168,14 @@ class Sites:
         # Without a state, an earlier leader may have renewed the lease, or this one before a deletion.
         lost_at_ns = state.since_ns if state else max(self._liveness.opened_ns or 0, self._added_ns[name])
         reports = [self._reports.get(each.node, _Report()) for each in witnesses]
-        lease_ns = max(self.settings.node_lease_ms, self._liveness.former_lease_ms) * NS_PER_MS
+        lease_ns = max(self.settings.lease_ms, self._liveness.former_lease_ms) * NS_PER_MS
         longer_ns = with_clock_drift_ns((SELF_RENEWAL_LEASES - 1) * lease_ns)
-        renewal_ns = max(lost_at_ns, *(each.witnessed_ns + longer_ns for each in reports))
+        renewal_ns = max(lost_at_ns, *(each.quiet.since_ns + longer_ns for each in reports))
         # A node does not renew a lease of which less than a third of the normal duration is left. But after
         # --node-lease was lowered, a node may have a lease of the former duration and a much shorter third.
         renewable_ns = lease_ns if self._liveness.former_lease_ms else lease_ns * 2 // 3
         closed_ns = renewal_ns + with_clock_drift_ns(renewable_ns + self._liveness.lease_extension_ns)
-        if any(each.confirmed_ns <= closed_ns for each in reports):
+        if any(each.quiet.until_ns <= closed_ns for each in reports):
             return False
         self._last_renewal_ns[name] = renewal_ns
         return True

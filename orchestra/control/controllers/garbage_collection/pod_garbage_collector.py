@@ -3,16 +3,8 @@
 A pod is abandoned if its node does not exist, or if it has a deletionTimestamp but was never scheduled.
 `plans/pod_garbage_collector.py` has the rules.
 
-Unlike Kubernetes, Orchestra has *fenced* pods, such as those of a StatefulSet. A fenced pod must not be
-replaced while it may still be running, so it stays in the store until it has certainly stopped:
-
-- Normally, the node agent (Orchestra's kubelet) stops such a pod when the node's *lease* expires. That is a
-  timer which the agent's heartbeats renew, not a Lease object. After that time the pod can be removed.
-- A *pinned* pod is a fenced pod whose data is on its node. It keeps running after the lease expires, so only
-  its agent can confirm that it has stopped. This controller only sets its deletionTimestamp.
-
-`delete_options` makes a pod's uid the precondition of a delete, and `unless_gone` ignores that a write fails
-because the pod is gone or replaced. `run_in_batches` runs writes concurrently, a limited number at a time.
+Deleting a Node does not stop its machine. So a leased pod stays for the duration of its lease, and any other
+pinned pod only gets a deletionTimestamp.
 """
 
 from functools import partial
@@ -44,7 +36,14 @@ from orchestra.control.controllers.garbage_collection.plans.pod_garbage_collecto
 )
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
 from orchestra.objects.kinds import NODE, POD, ApiObject
-from orchestra.objects.pods.fencing import is_fenced, is_pinned, safe_after_ns
+from orchestra.objects.pods.fencing import (
+    is_fenced,
+    is_pinned,
+    long_lease_safe_after_ns,
+    needs_lease,
+    needs_long_lease,
+    safe_after_ns,
+)
 from orchestra.pb import core
 from orchestra.store.informer import BY_NODE
 
@@ -123,7 +122,7 @@ class PodGarbageCollector:
             self._recorder.record(pod, "Warning", "NodeNotFound", why)
             now_ns = self._clock.monotonic_ns()
             return requeue_at(now_ns + min(left_ns, UNKNOWN_NODE_SECONDS * NS_PER_SECOND), now_ns)
-        if is_fenced(pod) and not is_finished(pod):
+        if (is_fenced(pod) or needs_long_lease(pod)) and not is_finished(pod):
             return await self._remove_fenced(pod, reason)
         await self._remove(pod, reason)
         return DONE
@@ -134,12 +133,12 @@ class PodGarbageCollector:
             # This graceful deletion only sets the deletionTimestamp, which queues the pod again.
             await unless_gone(self._objects.delete(POD, *key_of(pod), delete_options(pod)))
         # Check the cache again: if the pod has just vanished, nothing would delete its `_safe_at_ns` entry.
-        elif not is_pinned(pod) and self._pods.get(*key_of(pod)) is not None:
+        elif (needs_long_lease(pod) or not is_pinned(pod)) and self._pods.get(*key_of(pod)) is not None:
             now_ns = self._clock.monotonic_ns()
-            # `lease_ns` is the longest lease that an agent may hold. `safe_after_ns` adds margins for clock
-            # drift and for killing the pod.
-            lease_over_ns = now_ns + safe_after_ns(self._context.lease_ns)
-            safe_ns = self._safe_at_ns.setdefault(pod.metadata.uid, lease_over_ns)
+            wait_ns = (
+                safe_after_ns(self._context.lease_ns) if needs_lease(pod) else long_lease_safe_after_ns()
+            )
+            safe_ns = self._safe_at_ns.setdefault(pod.metadata.uid, now_ns + wait_ns)
             if now_ns < safe_ns:
                 return requeue_at(safe_ns, now_ns)
             await self._remove(pod, reason)

@@ -12,7 +12,12 @@ network is then the likely cause, so eviction slows down to one node per `disrup
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import ControllerContext
-from orchestra.control.controllers.node.plans.lifecycle import AgentState, Disruption, disruption_of
+from orchestra.control.controllers.node.plans.lifecycle import (
+    AgentState,
+    Disruption,
+    disruption_of,
+    suspends_evictions,
+)
 from orchestra.control.controllers.node.plans.lost_nodes import LostNodes
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informer
@@ -35,6 +40,8 @@ class NodeHealth:
 
     def __init__(self, context: ControllerContext, nodes: Informer, recorder: Recorder) -> None:
         self.disruption = Disruption.NONE
+        # When evictions were last resumed, or None while a disruption suspends them.
+        self.resumed_ns: int | None = 0
         self._nodes = nodes
         self._recorder = recorder
         self._clock = context.clock
@@ -109,7 +116,7 @@ class NodeHealth:
         return max(eviction_ns, earliest_ns)
 
     def update_disruption(self, now_ns: int) -> list[str]:
-        """Recomputes `disruption`. If its value changes, returns the lost nodes, which need a reconcile."""
+        """Recomputes `disruption`. Returns the lost nodes if their plans may have changed."""
         # `pop_overdue` returns the nodes whose deadline for connecting has passed.
         for name in self._lost.pop_overdue(now_ns):
             if self._nodes.get("", name) is not None:
@@ -118,13 +125,17 @@ class NodeHealth:
         lost = len(self._lost)
         before = self.disruption
         self.disruption = disruption_of(total, lost)
+        was_suspended = self.resumed_ns is None
+        is_suspended = suspends_evictions(self.disruption, lost)
+        if is_suspended != was_suspended:
+            self.resumed_ns = None if is_suspended else now_ns
         # The lost nodes are evicted one per interval, counted from `_disrupted_since_ns`. The count starts
         # when a disruption begins, and again when the first nodes return from a full one. Otherwise many
         # evictions would be due at once.
         if before is Disruption.NONE or (before, self.disruption) == (Disruption.FULL, Disruption.PARTIAL):
             self._disrupted_since_ns = now_ns
         if before is self.disruption:
-            return []
+            return self._lost.names() if is_suspended != was_suspended else []
         names = self._lost.names()
         if self.disruption is Disruption.NONE:
             # The network may have been at fault, so give the agents of the remaining nodes time to reconnect.
@@ -169,7 +180,7 @@ class NodeHealth:
     def _record_disruption(self, lost: list[str], total: int) -> None:
         message = (
             f"{len(lost)} of {total} nodes were lost at once. The master or the network may be at fault, so "
-            f"eviction slows down to at most one node every {self._interval_ns / NS_PER_SECOND:g} s"
+            f"pods are replaced for at most one node every {self._interval_ns / NS_PER_SECOND:g} s"
         )
         for name in lost:
             node = self._nodes.get("", name)

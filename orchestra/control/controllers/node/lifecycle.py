@@ -1,17 +1,4 @@
-"""The node lifecycle controller: maintains the Ready condition and the taints of each node.
-
-Each node's agent (Orchestra's kubelet) keeps a connection to the control plane. Unlike in Kubernetes, a node
-is *lost* within moments after that connection closes, unless the agent is expected back, as after a restart.
-
-The module `plans.lifecycle` computes a node's *plan*: its new condition and taints, and the pods to evict or
-to mark as not ready. The module `taint_eviction` deletes the pods.
-
-While at least `many_lost_nodes` nodes (16 by default) are lost, but not all, the lost nodes are *cut off*:
-EndpointSlices treat their pods as not ready at once, without waiting for a write of each pod's status.
-
-Independently of that, a *disruption* is the loss of at least 55% of the nodes (partial) or of all nodes
-(full). It slows eviction down.
-"""
+"""The node lifecycle controller: writes the Ready conditions and taints that `plans.lifecycle` decides."""
 
 from functools import partial
 
@@ -25,6 +12,7 @@ from orchestra.control.controllers.framework.contract import (
     ReconcileResult,
     requeue_at,
 )
+from orchestra.control.controllers.framework.failover import FailoverPolicies
 from orchestra.control.controllers.framework.writes import OwnWrites, run_in_batches, unless_gone
 from orchestra.control.controllers.node.health import NodeHealth
 from orchestra.control.controllers.node.plans import lifecycle
@@ -32,9 +20,10 @@ from orchestra.control.controllers.node.plans.lifecycle import AgentState, Disru
 from orchestra.control.controllers.node.taint_eviction import EvictionsReconciler
 from orchestra.control.controllers.node.unreachable_nodes import CutOffNodes
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
-from orchestra.objects.kinds import NODE, POD
+from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
 from orchestra.objects.pods.readiness import SITE_CUT_OFF
-from orchestra.pb import core
+from orchestra.objects.volumes import node_of
+from orchestra.pb import core, storage
 from orchestra.store.informer import BY_NODE
 
 log = get_logger("controllers.node")
@@ -60,7 +49,8 @@ class NodeLifecycleReconciler:
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._nodes = context.informers.of(NODE)
         self._pods = context.informers.of(POD)
-        self.informers = (self._nodes, self._pods)
+        self._policies = FailoverPolicies(context)
+        self.informers = (self._nodes, self._pods, *self._policies.informers)
         # Derives from the agents' connections which nodes are lost, and whether there is a disruption.
         self._health = NodeHealth(context, self._nodes, self._recorder)
         # The monotonic time at which each NoExecute taint was first seen, by node name and by (key, value).
@@ -75,6 +65,7 @@ class NodeLifecycleReconciler:
         )
         self._nodes.subscribe(self._node_changed)
         self._pods.subscribe(self._pod_changed)
+        context.informers.of(PERSISTENT_VOLUME).subscribe(self._volume_changed, replays=False)
         context.liveness.subscribe(self._liveness_changed)
 
     @property
@@ -113,6 +104,13 @@ class NodeLifecycleReconciler:
             if name in self._tainted or name in self._unavailable:
                 self.queue.add(name)
 
+    def _volume_changed(
+        self, old: storage.PersistentVolume | None, new: storage.PersistentVolume | None
+    ) -> None:
+        """Queues a lost node whose volume may have failed over."""
+        if old is not None and node_of(old) in self._tainted:
+            self.queue.add(node_of(old))
+
     def _liveness_changed(self, node: str) -> None:
         connection = self._liveness.state(node)
         if connection is not None and (not connection.connected or connection.shutdown is not None):
@@ -142,7 +140,7 @@ class NodeLifecycleReconciler:
         if plan.taints is not None:
             await self._write_taints(key, observed.node, plan.taints)
         # The pods of a node that is cut off were skipped above, so `evictions` marks them as not ready.
-        if plan.evict or (observed.is_cut_off and plan.unready):
+        if plan.evict or plan.replaceable or (observed.is_cut_off and plan.unready):
             self.evictions.queue.add(key)
         return requeue_at(plan.requeue_at_ns, self._clock.monotonic_ns())
 
@@ -188,15 +186,18 @@ class NodeLifecycleReconciler:
             until_ns = lifecycle.wave_ends_ns(len(self._nodes), lost, at_ns or 0, self.cut_off.last_loss_ns)
             not_before_ns = max(not_before_ns, until_ns)
         hold = self._context.sites.hold(node, at_ns or 0) if state is AgentState.LOST else None
+        pods = self._pods.by_index(BY_NODE, key) if lifecycle.needs_pods(node, state) else []
+        connection = self._liveness.state(key)
         observed = NodeObserved(
             node=node,
             agent=state,
-            # Decoding cached pods is costly, so they are left out unless the plan depends on them.
-            pods=self._pods.by_index(BY_NODE, key) if lifecycle.needs_pods(node, state) else (),
-            eviction_grace_ns=self._settings.node_eviction_grace_ms * NS_PER_MS,
+            pods=pods,
+            policies={pod.metadata.uid: self._policies.of(pod) for pod in pods if state is AgentState.LOST},
+            resumed_ns=self._health.resumed_ns,
+            is_long_lease_over=self._context.long_leases.is_over(key),
+            has_stopped=connection is not None and connection.stops_pods,
+            eviction_grace_ns=self._settings.grace_ms * NS_PER_MS,
             disruption=self._health.disruption,
-            # After this long without contact to the control plane, an agent kills the pods that must never
-            # run twice, such as a StatefulSet's. Those pods are evicted only after that.
             lease_ns=self._context.lease_ns_of(key, at_ns or 0),
             lost_at_ns=at_ns or 0,
             # The node is reconciled again at this deadline.

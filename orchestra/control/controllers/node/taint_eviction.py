@@ -1,14 +1,7 @@
-"""The taint eviction controller: deletes the pods of nodes that are lost, tainted or shutting down.
+"""The taint eviction controller: deletes the pods that a node's plan lists, or marks them as replaceable.
 
-A node is *lost* while its agent (the node daemon, like the kubelet) is disconnected. When many nodes are lost
-together, Services cannot wait until the status of each of their pods is updated. Orchestra then puts these
-nodes into an in-memory set, `CutOffNodes`, and the EndpointSlice controller at once treats all pods of such a
-*cut off* node as not ready. This controller later sets Ready to False on those of the pods that it does not
-delete. For a cut off node, it records one Event instead of one for each evicted pod.
-
-The node lifecycle controller (`lifecycle`) creates this reconciler, and queues the nodes. It also computes
-each node's `NodePlan`: the pods to `evict` now, the pods to mark as `unready`, and the node's new Ready
-`condition` and `taints`, which are None if they stay as they are.
+For a node in `CutOffNodes`, it also marks the remaining pods as unready, and records one Event instead of one
+for each evicted pod.
 """
 
 from collections.abc import Callable
@@ -36,6 +29,7 @@ from orchestra.control.controllers.node.webhook_pods import irreplaceable_pod_ui
 from orchestra.control.controllers.plans.pods import condition
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.pods.readiness import NODE_CUT_OFF, NODE_NOT_READY
+from orchestra.objects.temporary_replicas import mark_replaceable
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core
 from orchestra.store.events import Recorder
@@ -86,6 +80,12 @@ class EvictionsReconciler:
             # The node must be tainted first, or a replacement pod could be scheduled to it. The node
             # lifecycle controller does that, and then queues the node again.
             return DONE
+        await run_in_batches(
+            [
+                partial(self.make_unready, self._writes, observed, pod, is_replaceable=True)
+                for pod in plan.replaceable
+            ]
+        )
         kept_uids: set[str] = set()
         if plan.evict and observed.agent is AgentState.LOST:
             # An admission webhook that intercepts the creation of its own pods rejects them while it is down.
@@ -113,7 +113,9 @@ class EvictionsReconciler:
             requeue_at(plan.requeue_at_ns, self._clock.monotonic_ns()),
         )
 
-    async def make_unready(self, writes: OwnWrites[str], observed: NodeObserved, pod: core.Pod) -> None:
+    async def make_unready(
+        self, writes: OwnWrites[str], observed: NodeObserved, pod: core.Pod, *, is_replaceable: bool = False
+    ) -> None:
         """Sets the Ready condition of a lost node's pod to False, so that it leaves its Services.
 
         `writes` makes the write. The node lifecycle controller also calls this, and passes its own instance.
@@ -124,7 +126,7 @@ class EvictionsReconciler:
         def change(live: core.Pod) -> bool:
             ready = condition(live, "Ready")
             was_ready = ready is not None and ready.status == "True"
-            if not was_ready and not is_held:
+            if not (was_ready or is_held or is_replaceable):
                 return False
             agent_state, _ = self._health.agent_state(node, self._clock.monotonic_ns())
             if agent_state is not AgentState.LOST:
@@ -141,6 +143,9 @@ class EvictionsReconciler:
             else:
                 ready.reason = NODE_NOT_READY
                 ready.message = f"node {node} is not ready"
+            if is_replaceable:
+                reason = observed.policies[pod.metadata.uid].replaceable
+                mark_replaceable(live.status, reason, self._clock.wall_ns())
             return True
 
         # `mutate` applies `change` to the pod, and writes it if that returns True. `unless_gone` returns None

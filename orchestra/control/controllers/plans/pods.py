@@ -14,6 +14,7 @@ from orchestra.objects.kinds.families import WorkloadObject
 from orchestra.objects.pods.labels import labels_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready as is_ready
+from orchestra.objects.temporary_replicas import replaceable_condition
 from orchestra.objects.times import ns_of
 from orchestra.pb import core
 
@@ -69,6 +70,7 @@ def is_relevant_pod_change(old: core.Pod | None, new: core.Pod | None) -> bool:
         or is_deleting(old) != is_deleting(new)
         or is_finished(old) != is_finished(new)
         or old.metadata.ownerReferences != new.metadata.ownerReferences
+        or replaceable_condition(old.status) != replaceable_condition(new.status)
         # `labels_of` returns the labels as a sorted tuple.
         or labels_of(old) != labels_of(new)
     )

@@ -23,7 +23,9 @@ from orchestra.control.controllers.framework.contract import (
     ReconcileResult,
     cooldown_ns_for,
 )
+from orchestra.control.controllers.framework.failover import ClaimReader
 from orchestra.control.controllers.framework.writes import OwnWrites, run_in_batches, unless_gone
+from orchestra.control.controllers.plans.failover import ClaimUse, Storage, fence, written_volumes
 from orchestra.control.controllers.plans.pods import condition
 from orchestra.control.controllers.start_order.dependencies import Workload, WorkloadObserved
 from orchestra.control.controllers.start_order.plan import (
@@ -34,15 +36,12 @@ from orchestra.control.controllers.start_order.plan import (
     plan,
 )
 from orchestra.control.controllers.workloads.plans.daemon_sets import node_of
-from orchestra.control.controllers.workloads.plans.stateful_set_claims import ties_to_node
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject
-from orchestra.objects.pods.fencing import fence
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.pods.start_order import SERVICE_LABEL, START_ORDER_GATE, has_start_order_gate
 from orchestra.objects.selectors import selector_from_map
-from orchestra.objects.volumes import claim_names
 from orchestra.objects.workloads.revisions import current_replica_set
 from orchestra.pb import apps, core
 from orchestra.store.informer import BY_CONTROLLER, Informer, latest
@@ -69,9 +68,7 @@ class StartOrderReconciler:
         self._replica_sets = informer_of(kinds.REPLICA_SET)
         self._revisions = informer_of(kinds.CONTROLLER_REVISION)
         self._nodes = informer_of(kinds.NODE)
-        self._claims = informer_of(kinds.PERSISTENT_VOLUME_CLAIM)
-        self._volumes = informer_of(kinds.PERSISTENT_VOLUME)
-        self._classes = informer_of(kinds.STORAGE_CLASS)
+        self._claims = ClaimReader(context)
         self._workloads: dict[str, Informer[Workload]] = {
             "Deployment": informer_of(kinds.DEPLOYMENT),
             "StatefulSet": informer_of(kinds.STATEFUL_SET),
@@ -84,9 +81,7 @@ class StartOrderReconciler:
         self.informers: Sequence[Informer] = (
             *watched,
             self._nodes,
-            self._claims,
-            self._volumes,
-            self._classes,
+            *self._claims.informers,
         )
 
     def all_keys(self) -> list[str]:
@@ -163,22 +158,12 @@ class StartOrderReconciler:
             gate for gate in pod.spec.schedulingGates if gate.name != START_ORDER_GATE
         )
         if is_exclusive(pod):
-            fence(released, has_local_data=self._has_local_data(pod))
+            claims = self._claims.uses(pod)
+            if any(each.HasField("hostPath") for each in written_volumes(pod)):
+                claims.append(ClaimUse(Storage.LOCAL))
+            fence(released, claims, wants_fast_failover=self._context.settings.wants_fast_failover)
         # The write is conditional on the resourceVersion of the pod that the plan has seen.
         await unless_gone(self._writes.update(pod.metadata.namespace, released))
-
-    def _has_local_data(self, pod: core.Pod) -> bool:
-        """Whether the pod writes to a folder of its node, or has a claim whose data is on one node only."""
-        containers = (*pod.spec.initContainers, *pod.spec.containers)
-        written = {mount.name for each in containers for mount in each.volumeMounts if not mount.readOnly}
-        if any(each.name in written and each.volumeSource.HasField("hostPath") for each in pod.spec.volumes):
-            return True
-        claims = (self._claims.get(pod.metadata.namespace, name) for name in claim_names(pod))
-        return any(
-            ties_to_node(claim, self._volumes.get("", claim.spec.volumeName), self._classes.list())
-            for claim in claims
-            if claim is not None
-        )
 
     async def _explain(self, wait: Wait) -> None:
         """Writes the reason for waiting to the pod, unless the pod has it already."""

@@ -11,8 +11,9 @@ The informer's index BY_CONTROLLER lists pods by the uid in their controller own
 from typing import Final
 
 from orchestra.control.controllers.plans.pods import is_active, is_ready
-from orchestra.control.controllers.workloads.plans.replica_sets import UniformPodCounts, is_cut_off
+from orchestra.control.controllers.workloads.plans.replica_sets import UniformPodCounts
 from orchestra.objects.pods.labels import labels_of
+from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.pb import core
 from orchestra.store.informer import BY_CONTROLLER, Informer, controller_uids
 
@@ -23,7 +24,7 @@ _BY_OWNER_AND_LABELS: Final = "alike"
 _NOT_SERVING: Final = "unserving"
 _UNREADY = "unready/"
 _INACTIVE = "inactive/"
-_CUT_OFF = "cut-off/"
+_SILENT = "silent/"
 
 
 def _owner_and_labels_keys(pod: core.Pod) -> list[str]:
@@ -35,7 +36,7 @@ def _not_serving_keys(pod: core.Pod) -> list[str]:
     if not is_active(pod):
         prefix = _INACTIVE
     elif not is_ready(pod):
-        prefix = _CUT_OFF if is_cut_off(pod) else _UNREADY
+        prefix = _SILENT if is_silent_original(pod) else _UNREADY
     else:
         return []
     return [prefix + uid for uid in controller_uids(pod)]
@@ -55,12 +56,12 @@ class PodCounter:
 
         `uid` is the owner's. The result is None, and the caller has to read all pods, if the owner has no
         pods, if their labels differ (are not "uniform"), if more than `inactive_max` are inactive, or if one
-        is at a site that is cut off.
+        needs a temporary replica.
         """
         pods = self._pods
         total = pods.count_by_index(BY_CONTROLLER, uid)
         inactive = pods.count_by_index(_NOT_SERVING, _INACTIVE + uid)
-        if inactive > inactive_max or pods.count_by_index(_NOT_SERVING, _CUT_OFF + uid):
+        if inactive > inactive_max or pods.count_by_index(_NOT_SERVING, _SILENT + uid):
             return None
         # One pod of the owner, the last that was indexed. If all pods have its labels, it stands for them.
         sample = pods.last_by_index(BY_CONTROLLER, uid)

@@ -50,6 +50,7 @@ from orchestra.objects.kinds import (
     Kind,
 )
 from orchestra.objects.kinds.families import ReplicaSetLike
+from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.pb import core
 from orchestra.store.informer import BY_CONTROLLER
 
@@ -80,7 +81,7 @@ class ReplicasReconciler:
         self._pod_counter = PodCounter(self._pods)
         self._throttle = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
         # The informers that this reconciler reads. `PodBackoff` reads that of the Nodes.
-        self.informers = (self._owners, self._pods, context.informers.of(NODE))
+        self.informers = (self._owners, self._pods, context.informers.of(NODE), *self._control.informers)
 
     def all_keys(self) -> list[Key]:
         """Returns the keys of all objects of the kind."""
@@ -189,8 +190,7 @@ class ReplicasReconciler:
         again.
         """
         deleted = [pod for pod in plan.actions.delete if pod.metadata.uid in changes.deleted]
-        # The plan has not counted the pods at a site that is cut off.
-        deleted = [pod for pod in deleted if not replica_sets.is_cut_off(pod)]
+        deleted = [pod for pod in deleted if not is_silent_original(pod)]
         active = plan.counts
         for pods, sign in ((changes.created, 1), (deleted, -1)):
             if pods:

@@ -13,7 +13,9 @@ from collections.abc import Collection, Iterable
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists, ApiError, Conflict
 from orchestra.control.controllers.framework.contract import ControllerContext, Key, key_of
+from orchestra.control.controllers.framework.failover import ClaimReader
 from orchestra.control.controllers.framework.writes import OwnWrites, is_namespace_terminating, unless_gone
+from orchestra.control.controllers.plans.failover import ClaimUse
 from orchestra.control.controllers.plans.pods import PodActions
 from orchestra.control.controllers.workloads.plans.stateful_set_claims import (
     VolumeClaim,
@@ -21,10 +23,9 @@ from orchestra.control.controllers.workloads.plans.stateful_set_claims import (
     is_about_to_be_deleted,
     new_claim,
     owners_of,
-    ties_to_node,
 )
 from orchestra.control.controllers.workloads.pod_control import failure_message, success_message
-from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STATEFUL_SET, STORAGE_CLASS
+from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, STATEFUL_SET
 from orchestra.objects.workloads.stateful_sets import claim_name, split_ordinal
 from orchestra.pb import apps, core, meta
 from orchestra.store.events import Recorder
@@ -54,10 +55,8 @@ class StatefulSetClaims:
         self._recorder = recorder
         self._sets = context.informers.of(STATEFUL_SET)
         self._claims = context.informers.of(PERSISTENT_VOLUME_CLAIM)
-        self._volumes = context.informers.of(PERSISTENT_VOLUME)
-        self._classes = context.informers.of(STORAGE_CLASS)
-        # The StatefulSet controller starts to reconcile only once these caches are synced.
-        self.informers = (self._claims, self._volumes, self._classes)
+        self._reader = ClaimReader(context)
+        self.informers = self._reader.informers
         self._sets.add_index(_STEM, _stems_of_set)
         self._claims.add_index(_STEM, lambda claim: (_stem_of_claim(claim),))
         self._claims.subscribe(self._claim_changed)
@@ -83,20 +82,10 @@ class StatefulSetClaims:
                 return str(claim.metadata.name)
         return ""
 
-    def is_tied_to_node(self, owner: apps.StatefulSet, pod: core.Pod) -> bool:
-        """Whether one of the pod's claims has, or will have, its data on one node only.
-
-        Unlike Kubernetes, Orchestra replaces a StatefulSet's pods while their node is unreachable, but not
-        such a pod. For a claim that does not exist yet, its template is checked.
-        """
+    def uses(self, owner: apps.StatefulSet, pod: core.Pod) -> list[ClaimUse]:
+        """Describes the claims of a new pod, including those that are not cached yet."""
         templates = {claim_name(each, pod.metadata.name): each for each in owner.spec.volumeClaimTemplates}
-        names = [volume.volumeSource.persistentVolumeClaim.claimName for volume in pod.spec.volumes]
-        claims = [self._claims.get(pod.metadata.namespace, name) or templates.get(name) for name in names]
-        return any(
-            ties_to_node(claim, self._volumes.get("", claim.spec.volumeName), self._classes.list())
-            for claim in claims
-            if claim is not None
-        )
+        return self._reader.uses(pod, templates)
 
     async def create(self, owner: apps.StatefulSet, pod: core.Pod) -> None:
         """Creates the claims that a pod lacks. Raises ApiError if one cannot be created."""

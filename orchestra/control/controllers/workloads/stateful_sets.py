@@ -26,6 +26,7 @@ from orchestra.control.controllers.framework.contract import (
     requeue_at,
 )
 from orchestra.control.controllers.framework.writes import OwnWrites, is_namespace_terminating, run_in_batches
+from orchestra.control.controllers.plans.failover import fence
 from orchestra.control.controllers.plans.pods import (
     PodActions,
     is_active,
@@ -42,7 +43,6 @@ from orchestra.control.controllers.workloads.plans.stateful_sets import Stateful
 from orchestra.control.controllers.workloads.pod_control import PodChanges, PodControl
 from orchestra.control.controllers.workloads.stateful_set_claims import StatefulSetClaims
 from orchestra.objects.kinds import NODE, POD, STATEFUL_SET
-from orchestra.objects.pods.fencing import fence
 from orchestra.objects.workloads.stateful_sets import split_ordinal
 from orchestra.pb import apps, core
 from orchestra.store.change_detection import NO_PART
@@ -54,6 +54,7 @@ class StatefulSetReconciler:
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._clock = context.clock
+        self._settings = context.settings
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         # This has the informers of StatefulSets (`owners`) and of pods (`cache`). It finds a set's pods, and
         # queues the set when it or one of them changes.
@@ -157,11 +158,7 @@ class StatefulSetReconciler:
 
         async def prepare(pod: core.Pod) -> None:
             await self._claims.create(owner, pod)
-            # Orchestra replaces the pods of an unreachable node, but two pods of one name must never run at
-            # once. `fence` annotates the pod with how to ensure that. A pod with local data is replaced only
-            # after its node reports that it has stopped. Any other pod is killed by its node after a timeout
-            # without contact to the control plane, and is replaced after that.
-            fence(pod, has_local_data=self._claims.is_tied_to_node(owner, pod))
+            fence(pod, self._claims.uses(owner, pod), wants_fast_failover=self._settings.wants_fast_failover)
             create.append(pod)
 
         try:

@@ -18,7 +18,9 @@ from typing import Final, NamedTuple
 
 from orchestra.base.errors import BadRequest
 from orchestra.base.records import dataclass
+from orchestra.objects.copying import copy_of
 from orchestra.objects.selectors import IN, NOTHING, Requirement, Selector, selector_from
+from orchestra.objects.temporary_replicas import STANDS_IN_FOR
 from orchestra.pb import core, meta
 
 # The tag that every pod has.
@@ -128,11 +130,17 @@ def rules_of(pod: core.Pod) -> PlacementRules:
     if not spec.HasField("affinity") and not spec.topologySpreadConstraints:
         return NO_RULES
     affinity = spec.affinity
+    constraints = spec.topologySpreadConstraints[:]
+    if STANDS_IN_FOR in pod.metadata.annotations:
+        # Otherwise the silent node would be the emptiest domain, and maxSkew would rule out all others.
+        constraints = [copy_of(each) for each in constraints]
+        for each in constraints:
+            each.nodeTaintsPolicy = "Honor"
     rules = _parse_rules(
         pod.metadata.namespace,
         affinity.podAffinity.SerializeToString(deterministic=True),
         affinity.podAntiAffinity.SerializeToString(deterministic=True),
-        *[each.SerializeToString(deterministic=True) for each in spec.topologySpreadConstraints[:]],
+        *[each.SerializeToString(deterministic=True) for each in constraints],
     )
     labels = pod.metadata.labels
     from_labels = [(key, labels[key]) for each in rules.spreads for key in each.label_keys if key in labels]

@@ -19,6 +19,7 @@ from orchestra.objects.pods.isolation import runtime_requirements, why_own_netwo
 from orchestra.objects.pods.labels import labels_of
 from orchestra.objects.pods.network import long_running_containers, long_running_ports
 from orchestra.objects.pods.resources import amount_of, pod_amounts
+from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.pb import core
 
 SCHEDULER_NAME = "default-scheduler"
@@ -184,6 +185,8 @@ def read_shape(pod: core.Pod, policy: str = "") -> PodShape:
     # The host ports of the regular containers and the sidecars.
     ports = [port for port in long_running_ports(spec) if port.hostPort]
     has_affinity = spec.HasField("affinity") and spec.affinity.HasField("nodeAffinity")
+    # No placement rule sees such a pod. It keeps its resources, because its node may return.
+    is_hidden = is_silent_original(pod)
     return PodShape(
         requests=tuple(sorted([each for each in requests.items() if each[1]])),
         scored_cpu_millis=requests.get("cpu") or DEFAULT_CPU_MILLIS,
@@ -203,10 +206,10 @@ def read_shape(pod: core.Pod, policy: str = "") -> PodShape:
         if has_affinity
         else b"",
         namespace=metadata.namespace,
-        labels=labels_of(pod),
-        rules=rules_of(pod),
+        labels=() if is_hidden else labels_of(pod),
+        rules=NO_RULES if is_hidden else rules_of(pod),
         priority=spec.priority,
-        is_terminating=metadata.HasField("deletionTimestamp"),
+        is_terminating=is_hidden or metadata.HasField("deletionTimestamp"),
     )
 
 

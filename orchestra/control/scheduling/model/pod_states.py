@@ -10,6 +10,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.scheduling.model.pod_shape import requests_of
 from orchestra.objects.pods.labels import labels_of
 from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import core
 
@@ -32,6 +33,7 @@ def affects_scheduling(old: core.Pod, new: core.Pod, *, is_only_status: bool = F
         not old.spec.nodeName
         # FINISHED has the phases Succeeded and Failed.
         or (old.status.phase in FINISHED) != (new.status.phase in FINISHED)
+        or is_silent_original(old) != is_silent_original(new)
         # During an in-place resize, `requests_of` also counts the old requests, which are in the status. A
         # resize increments metadata.generation, so the comparison is skipped while that is still 1.
         or (new.metadata.generation > 1 and requests_of(old) != requests_of(new))

@@ -22,7 +22,7 @@ _KEPT_FIELDS: Final = {
     "Volume": ("volumeSource",),
     "VolumeSource": ("image",),
     "PodStatus": ("qosClass", "conditions", "containerStatuses", "initContainerStatuses"),
-    "PodCondition": ("type", "reason"),
+    "PodCondition": ("type", "status", "reason"),
     "ContainerStatus": ("name", "allocatedResources", "resources"),
 }
 # For each of these message types, the fields that an excerpt drops. A field whose message type is in neither

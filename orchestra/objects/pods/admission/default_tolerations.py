@@ -1,9 +1,7 @@
 """Admission of pods: adds the two default tolerations, and tells them apart from those that a user wrote.
 
-In Kubernetes, these tolerations keep a pod on a not-ready or unreachable node for five minutes. Orchestra
-adds them so that pods look as they do in Kubernetes, but ignores the one for unreachable nodes. It replaces
-such a node's pods after the time that `orchestra master --node-eviction-grace` sets instead. If the pod's
-author wrote an equal toleration, an annotation records that, and the toleration is honored.
+They keep a pod on a not-ready or unreachable node for five minutes. A request for fast failover, such as
+--node-eviction-grace, overrides the default for unreachable nodes, but no toleration of the pod's author.
 """
 
 from collections.abc import Sequence
@@ -18,8 +16,10 @@ UNREACHABLE_TAINT: Final = "node.kubernetes.io/unreachable"
 # Only its presence matters here, not its value.
 EXPLICIT_TOLERATION: Final = "orchestra.dev/own-toleration"
 
+DEFAULT_SECONDS: Final = 300
+
 _DEFAULTS: Final = tuple(
-    core.Toleration(key=key, operator="Exists", effect="NoExecute", tolerationSeconds=300)
+    core.Toleration(key=key, operator="Exists", effect="NoExecute", tolerationSeconds=DEFAULT_SECONDS)
     for key in (NOT_READY_TAINT, UNREACHABLE_TAINT)
 )
 _DEFAULT_UNREACHABLE: Final = _DEFAULTS[1]
@@ -61,7 +61,7 @@ def add_missing(pod: core.Pod, old: core.Pod | None) -> None:
             tolerations.append(default)
 
 
-def effective_tolerations(pod: core.Pod) -> Sequence[core.Toleration]:
+def own_tolerations(pod: core.Pod) -> Sequence[core.Toleration]:
     """Returns the pod's tolerations, without the one for unreachable nodes if admission has added it."""
     spec = pod.spec
     # Admission sets every pod's ServiceAccount and priority. A pod that lacks either was stored by the older

@@ -12,7 +12,7 @@ from typing import Literal
 
 from orchestra.objects.codec import to_json
 from orchestra.objects.copying import copy_field
-from orchestra.objects.pods.fencing import AT_MOST_ONE, is_fenced
+from orchestra.objects.pods.fencing import AT_MOST_ONE, LONG_LEASE, is_fenced, needs_long_lease
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS
 from orchestra.objects.validation.pod.known_annotations import validate_annotations_update
 from orchestra.objects.validation.violations import FieldErrors
@@ -113,12 +113,9 @@ def _revert_node_selection(errors: FieldErrors, reverted: core.PodSpec, old: cor
 
 
 def _validate_fencing_annotation(errors: FieldErrors, new: core.Pod, old: core.Pod) -> None:
-    """Forbids changing the annotation orchestra.dev/at-most-one on a fenced pod of a StatefulSet.
-
-    That annotation turns on fencing, an Orchestra feature: if the pod's node is unreachable, the pod is not
-    replaced while it may still be running there. The node reads the annotation only when the pod starts, and
-    the control plane must act on the same value.
-    """
+    """Forbids changes of a pod's fencing, because its node reads the annotations only when the pod starts."""
+    if old.spec.nodeName and needs_long_lease(new) and not needs_long_lease(old):
+        errors.forbidden(f"metadata.annotations[{LONG_LEASE}]", "may not be added to a pod that has a node")
     is_changed = new.metadata.annotations.get(AT_MOST_ONE) != old.metadata.annotations.get(AT_MOST_ONE)
     is_of_stateful_set = POD_NAME_LABEL in old.metadata.labels
     if is_changed and is_fenced(old) and is_of_stateful_set:

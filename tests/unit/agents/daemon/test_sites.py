@@ -43,7 +43,7 @@ class Agent:
         )
         settings = AgentSettings("n1", [], folder, network="host")
         proxy = NodePortProxy("n1", "127.0.0.1")
-        listener = NetworkListener(*[print] * 6)
+        listener = NetworkListener(*[print] * 7)
         self.network = NodeNetwork(settings, LocalRuntime(None), NodeAddress("", []), proxy, None, listener)
         for name, site in SITES.items():
             self.network.topology.nodes[name] = wire.NodeNetwork(name=name, site=site)

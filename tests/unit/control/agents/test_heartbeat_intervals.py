@@ -105,7 +105,9 @@ async def test_heartbeats_share_a_confirmation_but_none_that_began_before_them()
         return wanted_ms
 
     leases, early, late = (
-        LeaseRenewer(confirm, lambda: SMALL_CLUSTER_PACE, extend, lambda node: None, lambda: 0),
+        LeaseRenewer(
+            confirm, lambda: SMALL_CLUSTER_PACE, extend, lambda node: None, lambda node: None, lambda: 0
+        ),
         [_Heard(), _Heard()],
         _Heard(),
     )

@@ -98,6 +98,11 @@ class PathProber:
             {path.node: self._probes_received[path.node] for path in self._paths.values()}
         )
 
+    @property
+    def nodes(self) -> set[str]:
+        """The names of the nodes to which there is a path."""
+        return set(self._probes_received)
+
     def on_reply(self, sender: bytes, probe: PathProbe) -> None:
         """Handles a reply to one of this node's probes. `sender` is a packed IP address."""
         sent = self._pending.get(probe.token)
@@ -170,6 +175,10 @@ class PathProber:
         sent = [(name, self.send(paths[name], kind)) for name in (*nodes,) * _REPEATS if name in paths]
         await self._wait_for_replies([probe for _, probe in sent])
         return {name for name, probe in sent if probe.is_answered}
+
+    async def ask_witnesses(self, nodes: Iterable[str]) -> bool:
+        """Returns whether one of the nodes has replied that it reaches no master."""
+        return bool(await self.ask(nodes, ProbeKind.WITNESS_PING))
 
     async def sample(self, path: PeerPath, mtu: int) -> PathSample:
         """Probes a path for about two seconds.

@@ -10,6 +10,8 @@ Import this module only under `TYPE_CHECKING`: to save memory, the spawner does 
 from collections.abc import Mapping, Sequence
 from typing import Literal, NotRequired, TypedDict
 
+from orchestra_agent.runtime.spawner.protocol.requests import LongLease
+
 
 class Reply(TypedDict):
     """What every reply has, beside the `id` of its request."""
@@ -177,6 +179,9 @@ class ListReplyOptions(TypedDict):
     groups_lacking: Sequence[str] | None
     # When the node's lease expires, by CLOCK_BOOTTIME.
     lease_ns: int
+    # Whether the spawner knows the request `long_lease`, and the content of the last one.
+    long_leases: bool
+    long_lease: LongLease | None
 
 
 class ListReply(Reply, ListReplyOptions):

@@ -255,6 +255,21 @@ class DeathNoticeRequest(DeathNoticeOptions):
     words: str
 
 
+class LongLease(TypedDict):
+    """The fields of the runtime's `LongLeaseState`."""
+
+    kill_at_ns: int
+    pods: list[str]
+    duration_ms: int
+    witnesses: list[str]
+
+
+class LongLeaseRequest(TypedDict):
+    """`long_lease` replaces the node's long lease."""
+
+    lease: LongLease
+
+
 class LeaseRequest(TypedDict):
     """`lease` extends the node's lease."""
 

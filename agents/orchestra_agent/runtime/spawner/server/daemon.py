@@ -107,6 +107,7 @@ class Spawner(state.Serializable):
         # When the node's lease expires, by CLOCK_BOOTTIME. A sandbox's `lease_over` is set once that has
         # caused its pod to be killed.
         self._lease_ns = 0
+        self._long_lease: requests.LongLease | None = None
         # If the agent dies, the spawner tells the control plane in a gRPC call that the containers still run.
         # The control plane then does not replace the pods. `due` is the time to make that call, or 0.
         self._death_notice = DeathNotice()
@@ -176,15 +177,18 @@ class Spawner(state.Serializable):
                 timeouts.append(self._agent.disconnected_at + node_port_sockets.HOLD_S - now)
         if self._death_notice.due:
             timeouts.append(self._death_notice.due - now)
-        timeouts += lease.timeouts(self._sandboxes.values(), self._lease_ns)
+        timeouts += lease.timeouts(self._leased_sandboxes())
         return max(0.001, min(timeouts)) if timeouts else None
+
+    def _leased_sandboxes(self) -> list[tuple[Sandbox, int]]:
+        return lease.deadlines(self._sandboxes, self._lease_ns, self._long_lease)
 
     def _check_deadlines(self) -> None:
         now = time.monotonic()
         if 0 < self._death_notice.due <= now:
             self._death_notice.send(agent_is_back=self._agent.is_connected)
         self._supervisor.check_deadlines()
-        if expired_pods := lease.expire(self._sandboxes.values(), self._lease_ns):
+        if expired_pods := lease.expire(self._leased_sandboxes()):
             for process in self._supervisor.processes.values():
                 if process.pod in expired_pods and not process.ended:
                     self._supervisor.kill(process)
@@ -393,6 +397,10 @@ class Spawner(state.Serializable):
         self._lease_ns = request["until_ns"]
         return {"ok": True}
 
+    def _do_long_lease(self, request: requests.LongLeaseRequest) -> replies.Reply:
+        self._long_lease = request["lease"]
+        return {"ok": True}
+
     def _do_listen(self, request: requests.ListenRequest) -> replies.Reply:
         fd = node_port_sockets.listen(self._node_port_sockets, request["host"], request["port"])
         return {"ok": True, "given": [fd]}
@@ -442,6 +450,8 @@ class Spawner(state.Serializable):
             "pods": list(self._sandboxes),
             "records": self._checkpoints,
             "lease_ns": self._lease_ns,
+            "long_leases": True,
+            "long_lease": self._long_lease,
             "containers": [
                 each.describe() for each in processes if not each.parent_container and each.failure is None
             ],

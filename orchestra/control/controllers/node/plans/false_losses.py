@@ -11,6 +11,7 @@ from typing import Final
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.pods import condition, is_deleting
 from orchestra.objects.pods.readiness import is_marked_node_lost
+from orchestra.objects.temporary_replicas import mark_returned, replaceable_condition
 from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import core
 
@@ -37,4 +38,6 @@ def restore_readiness(pod: core.Pod, wall_ns: int) -> bool:
     ready.ClearField("reason")
     ready.ClearField("message")
     ready.lastTransitionTime.CopyFrom(time_from_ns(wall_ns))
+    if (replaceable := replaceable_condition(pod.status)) is not None:
+        mark_returned(replaceable, ready.lastTransitionTime)
     return True

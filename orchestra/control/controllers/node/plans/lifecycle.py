@@ -1,54 +1,34 @@
-"""Decides a node's Ready condition, its taints, and which of its pods to evict.
+"""Decides a node's Ready condition, its taints, and what happens to its pods.
 
-These are pure functions, which the node lifecycle and taint eviction controllers call. The controllers run on
-the leading *master* (control plane server). Each node's *agent* (its daemon, like the kubelet) keeps a
-connection to that master open, its *session*.
-
-A node is *lost* as soon as the connection of its agent closes. Its Ready condition becomes Unknown, it gets
-the `unreachable` taint, and its pods become unready. After a short grace period they are evicted, so that
-they are replaced elsewhere.
+A node is *lost* as soon as its session ends. It gets the `unreachable` taint, and its pods become unready.
+The next steps follow each pod's `FailoverPolicy`: after a short grace the pod may be marked as replaceable,
+and when its toleration ends it is evicted.
 
 When most nodes are lost at once, the master or the network is probably at fault. The loss of at least 55 % of
-all nodes is a partial *disruption*, and the loss of all nodes is a full one. (Kubernetes has these states for
-each zone.) Unlike in Kubernetes, this also holds in small clusters, as when two of three nodes are lost.
-During a disruption, the pods of only one node are evicted at a time. When a disruption ends, evictions from
-the nodes that are still lost wait for a further grace period.
+the nodes is a partial *disruption*, during which the pods of one node at a time are replaced. During a full
+one, such as a slow boot of the only node, nothing is evicted. Temporary replicas are still created after five
+minutes, because the node autoscaler adds a node only for pending pods.
 
-During a full disruption, such as a slow boot of the only node, no node could run a replacement. So pods
-stay ready until their eviction would be due, and then only become unready. Pods with a controller are evicted
-five minutes later, because the node autoscaler adds a node only for pending pods. Other pods stay.
-
-While many nodes are lost (16 or more by default), but not all, the lost nodes are *cut off*. The
-EndpointSlice controller then treats their pods as not ready, without waiting for each pod's status to be
-written.
-
-In a cluster of several sites, a lost node may be *held*: only the link to its site may be down, so its pods
-are marked as not ready, but are not evicted (see `framework/sites.py`).
-
-A StatefulSet's pod must not be replaced while it may still run on a lost node. The pod's annotation
-`orchestra.dev/at-most-one` selects one of two protections:
-
-- "true": the pod *needs a lease*. It runs only while the master keeps confirming its agent's heartbeats. (No
-  Lease object is involved.) The agent stops the pod when the last confirmation is `lease_ns` old, and the pod
-  is evicted only after that.
-- "pinned": the pod has its data on its node, and is never evicted from a lost node.
+A lost node is *cut off* while it is in `CutOffNodes`, and *held* while its site may only have lost its link.
 
 All times are monotonic, except for `wall_ns`.
 Source: Kubernetes' pkg/controller/nodelifecycle and tainteviction.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import field
 from enum import Enum
 
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
+from orchestra.control.controllers.plans.failover import FailoverPolicy, tolerates
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines, pods_to_evict
-from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished, is_ready
 from orchestra.objects.nodes.out_of_service import is_out_of_service
 from orchestra.objects.pods.admission import default_tolerations
-from orchestra.objects.pods.fencing import LEASE_MS, is_pinned, needs_lease, safe_after_ns
+from orchestra.objects.pods.fencing import LEASE_MS, needs_lease, needs_long_lease, safe_after_ns
 from orchestra.objects.pods.readiness import SITE_CUT_OFF, is_marked_cut_off
+from orchestra.objects.temporary_replicas import VOLUME_FAILOVER, why_replaceable
 from orchestra.objects.times import format_duration, time_from_ns
 from orchestra.pb import core
 
@@ -72,11 +52,12 @@ NO_EXECUTE = "NoExecute"
 READY = "Ready"
 # The share of lost nodes at which a partial disruption begins.
 _DISRUPTION_PERCENT = 55
-# How much longer a full disruption delays evictions than a partial one.
-_FULL_DISRUPTION_DELAY_NS = 300 * NS_PER_SECOND
-# A pod on a node that is cut off is not marked as unready if it will be removed within this time. That saves
-# a write, and the pod gets no traffic anyway.
-_IMMINENT_REMOVAL_NS = 2 * NS_PER_SECOND
+# As in Kubernetes, a partial disruption suspends evictions only if at least this many nodes are lost.
+_SUSPENDING_NODES_MIN = 3
+_DEFAULT_TOLERATION_NS = default_tolerations.DEFAULT_SECONDS * NS_PER_SECOND
+# A pod on a cut-off node is not marked as unready if it will be written within this time anyway.
+_IMMINENT_WRITE_NS = 2 * NS_PER_SECOND
+_UNREACHABLE = core.Taint(key=UNREACHABLE_TAINT, effect=NO_EXECUTE)
 # A *wave* is a period in which at least this share of all nodes is lost. The master notices losses one by
 # one, so a wave may be the beginning of a disruption.
 _WAVE_PERCENT = 20
@@ -115,7 +96,7 @@ class NodeObserved:
     agent: AgentState
     # May be empty if `needs_pods` is False.
     pods: Sequence[core.Pod]
-    # The minimum time from the loss of a node to the eviction of its pods.
+    # The minimum time from the loss of a node to the replacement of its pods.
     eviction_grace_ns: int
     disruption: Disruption = Disruption.NONE
     # When the node was lost. Meaningful only in the state LOST.
@@ -138,6 +119,13 @@ class NodeObserved:
     held_until_ns: int | None = None
     # The site's name if the node is held and its whole site is disconnected. Otherwise "".
     cut_off_site: str = ""
+    # For a lost node: the policy of each pod, by its uid.
+    policies: Mapping[str, FailoverPolicy] = field(default_factory=dict)
+    # When evictions were last resumed, which starts tolerations again. None while they are suspended.
+    resumed_ns: int | None = 0
+    is_long_lease_over: bool = False
+    # Whether the agent's last message was that it stops together with its pods.
+    has_stopped: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,6 +149,8 @@ class NodePlan:
     taints: tuple[core.Taint, ...] | None = None
     # The pods whose Ready condition becomes False.
     unready: tuple[core.Pod, ...] = ()
+    # The pods to mark as replaceable, which also makes them unready.
+    replaceable: tuple[core.Pod, ...] = ()
     evict: tuple[Eviction, ...] = ()
     # When to reconcile the node again, even if nothing changes.
     requeue_at_ns: int | None = None
@@ -173,6 +163,13 @@ def disruption_of(total: int, lost: int) -> Disruption:
     if lost >= total:
         return Disruption.FULL
     return Disruption.PARTIAL if lost * 100 >= total * _DISRUPTION_PERCENT else Disruption.NONE
+
+
+def suspends_evictions(disruption: Disruption, lost: int) -> bool:
+    """Whether so many nodes are lost that tolerations do not run out."""
+    return disruption is Disruption.FULL or (
+        disruption is Disruption.PARTIAL and lost >= _SUSPENDING_NODES_MIN
+    )
 
 
 def wave_ends_ns(total: int, lost: int, lost_at_ns: int, last_loss_ns: int) -> int:
@@ -201,15 +198,27 @@ def needs_pods(node: core.Node, agent: AgentState) -> bool:
 
 def plan(observed: NodeObserved, now_ns: int, wall_ns: int) -> NodePlan:
     """Plans the actions for one node. `wall_ns` is used only for the timestamps that are written."""
-    evict, evict_at = _evictions(observed, now_ns)
-    times_ns = (evict_at, observed.awaited_until_ns, observed.held_until_ns, _ready_until_ns(observed))
-    deadlines_ns = [at for at in times_ns if at is not None and at > now_ns]
+    evictions = _evictions(observed, now_ns)
+    marks = _replaceable(observed, now_ns)
+    times_ns = [observed.awaited_until_ns, observed.held_until_ns, _ready_until_ns(observed)]
+    times_ns += [at_ns for at_ns, _ in (*evictions, *marks)]
+    evict = tuple(each for at_ns, each in evictions if at_ns <= now_ns)
+    evicted = {each.pod.metadata.uid for each in evict}
+    written_soon: set[str] = set()
+    if observed.is_cut_off:
+        removals = [
+            (at, each.pod) for at, each in evictions if each.force and not each.pod.metadata.finalizers
+        ]
+        written_soon = {
+            pod.metadata.uid for at, pod in (*removals, *marks) if at <= now_ns + _IMMINENT_WRITE_NS
+        }
     return NodePlan(
         condition=_condition(observed, wall_ns),
         taints=_taints(observed, wall_ns),
-        unready=_unready(observed, now_ns),
+        unready=tuple(pod for pod in _unready(observed, now_ns) if pod.metadata.uid not in written_soon),
+        replaceable=tuple(pod for at_ns, pod in marks if at_ns <= now_ns and pod.metadata.uid not in evicted),
         evict=evict,
-        requeue_at_ns=min(deadlines_ns, default=None),
+        requeue_at_ns=min((at for at in times_ns if at is not None and at > now_ns), default=None),
     )
 
 
@@ -293,85 +302,108 @@ def _unready(observed: NodeObserved, now_ns: int) -> tuple[core.Pod, ...]:
     if observed.agent is not AgentState.LOST or now_ns < _ready_until_ns(observed):
         return ()
     if observed.held_until_ns is not None:
-        # Unready pods are marked too, so that their ReplicaSets start temporary replicas.
         return tuple(pod for pod in observed.pods if not is_finished(pod) and not is_marked_cut_off(pod))
-    leaving = _evictions(observed, now_ns + _IMMINENT_REMOVAL_NS)[0] if observed.is_cut_off else ()
-    removed = {each.pod.metadata.uid for each in leaving if each.force and not each.pod.metadata.finalizers}
-    return tuple(pod for pod in observed.pods if pod.metadata.uid not in removed and is_ready(pod))
+    return tuple(filter(is_ready, observed.pods))
 
 
-def _evictions(observed: NodeObserved, now_ns: int) -> tuple[tuple[Eviction, ...], int | None]:
-    """Returns the evictions that are due now, and the time at which the next one is due, if any."""
+def _grace_ends_ns(observed: NodeObserved) -> int:
+    return max(observed.lost_at_ns + observed.eviction_grace_ns, observed.evict_not_before_ns)
+
+
+def _replaceable(observed: NodeObserved, now_ns: int) -> list[tuple[int, core.Pod]]:
+    """Returns the pods that have yet to be marked as replaceable, each with the time for that."""
+    if observed.agent is not AgentState.LOST:
+        return []
+    marks = []
+    for pod in observed.pods:
+        reason = observed.policies[pod.metadata.uid].replaceable
+        if not reason or is_deleting(pod) or why_replaceable(pod):
+            continue
+        at_ns: int | None = _grace_ends_ns(observed)
+        if reason == VOLUME_FAILOVER:
+            # The failover will evict the pod.
+            at_ns = _lost_eviction_ns(observed, pod, FailoverPolicy(evict_after_ns=0), now_ns)
+        elif observed.disruption is Disruption.FULL:
+            at_ns = max(_grace_ends_ns(observed) + _DEFAULT_TOLERATION_NS, _ready_until_ns(observed))
+        elif observed.held_until_ns is not None:
+            # The loss of a whole site is an expected disruption, and its sessions have had a longer timeout.
+            at_ns = observed.lost_at_ns
+        if at_ns is not None:
+            marks.append((at_ns, pod))
+    return marks
+
+
+def _evictions(observed: NodeObserved, now_ns: int) -> list[tuple[int, Eviction]]:
+    """Returns the present and future evictions, each with the time at which it is due."""
     if observed.agent is AgentState.SHUTTING_DOWN:
         if observed.shutdown is None:
-            return (), None
-        # Pods with a system-critical priority are evicted after all others, or at their deadline if sooner.
+            return []
         evicted = pods_to_evict(observed.pods, observed.shutdown, now_ns)
-        return tuple(Eviction(pod, force=False, grace_s=grace_s) for pod, grace_s in evicted), None
-    lost = observed.agent is AgentState.LOST
-    seen = dict(observed.taints_seen_ns or {})
-    taints = [
-        taint
-        for taint in observed.node.spec.taints
-        if taint.effect == NO_EXECUTE and taint.key not in (UNREACHABLE_TAINT, NOT_READY_TAINT)
-    ]
-    if lost:
-        taints.append(core.Taint(key=UNREACHABLE_TAINT, effect=NO_EXECUTE))
-        seen[UNREACHABLE_TAINT, ""] = observed.lost_at_ns
-    if not taints:
-        return (), None
-    # With the taint out-of-service, an administrator has confirmed that the machine is switched off.
-    may_be_running = lost and not is_out_of_service(observed.node)
-    not_before_ns = 0
-    if may_be_running:
-        not_before_ns = max(observed.lost_at_ns + observed.eviction_grace_ns, observed.evict_not_before_ns)
-    due: list[Eviction] = []
-    next_ns: int | None = None
+        return [(0, Eviction(pod, force=False, grace_s=grace_s)) for pod, grace_s in evicted]
+    evictions = []
     for pod in observed.pods:
-        if lost and is_pinned(pod):
-            continue
-        if not lost and is_deleting(pod):
-            # Its agent will finish the deletion.
-            continue
-        # Tolerations do not keep a pod that is being deleted.
-        until_ns: int | None = 0
-        if not is_deleting(pod):
-            # As in Kubernetes, admission gives pods a default toleration of 300 s for the `unreachable`
-            # taint. `effective_tolerations` omits it, because Orchestra waits `eviction_grace_ns` instead.
-            until_ns = tolerated_until_ns(
-                default_tolerations.effective_tolerations(pod), taints, seen, now_ns
-            )
-        if until_ns is None:
-            continue
-        at_ns = max(until_ns, not_before_ns)
-        if may_be_running and observed.disruption is Disruption.FULL and not is_deleting(pod):
-            if controller_of(pod.metadata) is None:
-                continue
-            at_ns = max(at_ns, not_before_ns + _FULL_DISRUPTION_DELAY_NS)
-        if observed.held_until_ns is not None and not is_deleting(pod):
-            at_ns = max(at_ns, observed.held_until_ns)
-        if may_be_running and needs_lease(pod):
-            # This waits for the lease's duration, plus margins for clock drift and for killing the pod.
-            at_ns = max(at_ns, observed.lost_at_ns + safe_after_ns(observed.lease_ns))
-        if at_ns <= now_ns:
-            # On a lost node, a pod that needs a lease is deleted in two steps. A graceful deletion sets its
-            # deletionTimestamp, and the node's next reconciliation force-deletes it. If the agent reconnects
-            # in between, it sees the deletionTimestamp, and does not restart the pod.
-            due.append(Eviction(pod, force=lost and (is_deleting(pod) or not needs_lease(pod))))
-        elif next_ns is None or at_ns < next_ns:
-            next_ns = at_ns
-    return tuple(due), next_ns
+        at_ns = None
+        force = False
+        if observed.agent is AgentState.LOST:
+            at_ns = _lost_eviction_ns(observed, pod, observed.policies[pod.metadata.uid], now_ns)
+            # A leased pod is deleted gracefully first. If its agent reconnects before the forced deletion, it
+            # sees the deletionTimestamp, and does not start the pod again.
+            force = is_deleting(pod) or not (needs_lease(pod) or needs_long_lease(pod))
+        elif not is_deleting(pod):
+            seen_ns = observed.taints_seen_ns or {}
+            at_ns = tolerated_until_ns(pod.spec.tolerations, _other_taints(observed.node), seen_ns, now_ns)
+        if at_ns is not None:
+            evictions.append((at_ns, Eviction(pod, force)))
+    return evictions
 
 
-def tolerates(toleration: core.Toleration, taint: core.Taint) -> bool:
-    """Whether a toleration covers a taint."""
-    if toleration.effect and toleration.effect != taint.effect:
-        return False
-    if toleration.key and toleration.key != taint.key:
-        return False
-    if toleration.operator == "Exists":
-        return True
-    return bool(toleration.key) and toleration.value == taint.value
+def _other_taints(node: core.Node) -> list[core.Taint]:
+    """Returns the NoExecute taints that do not follow from the node's Ready condition."""
+    taints = (taint for taint in node.spec.taints[:] if taint.effect == NO_EXECUTE)
+    return [taint for taint in taints if taint.key not in (UNREACHABLE_TAINT, NOT_READY_TAINT)]
+
+
+def _lost_eviction_ns(
+    observed: NodeObserved, pod: core.Pod, policy: FailoverPolicy, now_ns: int
+) -> int | None:
+    """Returns when to evict a pod from a lost node, or None if it stays until something changes."""
+    is_dead = is_out_of_service(observed.node)
+    if observed.has_stopped or is_dead:
+        policy = policy._replace(evict_after_ns=0, delays_successor=False)
+    at_ns: int | None = 0
+    if not is_deleting(pod):
+        at_ns = _toleration_ends_ns(observed, pod, policy, now_ns)
+    elif policy.delays_successor:
+        at_ns = observed.lost_at_ns + _DEFAULT_TOLERATION_NS
+    if at_ns is None or is_dead:
+        return at_ns
+    if policy.needs_proof and not (needs_long_lease(pod) and observed.is_long_lease_over):
+        return None
+    if not is_deleting(pod):
+        if observed.disruption is Disruption.FULL:
+            return None
+        at_ns = max(at_ns, observed.held_until_ns or 0)
+    if needs_lease(pod):
+        at_ns = max(at_ns, observed.lost_at_ns + safe_after_ns(observed.lease_ns))
+    return max(at_ns, _grace_ends_ns(observed))
+
+
+def _toleration_ends_ns(
+    observed: NodeObserved, pod: core.Pod, policy: FailoverPolicy, now_ns: int
+) -> int | None:
+    """Returns until when a pod tolerates the taints of its lost node, or None if there is no limit now."""
+    taints = _other_taints(observed.node)
+    seen_ns = dict(observed.taints_seen_ns or {})
+    default_ns = _DEFAULT_TOLERATION_NS
+    if policy.evict_after_ns is not None:
+        default_ns = policy.evict_after_ns
+        taints.append(_UNREACHABLE)
+        seen_ns[UNREACHABLE_TAINT, ""] = observed.lost_at_ns
+    elif observed.resumed_ns is not None:
+        taints.append(_UNREACHABLE)
+        seen_ns[UNREACHABLE_TAINT, ""] = max(observed.lost_at_ns, observed.resumed_ns)
+    default = core.Toleration(key=UNREACHABLE_TAINT, tolerationSeconds=default_ns // NS_PER_SECOND)
+    return tolerated_until_ns([*default_tolerations.own_tolerations(pod), default], taints, seen_ns, now_ns)
 
 
 def tolerated_until_ns(

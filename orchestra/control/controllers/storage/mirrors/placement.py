@@ -17,6 +17,7 @@ from orchestra.objects import volumes
 from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.objects.nodes import is_marked_as_master
 from orchestra.objects.pods.fencing import is_fenced, is_pinned
+from orchestra.objects.temporary_replicas import why_replaceable
 from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes import mirrors
 from orchestra.objects.volumes.mirrors import Mirror
@@ -197,7 +198,7 @@ def why_no_failover(observed: VolumeObserved, mirror: Mirror) -> str:
         return ""
     for pod in observed.pods:
         # Any other pod that is still on the lost node has a toleration that keeps it there.
-        is_leaving = is_deleting(pod) or (is_fenced(pod) and _has_controller(pod))
+        is_leaving = is_deleting(pod) or why_replaceable(pod) or (is_fenced(pod) and _has_controller(pod))
         if pod.spec.nodeName == observed.node and not is_leaving:
             return f'pod "{pod.metadata.name}" has not been evicted from node {observed.node}'
     return ""

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 
 from orchestra.base.records import dataclass
 from orchestra.control.controllers.node.plans import lifecycle
+from orchestra.control.controllers.plans.failover import tolerates
 from orchestra.control.controllers.plans.ownership import plan_ownership
 from orchestra.control.controllers.plans.pods import (
     is_active,
@@ -84,9 +85,7 @@ class DaemonSetGeneration:
 
     def _tolerates(self, node: core.Node, effect: str) -> bool:
         taints = (taint for taint in node.spec.taints if taint.effect == effect)
-        return all(
-            any(lifecycle.tolerates(each, taint) for each in self._pod.spec.tolerations) for taint in taints
-        )
+        return all(any(tolerates(each, taint) for each in self._pod.spec.tolerations) for taint in taints)
 
 
 def _add_tolerations(spec: core.PodSpec) -> None:

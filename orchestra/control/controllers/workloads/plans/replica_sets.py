@@ -4,17 +4,13 @@ The controller in `workloads/replica_sets.py` calls these pure functions. The pl
 reuse the helpers for conditions and availability. A pod is *active* if it has not finished and has no
 deletionTimestamp. `now_ns` is wall time.
 
-A pod is *cut off* if it has no PersistentVolumeClaim, may run twice, and is kept on a lost node because only
-the link to the node's site may be down. It does not count as a replica, so the owner creates a *temporary
-replica* for it. When the node returns, the temporary replica is deleted rather than the original pod.
-
 A function that returns `Steps[T]` is a generator with the result T. It yields wherever its caller may pause
 it to let other tasks run. `finish(steps)` runs such a generator without pauses, and returns its result.
 
 Source: Kubernetes' pkg/controller/replicaset (manageReplicas, calculateStatus).
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from orchestra.base.records import dataclass
@@ -28,13 +24,17 @@ from orchestra.control.controllers.plans.pods import (
     is_deleting,
     is_finished,
     is_ready,
-    pod_from_template,
     ready_since_ns,
 )
 from orchestra.control.controllers.workloads.plans import backoff
+from orchestra.control.controllers.workloads.plans.temporary_replicas import (
+    is_temporary,
+    new_pods,
+    redundant_pods,
+)
 from orchestra.objects.kinds.families import ReplicaSetLike, ScalableObject
 from orchestra.objects.pods.fencing import is_fenced
-from orchestra.objects.pods.readiness import is_marked_cut_off
+from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import apps, core
 
@@ -46,8 +46,6 @@ PODS_PER_RECONCILE_MAX = 500
 PODS_PER_STEP = 100
 
 REPLICA_FAILURE = "ReplicaFailure"
-# The annotation of a temporary replica. Its value is the name of the pod that it stands in for.
-STANDS_IN_FOR = "orchestra.dev/stands-in-for"
 # Each owner keeps up to this many finished pods, for their logs and their status. An owner that is scaled to
 # 0 keeps none.
 FINISHED_MAX = 10
@@ -127,7 +125,7 @@ class ReplicasPlan:
     counts: PodCounts
     # The pods that have a deletionTimestamp but have not finished yet.
     terminating: tuple[core.Pod, ...]
-    # The wall time at which the next ready pod becomes available.
+    # The wall time at which the next ready pod becomes available, or a spare is due for deletion.
     requeue_at_ns: int | None
 
     @property
@@ -139,13 +137,6 @@ class ReplicasPlan:
 def wanted_replicas(owner: ScalableObject) -> int:
     """Returns spec.replicas, which defaults to 1."""
     return int(owner.spec.replicas) if owner.spec.HasField("replicas") else 1
-
-
-def is_cut_off(pod: core.Pod) -> bool:
-    """Whether an active pod needs a temporary replica. One with a claim would only wait for the volume."""
-    if not is_marked_cut_off(pod) or is_fenced(pod):
-        return False
-    return not any(each.volumeSource.persistentVolumeClaim.claimName for each in pod.spec.volumes)
 
 
 def plan(observed: ReplicasObserved, now_ns: int) -> ReplicasPlan:
@@ -164,7 +155,8 @@ def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan
     owned: list[core.Pod] = []
     active: list[core.Pod] = []
     terminating: list[core.Pod] = []
-    cut_off: list[core.Pod] = []
+    silent: list[core.Pod] = []
+    temporary: list[core.Pod] = []
     finished: list[core.Pod] = []
     ready_time_in_future: list[core.Pod] = []
     counts = PodCounts()
@@ -196,27 +188,43 @@ def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan
             else:
                 active.append(pod)
         batch_counts = counts_of(owner, active[batch_start:], now_ns)
-        # A pod that is cut off is not ready, so most batches need no search for one.
-        if batch_counts.ready < batch_counts.replicas and any(map(is_cut_off, active[batch_start:])):
-            cut_off += filter(is_cut_off, active[batch_start:])
-            active[batch_start:] = [pod for pod in active[batch_start:] if not is_cut_off(pod)]
+        temporary += filter(is_temporary, active[batch_start:])
+        # A silent pod is not ready, so most batches need no search for one.
+        if batch_counts.ready < batch_counts.replicas and any(map(is_silent_original, active[batch_start:])):
+            silent += filter(is_silent_original, active[batch_start:])
+            active[batch_start:] = [pod for pod in active[batch_start:] if not is_silent_original(pod)]
             batch_counts = counts_of(owner, active[batch_start:], now_ns)
         counts = counts.plus(batch_counts)
         ready_time_in_future += ready_in_future(active[batch_start:], min_ready_seconds, now_ns)
         available_times.append(next_available_at(active[batch_start:], min_ready_seconds, now_ns))
+    redundant: dict[str, int] = {}
+    if counts.replicas > wanted:
+        redundant = redundant_pods(
+            active, temporary, lambda pod: is_available(pod, min_ready_seconds, now_ns), now_ns
+        )
+    kept = [name for name, until_ns in redundant.items() if until_ns > now_ns]
+    if spares := set(kept[: min(wanted, counts.replicas - wanted)]):
+        counts = counts.plus(
+            counts_of(owner, [pod for pod in active if pod.metadata.name in spares], now_ns), sign=-1
+        )
+        active = [pod for pod in active if pod.metadata.name not in spares]
+        available_times.append(min(redundant[name] for name in spares))
     missing = 0 if deleting else wanted - counts.replicas
     held = min(observed.held, max(0, missing))
     # A "fenced" pod has Orchestra's annotation orchestra.dev/at-most-one, which means that its replacement
     # may start only after it has stopped. So it is not replaced while it is terminating.
     still_stopping = sum(is_fenced(pod) for pod in terminating)
     create = min(max(0, missing - held - still_stopping), PODS_PER_RECONCILE_MAX)
-    surplus = (yield from _surplus_pods(observed, active, -missing, now_ns)) if missing < 0 else ()
-    # If the owner is scaled down during a cut, as in a rollout, its pods at that site go too.
-    surplus += () if deleting else tuple(cut_off[wanted:])
+    surplus = (yield from _surplus_pods(observed, active, -missing, redundant, now_ns)) if missing < 0 else ()
+    if not deleting and len(silent) > wanted:
+        # The owner was scaled down, or temporary replicas have fallen silent too. The newest pods go.
+        silent.sort(key=lambda pod: (ns_of(pod.metadata.creationTimestamp), is_temporary(pod)))
+        surplus += tuple(silent[wanted:])
+        temporary = [pod for pod in temporary if not is_silent_original(pod)]
     return ReplicasPlan(
         PodActions(
             OwnershipPlan(tuple(adopt), tuple(release), tuple(owned)),
-            create=_new_pods(owner, create, cut_off, active) if create else (),
+            create=new_pods(owner, create, silent[:wanted], temporary) if create else (),
             # Both delete pods: `delete` active ones with a grace period, `remove` finished ones at once.
             delete=surplus[:PODS_PER_RECONCILE_MAX],
             remove=_oldest(finished, len(finished) - (FINISHED_MAX if wanted else 0)),
@@ -232,32 +240,6 @@ def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan
     )
 
 
-def _new_pods(
-    owner: ReplicaSetLike, count: int, cut_off: Sequence[core.Pod], active: Sequence[core.Pod]
-) -> tuple[core.Pod, ...]:
-    """Returns `count` new pods, beginning with the missing temporary replicas."""
-    covered = {pod.metadata.annotations.get(STANDS_IN_FOR) for pod in active} if cut_off else set()
-    uncovered = [pod.metadata.name for pod in cut_off if pod.metadata.name not in covered]
-    temporary = []
-    for name in uncovered[:count]:
-        pod = pod_from_template(owner)
-        pod.metadata.annotations[STANDS_IN_FOR] = name
-        temporary.append(pod)
-    return (*temporary, *(pod_from_template(owner),) * (count - len(temporary)))
-
-
-def _surplus_pods(
-    observed: ReplicasObserved, active: Sequence[core.Pod], count: int, now_ns: int
-) -> Steps[tuple[core.Pod, ...]]:
-    min_ready_seconds = int(observed.owner.spec.minReadySeconds)
-    return _choose_pods_to_delete(
-        active,
-        min(count, PODS_PER_RECONCILE_MAX),
-        lambda pod: is_available(pod, min_ready_seconds, now_ns),
-        observed.related_by_node,
-    )
-
-
 def _oldest(pods: Sequence[core.Pod], count: int) -> tuple[core.Pod, ...]:
     if count <= 0:
         return ()
@@ -268,32 +250,24 @@ def _oldest(pods: Sequence[core.Pod], count: int) -> tuple[core.Pod, ...]:
     )
 
 
-def _choose_pods_to_delete(
-    active: Sequence[core.Pod],
-    count: int,
-    counts_as_available: Callable[[core.Pod], bool],
-    related_by_node: Mapping[str, int] | None,
+def _surplus_pods(
+    observed: ReplicasObserved, active: Sequence[core.Pod], count: int, redundant: Container[str], now_ns: int
 ) -> Steps[tuple[core.Pod, ...]]:
+    """Chooses `count` pods to delete, beginning with those whose names are in `redundant`."""
     if count >= len(active):
         return tuple(active)
-    pods_per_node = count_by_node(active) if related_by_node is None else related_by_node
+    min_ready_seconds = int(observed.owner.spec.minReadySeconds)
+    pods_per_node = count_by_node(active) if observed.related_by_node is None else observed.related_by_node
     # For each pod, a sort key by which the pod to delete first comes first.
     ranks: list[tuple[int | str, ...]] = []
-    # For each pod, the name of the pod that it stands in for, if any.
-    originals: list[str | None] = []
     for pods in batches(active, PODS_PER_STEP):
         if ranks:
             yield
-        ranks += (
-            deletion_rank(pod, pods_per_node.get(pod.spec.nodeName, 0), counts_as_available(pod))
-            for pod in pods
-        )
-        originals += (pod.metadata.annotations.get(STANDS_IN_FOR) for pod in pods)
+        for pod in pods:
+            available = is_available(pod, min_ready_seconds, now_ns)
+            rank = deletion_rank(pod, pods_per_node.get(pod.spec.nodeName, 0), available)
+            ranks.append((pod.metadata.name not in redundant, *rank))
     order = sorted(range(len(active)), key=ranks.__getitem__)
-    if any(originals):
-        # A temporary replica goes first if its original pod is back and ready. The sort is stable.
-        ready_names = {pod.metadata.name for pod in active if is_ready(pod)}
-        order.sort(key=lambda at: originals[at] not in ready_names)
     return tuple(active[at] for at in order[:count])
 
 

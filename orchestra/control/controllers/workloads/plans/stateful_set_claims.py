@@ -7,13 +7,7 @@ all its owners are gone. `workloads/stateful_set_claims.py` calls these pure fun
 Source: Kubernetes' pkg/controller/statefulset/stateful_set_utils.go.
 """
 
-import contextlib
-from collections.abc import Sequence
-
-from orchestra.base.errors import BadRequest
 from orchestra.control.controllers.plans.ownership import controller_reference
-from orchestra.objects import volumes
-from orchestra.objects.volumes.matching import default_class
 from orchestra.objects.workloads.stateful_sets import claim_name, ordinals_of, split_ordinal
 from orchestra.pb import apps, core, meta, storage
 
@@ -102,32 +96,3 @@ def is_about_to_be_deleted(owner: apps.StatefulSet, claim: VolumeClaim) -> bool:
     """
     own, _ = _split_owners(owner, claim)
     return claim.metadata.HasField("deletionTimestamp") or any(each.uid != owner.metadata.uid for each in own)
-
-
-def ties_to_node(
-    claim: VolumeClaim, volume: storage.PersistentVolume | None, classes: Sequence[storage.StorageClass]
-) -> bool:
-    """Whether the claim's data is or will be on one node only. `volume` is its bound volume, if any."""
-    # Orchestra has a built-in provisioner (PROVISIONER). `is_provisioned` is whether it created the volume.
-    if volume is not None and not volumes.is_provisioned(volume):
-        return volume.spec.persistentVolumeSource.HasField("local")
-    if volume is not None and volumes.is_mirrored(volume):
-        from orchestra.objects.volumes.mirrors import read_mirror
-
-        # A converted volume has kept its class. The mirror's own controller reports a damaged record.
-        with contextlib.suppress(BadRequest):
-            if not read_mirror(volume).is_converting:
-                return True
-    # `names_class` is whether the claim specifies a StorageClass at all, even as "".
-    name = volumes.storage_class_name_of(claim) if volumes.names_class(claim) else default_class(classes)
-    # The built-in provisioner keeps a volume on one node, unless the StorageClass asks for copies on other
-    # nodes. All its parameters are about such copies, except those for the volume's directory and its form.
-    local_parameters = {volumes.FOLDER_PARAMETER, volumes.SOURCE_PARAMETER}
-    # A mirrored volume counts as tied, so that its pods need no lease and keep running without the masters.
-    # The controller of mirrored volumes removes them from a lost node itself.
-    return any(
-        volumes.is_mirrored_class(each)
-        or (each.provisioner == volumes.PROVISIONER and set(each.parameters) <= local_parameters)
-        for each in classes
-        if each.metadata.name == name
-    )

@@ -26,9 +26,7 @@ def tolerating(name: str, seconds: int) -> core.Pod:
 
 
 def stays_for(of: core.Pod) -> list[int]:
-    return [
-        each.tolerationSeconds for each in default_tolerations.effective_tolerations(of) if each.key == LOST
-    ]
+    return [each.tolerationSeconds for each in default_tolerations.own_tolerations(of) if each.key == LOST]
 
 
 async def test_a_new_pod_looks_as_in_kubernetes(objects: ObjectStore) -> None:

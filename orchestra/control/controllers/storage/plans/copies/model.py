@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.node.plans.lifecycle import tolerates
+from orchestra.control.controllers.plans.failover import tolerates
 from orchestra.objects import volumes
 from orchestra.objects.pods.fencing import safe_after_ns
 from orchestra.objects.pods.placement import selects_node

@@ -8,7 +8,7 @@ it with the backup. The command line (`cli.verbs.volume_backups`) calls this mod
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 
-from orchestra.control.controllers.node.plans.lifecycle import tolerates
+from orchestra.control.controllers.plans.failover import tolerates
 from orchestra.objects import volumes
 from orchestra.objects.pods.placement import selects_node
 from orchestra.objects.pods.readiness import is_ready
