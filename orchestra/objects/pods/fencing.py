@@ -104,7 +104,7 @@ def is_pinned(pod: core.Pod) -> bool:
 
 def is_fenced(pod: core.Pod) -> bool:
     """Whether the pod's object must stay in the store for as long as the pod may be running."""
-    return needs_lease(pod) or is_pinned(pod)
+    return needs_lease(pod) or is_pinned(pod) or (needs_long_lease(pod) and pod.status.phase not in FINISHED)
 
 
 def default_grace_seconds(pod: core.Pod) -> int:

@@ -4,6 +4,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from orchestra.objects.kinds import DEPLOYMENT, POD, REPLICA_SET
+from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.pb import apps, core
 from tests.seeds import seeds
 from tests.simulation.cluster import builders
@@ -53,6 +54,11 @@ def current(world: World, name: str) -> apps.ReplicaSet:
 def pods(world: World, app: str) -> list[core.Pod]:
     """The active pods labelled with an application."""
     return [p for p in world.state.of(POD) if p.metadata.labels.get("app") == app and is_active(p)]
+
+
+def replicas(world: World, app: str) -> list[core.Pod]:
+    """The active pods, except those that get a temporary replica."""
+    return [pod for pod in pods(world, app) if not is_silent_original(pod)]
 
 
 def ready(world: World, app: str) -> int:

@@ -32,8 +32,7 @@ async def start_single(world: World, *, fenced: bool = True) -> None:
     """Starts a Deployment with one replica, and fails the run whenever two of its pods run."""
     made = builders.deployment("single", 1)
     made.spec.strategy.type = "Recreate"
-    if fenced:
-        made.spec.template.metadata.annotations[AT_MOST_ONE] = "true"
+    made.spec.template.metadata.annotations[AT_MOST_ONE] = "true" if fenced else "false"
     began = world.invariants.tick
 
     def tick() -> None:

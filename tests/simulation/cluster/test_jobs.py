@@ -182,7 +182,7 @@ def test_neither_a_lost_node_nor_a_suspension_uses_up_a_retry() -> None:
             )
         await world.nodes[pods(world, "work")[0].spec.nodeName].lose_power(silently=False)
         await world.until(
-            wants(lambda: bool(jobs.finished_condition(world.state.of(JOB)[0])), "its end"), 30.0
+            wants(lambda: bool(jobs.finished_condition(world.state.of(JOB)[0])), "its end"), 330.0
         )
         status = world.state.of(JOB)[0].status
         assert (status.succeeded, status.failed) == (1, 0)

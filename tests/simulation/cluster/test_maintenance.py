@@ -115,7 +115,7 @@ def test_pods_return_to_a_machine_that_was_away() -> None:
     async def story(world: World) -> None:
         scene = await Scene(world).start(6)
         await world.nodes["n3"].lose_power(silently=False)
-        await world.sleep(10)
+        await world.sleep(310)
         world.nodes["n3"].start_agent()
         await world.sleep(30)
         assert not world.nodes["n3"].pods

@@ -14,6 +14,7 @@ from tests.simulation.cluster import builders
 from tests.simulation.cluster.masters import Master
 from tests.simulation.cluster.mutants import planted
 from tests.simulation.cluster.scenes import edit, pods, wants
+from tests.simulation.cluster.state import Violation
 from tests.simulation.cluster.world import Failed, World, simulate
 
 Story = Callable[[World], Coroutine[Any, Any, None]]
@@ -65,6 +66,8 @@ async def deaths(world: World) -> None:
     await world.user.create(builders.deployment("web", 10))
     await world.converge()
     homes = {pod.metadata.uid: pod.spec.nodeName for pod in pods(world, "web")}
+    for node in world.nodes.values():
+        node.began = lambda pod, *_: world.fail(Violation(f"{pod.pod.metadata.name} started needlessly"))
     for name in ("n1", "n2"):
         world.network.slow[name] = 150.0
     await world.sleep(1.0)
@@ -106,7 +109,7 @@ def test_a_cluster_survives_faults_of_its_masters(story: Story, masters: int) ->
     ("bug", "story", "said"),
     [
         ("controllers write without a guard", late_leaders, "without a leader's guard"),
-        ("a new leader gives no fresh grace", deaths, "assert|was evicted"),
+        ("a new leader gives no fresh grace", deaths, "started needlessly"),
         ("reads do not wait", stale_reads, "was answered"),
     ],
 )

@@ -9,7 +9,7 @@ from orchestra_agent.pod_model.lifecycle.states import ContainerState
 from tests.simulation.cluster import builders
 from tests.simulation.cluster.faults import Faults
 from tests.simulation.cluster.node import Node
-from tests.simulation.cluster.scenes import new_version, play, pods, ready, wants
+from tests.simulation.cluster.scenes import new_version, play, pods, ready, replicas, wants
 from tests.simulation.cluster.state import is_ready
 from tests.simulation.cluster.wire import SILENCE_SECONDS
 from tests.simulation.cluster.world import World
@@ -27,7 +27,7 @@ async def _ten(world: World) -> None:
 
 
 def _on(world: World, *nodes: str) -> set[str]:
-    return {p.metadata.uid for p in pods(world, "web") if p.spec.nodeName in nodes}
+    return {p.metadata.uid for p in replicas(world, "web") if p.spec.nodeName in nodes}
 
 
 @pytest.mark.parametrize("silently", [False, True])
@@ -64,7 +64,7 @@ def test_a_short_absence_of_a_node_evicts_no_pod() -> None:
     play(story)
 
 
-def test_when_most_nodes_vanish_one_is_evicted_at_a_time() -> None:
+def test_when_most_nodes_vanish_one_is_replaced_at_a_time() -> None:
     async def story(world: World) -> None:
         await _ten(world)
         gone = ("n1", "n2", "n3")
@@ -78,6 +78,9 @@ def test_when_most_nodes_vanish_one_is_evicted_at_a_time() -> None:
         assert left[0] == 3
         assert left == sorted(left, reverse=True)
         assert left[2] >= 1
+        # As in Kubernetes, nothing is evicted meanwhile.
+        await world.sleep(400.0)
+        assert {pod.spec.nodeName for pod in pods(world, "web")} >= set(gone)
         for name in gone:
             world.nodes[name].start_agent()
         await world.converge()

@@ -9,7 +9,17 @@ from orchestra.control.controllers.workloads.plans.replica_sets import FINISHED_
 from orchestra.objects.kinds import EVENT, POD
 from orchestra.pb import core
 from tests.simulation.cluster import builders
-from tests.simulation.cluster.scenes import current, deployment, edit, new_version, play, pods, ready, wants
+from tests.simulation.cluster.scenes import (
+    current,
+    deployment,
+    edit,
+    new_version,
+    play,
+    pods,
+    ready,
+    replicas,
+    wants,
+)
 from tests.simulation.cluster.state import is_finished
 from tests.simulation.cluster.world import World
 
@@ -112,7 +122,7 @@ def test_other_pods_are_replaced_while_one_is_refused() -> None:
             wants(
                 lambda: (
                     ready(world, "web") >= 4
-                    and all(pod.spec.nodeName != victim for pod in pods(world, "web"))
+                    and all(pod.spec.nodeName != victim for pod in replicas(world, "web"))
                 ),
                 "not replaced",
             ),

@@ -171,7 +171,7 @@ def test_one_dead_node_with_a_live_neighbor_is_replaced_as_fast_as_in_one_site(f
         else:
             sites.unplug(name)
         await world.until(
-            wants(lambda: all(p.spec.nodeName != name for p in pods(world, "web")), "evictions"), 4.5
+            wants(lambda: sum(p.spec.nodeName != name for p in pods(world, "web")) == 2, "replicas"), 4.5
         )
         await world.until(has_moved(world, "db", name), 40.0)
         assert 35.0 < world.now() - began < 38.0

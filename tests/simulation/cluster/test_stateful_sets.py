@@ -13,7 +13,7 @@ from tests.simulation.cluster.scenes import ready, wants
 from tests.simulation.cluster.stateful_sets import forbid_twins, missing, running, stateful_set, turbulence
 from tests.simulation.cluster.world import World, simulate
 
-SETTINGS = ControllerSettings(node_lease_ms=6_000)
+SETTINGS = ControllerSettings(node_lease_ms=6_000, node_eviction_grace_ms=400)
 
 
 @pytest.mark.parametrize("seed", seeds())
@@ -58,7 +58,7 @@ def test_a_node_is_cut_off(name: str, deleted: str) -> None:
     [
         ("control.controllers.workloads.stateful_sets.fence", "db", ""),
         ("control.controllers.node.plans.lifecycle.safe_after_ns", "db", ""),
-        ("control.controllers.node.plans.lifecycle.is_pinned", "disk", ""),
+        ("control.controllers.plans.failover.is_pinned", "disk", ""),
         ("control.controllers.garbage_collection.pod_garbage_collector.safe_after_ns", "db", "node"),
         ("control.controllers.garbage_collection.pod_garbage_collector.is_pinned", "disk", "node"),
         ("objects.strategies.pod.default_grace_seconds", "db", "pod"),

@@ -5,7 +5,7 @@ import pytest
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.objects.kinds import ENDPOINT_SLICE, EVENT, NODE, VALIDATING_WEBHOOK_CONFIGURATION
 from tests.simulation.cluster import builders
-from tests.simulation.cluster.scenes import current, play, pods, ready, wants
+from tests.simulation.cluster.scenes import current, play, pods, ready, replicas, wants
 from tests.simulation.cluster.world import World
 from tests.webhook_servers import EVERYTHING, Servers, configuration, dead, deny, hang, hook, rule
 
@@ -170,7 +170,7 @@ def test_a_webhook_for_everything_delays_no_failover(handler) -> None:
             wants(lambda: not _is_ready(world, "n2") and "n2" not in _served(world), "served"), 0.4, 0.005
         )
         await world.until(
-            wants(lambda: len(pods(world, "web")) == 6, "not evicted"), GRACE_SECONDS + 0.3, 0.005
+            wants(lambda: len(replicas(world, "web")) == 6, "not marked"), GRACE_SECONDS + 0.3, 0.005
         )
         world.nodes["n2"].start_agent()
         await world.until(wants(lambda: _is_ready(world, "n2"), "not back"), 2.0)

@@ -40,7 +40,6 @@ from orchestra.objects.pods.fencing import (
     is_fenced,
     is_pinned,
     long_lease_safe_after_ns,
-    needs_lease,
     needs_long_lease,
     safe_after_ns,
 )
@@ -122,7 +121,7 @@ class PodGarbageCollector:
             self._recorder.record(pod, "Warning", "NodeNotFound", why)
             now_ns = self._clock.monotonic_ns()
             return requeue_at(now_ns + min(left_ns, UNKNOWN_NODE_SECONDS * NS_PER_SECOND), now_ns)
-        if (is_fenced(pod) or needs_long_lease(pod)) and not is_finished(pod):
+        if is_fenced(pod) and not is_finished(pod):
             return await self._remove_fenced(pod, reason)
         await self._remove(pod, reason)
         return DONE
@@ -136,7 +135,7 @@ class PodGarbageCollector:
         elif (needs_long_lease(pod) or not is_pinned(pod)) and self._pods.get(*key_of(pod)) is not None:
             now_ns = self._clock.monotonic_ns()
             wait_ns = (
-                safe_after_ns(self._context.lease_ns) if needs_lease(pod) else long_lease_safe_after_ns()
+                long_lease_safe_after_ns() if needs_long_lease(pod) else safe_after_ns(self._context.lease_ns)
             )
             safe_ns = self._safe_at_ns.setdefault(pod.metadata.uid, now_ns + wait_ns)
             if now_ns < safe_ns:

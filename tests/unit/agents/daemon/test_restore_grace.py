@@ -2,7 +2,7 @@
 
 import asyncio
 
-from orchestra.objects.pods.fencing import fence
+from orchestra.objects.pods.fencing import AT_MOST_ONE
 from orchestra.pb import core, discovery
 from orchestra_agent.daemon.restore_grace import RestoreGracePeriod
 from orchestra_agent.network.services.catalog import ServiceCatalog
@@ -49,7 +49,8 @@ async def test_a_service_keeps_its_endpoints_until_it_has_a_ready_one():
 
 async def test_pods_that_serve_run_on_unless_they_could_run_twice():
     bridge, _ = bridged()
-    fence(only := pod("only"), has_local_data=False)
+    only = pod("only")
+    only.metadata.annotations[AT_MOST_ONE] = "true"
     pods = pod("web"), pod("db", "data"), only, pod("worker")
     assert [bridge.keep_if_serving(each) for each in pods] == [True, True, False, False]
     assert bridge.pop_conflicting_pods(pod("old-db", "data")) == ["db"]

@@ -15,6 +15,7 @@ from orchestra.control.controllers.node.plans.lifecycle import Disruption
 from orchestra.objects import intstr
 from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, POD, REPLICA_SET, RESOURCE_QUOTA, SERVICE
 from orchestra.objects.selectors import NOTHING, parse_label_selector
+from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.pb import core, meta, policy
 from tests.unit.control.controllers.cluster import World, replica_set, set_ready, template
 from tests.unit.control.controllers.network.test_endpoint_slices import endpoints, slices
@@ -183,7 +184,9 @@ async def test_the_pods_of_many_lost_nodes_leave_services_unwritten_and_cost_one
         assert endpoints(world, ready=False) == lost
         assert not writes
         await world.until_all(lambda: len(endpoints(world) - lost) == 48)
-        assert writes == [None] * len(lost)
+        assert [is_silent_original(pod) for pod in writes] == [True] * len(lost)
+        await asyncio.sleep(301)
+        assert writes[len(lost) :] == [None] * len(lost)
         evicted = [name for name, reason, _ in world.notes.events if reason == "TaintManagerEviction"]
         assert sorted(evicted) == ["n0", "n1"]
 

@@ -211,8 +211,7 @@ def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan
         available_times.append(min(redundant[name] for name in spares))
     missing = 0 if deleting else wanted - counts.replicas
     held = min(observed.held, max(0, missing))
-    # A "fenced" pod has Orchestra's annotation orchestra.dev/at-most-one, which means that its replacement
-    # may start only after it has stopped. So it is not replaced while it is terminating.
+    # The replacement of a fenced pod may start only after it has stopped.
     still_stopping = sum(is_fenced(pod) for pod in terminating)
     create = min(max(0, missing - held - still_stopping), PODS_PER_RECONCILE_MAX)
     surplus = (yield from _surplus_pods(observed, active, -missing, redundant, now_ns)) if missing < 0 else ()

@@ -6,12 +6,16 @@ import pytest
 
 from orchestra.control.controllers.node.plans import lifecycle as plans
 from orchestra.control.controllers.node.plans.lifecycle import AgentState, Disruption, NodeObserved, NodePlan
+from orchestra.control.controllers.plans.failover import FailoverPolicy
 from orchestra.objects.pods.fencing import AT_MOST_ONE
+from orchestra.objects.temporary_replicas import NODE_SILENT, VOLUME_FAILOVER
 from orchestra.pb import core
 
 S = 10**9
 WALL = 1_700_000_000 * S
 GRACE = S // 2
+FAST = FailoverPolicy(evict_after_ns=0)
+STATELESS = FailoverPolicy(NODE_SILENT)
 
 
 def node(
@@ -33,7 +37,7 @@ def pod(
     name: str = "p", *, tolerates: int | None = None, for_ever: bool = False, leaving: bool = False
 ) -> core.Pod:
     made = core.Pod()
-    made.metadata.name = name
+    made.metadata.name = made.metadata.uid = name
     made.status.phase = "Running"
     made.status.conditions.add(type="Ready", status="True")
     if tolerates is not None or for_ever:
@@ -48,10 +52,11 @@ def pod(
 
 
 def observe(agent: AgentState, *pods: core.Pod, of: core.Node | None = None, disruption: Disruption = Disruption.NONE,
-            awaited: int | None = None, turn: int = 0) -> NodeObserved:  # fmt: skip
+            awaited: int | None = None, turn: int = 0, policy: FailoverPolicy = FAST) -> NodeObserved:  # fmt: skip
     return NodeObserved(
         node=of or node(), agent=agent, pods=pods, eviction_grace_ns=GRACE, disruption=disruption,
         lost_at_ns=10 * S, awaited_until_ns=awaited, evict_not_before_ns=turn,
+        policies={each.metadata.uid: policy for each in pods},
     )  # fmt: skip
 
 
@@ -158,6 +163,30 @@ def test_at_most_one_pods_are_evicted_when_the_lease_has_certainly_ended() -> No
         assert forced == [single.metadata.HasField("deletionTimestamp"), True]
 
 
+def test_a_stateless_pod_is_replaceable_after_the_grace_and_evicted_after_the_toleration() -> None:
+    observed = observe(AgentState.LOST, pod(), policy=STATELESS)
+    assert not planned(observed).replaceable
+    plan = planned(observed, 10 * S + GRACE)
+    assert (plan.replaceable, plan.evict, plan.requeue_at_ns) == ((pod(),), (), 310 * S)
+    assert planned(observed, 310 * S).evict
+    assert not planned(replace(observed, resumed_ns=None), 1000 * S).evict
+    assert planned(replace(observed, resumed_ns=900 * S), 1000 * S).requeue_at_ns == 1200 * S
+
+
+def test_pods_that_stop_with_their_agent_are_evicted_at_once_unless_they_need_proof() -> None:
+    for policy in (FailoverPolicy(), FailoverPolicy(needs_proof=True)):
+        observed = replace(observe(AgentState.LOST, pod(), policy=policy), has_stopped=True)
+        assert bool(planned(observed, 11 * S).evict) != policy.needs_proof
+
+
+def test_a_mirrored_volume_may_fail_over_unless_a_toleration_or_a_cut_holds_its_pod() -> None:
+    policy = FailoverPolicy(VOLUME_FAILOVER)
+    observed = observe(AgentState.LOST, pod(), pod("patient", tolerates=60), policy=policy)
+    plan = planned(observed, 11 * S)
+    assert (plan.replaceable, plan.evict) == ((pod(),), ())
+    assert not planned(replace(observed, held_until_ns=900 * S), 11 * S).replaceable
+
+
 def test_a_restarting_or_awaited_agent_keeps_its_pods() -> None:
     for agent in (AgentState.RESTARTING, AgentState.AWAITED):
         plan = planned(observe(agent, pod(), awaited=20 * S))
@@ -172,18 +201,17 @@ def test_a_disrupted_cluster_evicts_one_node_after_another() -> None:
     assert planned(waiting).unready
 
 
-def test_while_all_nodes_are_lost_a_pod_becomes_unready_and_is_evicted_five_minutes_later() -> None:
+def test_while_all_nodes_are_lost_a_pod_becomes_unready_and_gets_a_replica_five_minutes_later() -> None:
     replica = pod()
-    replica.metadata.ownerReferences.add(kind="ReplicaSet", controller=True)
-    lost = observe(AgentState.LOST, replica, disruption=Disruption.FULL, turn=25 * S)
+    lost = observe(AgentState.LOST, replica, disruption=Disruption.FULL, turn=25 * S, policy=STATELESS)
     plan = planned(lost, 24 * S)
     assert (plan.unready, plan.evict, plan.requeue_at_ns) == ((), (), 25 * S)
     plan = planned(lost, 25 * S)
     assert (plan.unready, plan.evict, plan.requeue_at_ns) == ((replica,), (), 325 * S)
-    assert len(planned(lost, 325 * S).evict) == 1
+    assert planned(lost, 325 * S).replaceable == (replica,)
 
 
-def test_while_all_nodes_are_lost_a_pod_without_a_controller_stays() -> None:
+def test_while_all_nodes_are_lost_no_pod_is_evicted() -> None:
     plan = planned(observe(AgentState.LOST, pod(), disruption=Disruption.FULL), 86_400 * S)
     assert (plan.evict, plan.requeue_at_ns) == ((), None)
 

@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from orchestra.control.controllers.plans.failover import Storage, claim_use
 from orchestra.control.controllers.workloads.plans import (
     controller_revisions,
     stateful_set_claims,
@@ -209,19 +210,19 @@ def test_owners_of_a_claim(deletes: str, replicas: int, pod: str, before: str, a
 def test_only_data_on_one_node_ties_a_pod() -> None:
     claim = sample(PERSISTENT_VOLUME_CLAIM, "data")
     default = storage.StorageClass(metadata={"name": "disks"}, provisioner=volumes.PROVISIONER)
-    assert not stateful_set_claims.ties_to_node(claim, None, [default])
+    assert claim_use(claim, None, [default]).storage is not Storage.LOCAL
     default.metadata.annotations[volumes.DEFAULT_CLASS] = "true"
-    assert stateful_set_claims.ties_to_node(claim, None, [default])
+    assert claim_use(claim, None, [default]).storage is Storage.LOCAL
     default.parameters["volumeSource"] = "csi"
-    assert stateful_set_claims.ties_to_node(claim, None, [default])
+    assert claim_use(claim, None, [default]).storage is Storage.LOCAL
     shared, disk = storage.PersistentVolume(), storage.PersistentVolume()
     shared.spec.persistentVolumeSource.nfs.path = disk.spec.persistentVolumeSource.local.path = "/data"
-    assert not stateful_set_claims.ties_to_node(claim, shared, [default])
-    assert stateful_set_claims.ties_to_node(claim, disk, [])
+    assert claim_use(claim, shared, [default]).storage is not Storage.LOCAL
+    assert claim_use(claim, disk, []).storage is Storage.LOCAL
     default.parameters["volumeSource"] = "csi"
-    assert stateful_set_claims.ties_to_node(claim, None, [default])
+    assert claim_use(claim, None, [default]).storage is Storage.LOCAL
     default.parameters["copySeconds"] = "180"
-    assert not stateful_set_claims.ties_to_node(claim, None, [default])
+    assert claim_use(claim, None, [default]).storage is not Storage.LOCAL
 
 
 def test_the_status_counts_a_terminating_pod_as_ready_but_not_as_updated() -> None:

@@ -4,8 +4,8 @@ import random
 
 import pytest
 
+from orchestra.control.controllers.plans.failover import Storage, claim_use
 from orchestra.control.controllers.storage.mirrors import arbiter, status
-from orchestra.control.controllers.workloads.plans.stateful_set_claims import ties_to_node
 from orchestra.objects import volumes
 from orchestra.objects.volumes.copies import CONVERT, COPYING, INSTALLING, NO_ROOM, STOPPING
 from orchestra.pb import storage
@@ -215,7 +215,7 @@ def test_the_claims_of_a_pod_are_converted_onto_the_same_nodes(kind):
     for volume in world.volumes:
         (snapshot,) = volume.copies.all()
         assert [name for folders in volume.folders.values() for name in folders] == [snapshot.folder]
-        assert ties_to_node(storage.PersistentVolumeClaim(), volume.object, [])
+        assert claim_use(storage.PersistentVolumeClaim(), volume.object, []).storage is Storage.MIRRORED
     assert world.outcome(CONVERT) == "is mirrored already"
     world.lose("n1")
     world.settle()
