@@ -98,8 +98,8 @@ async def test_the_pods_of_a_killed_agent_are_replaced_on_another_node():
         cluster.kill_machine(cluster.agents[victim])
 
         def replaced(pods) -> bool:
-            found = [pod for pod in alive(pods, "web") if is_ready(pod)]
-            return len(found) == 3 and all(pod.spec.nodeName != victim for pod in found)
+            found = alive(pods, "web")
+            return len(found) == 3 and all(is_ready(pod) and pod.spec.nodeName != victim for pod in found)
 
         await until_objects(client, POD, "default", replaced)
         assert not is_ready(await client.get(NODE, "", victim))

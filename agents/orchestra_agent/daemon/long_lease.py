@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Sequence
 
+from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
 from orchestra.objects.pods.fencing import LEASE_LOST
 from orchestra_agent.masters.session.long_lease import best_candidates
@@ -9,6 +10,8 @@ from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.runtime.contract import LongLeaseState, Runtime
+
+log = get_logger("agent.lease")
 
 _MESSAGE = (
     "the node was cut off from the cluster until its lease expired, so the pod may be replaced elsewhere"
@@ -45,4 +48,9 @@ class AgentLeaseHost:
         return await self.runtime.set_long_lease(state)
 
     async def stop_pod(self, uid: str) -> None:
+        if (pod := self.registry.running_pod(uid)) is not None:
+            log.warning(
+                "the long lease has expired: stopping a pod",
+                pod=f"{pod.metadata.namespace}/{pod.metadata.name}",
+            )
         await self.registry.tell_by_uid(uid, events.PodFailed(LEASE_LOST, _MESSAGE))

@@ -35,8 +35,10 @@ from orchestra.client.waiting.redundancy import RedundancyWaiter
 from orchestra.client.waiting.replacements import UNANSWERED_MAX, WorkloadReader
 from orchestra.client.waiting.watches import wait_until_deleted
 from orchestra.objects.kinds import POD, name_of
+from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT
 from orchestra.objects.pods.fencing import is_fenced
 from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.pods.readiness import is_marked_node_lost
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.policies.budgets import scalable_controller
 from orchestra.objects.times import ns_of
@@ -252,6 +254,11 @@ class _Evictions:
             await self._evict_with_retries(pod)
         if not dry_run:
             self._pending[f"pod {name_of(pod)}"] = "it is still stopping"
+            if is_marked_node_lost(pod):
+                self._pending[f"pod {name_of(pod)}"] = (
+                    "its node does not answer, and may still run it. If the machine is off, run "
+                    f"`orchestra taint node {pod.spec.nodeName} {OUT_OF_SERVICE_TAINT}:NoExecute`"
+                )
             await wait_until_deleted(self._client, pod)
             self._print_progress(f"pod/{pod.metadata.name} {'deleted' if deletes else 'evicted'}")
             if owner_of(pod) is not None:

@@ -33,6 +33,7 @@ from orchestra.objects.pods.readiness import (
 from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.strategies.pod import summary_of
+from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.objects.volumes.copies import Copies, read_copies, title
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.rollouts import progress_of
@@ -79,7 +80,9 @@ def of_pod(pod: core.Pod, now_ns: int) -> Health:
         return Health(WELL, status)
     # The control plane has set the pod to not ready because it has lost contact with the pod's node.
     if is_marked_node_lost(pod):
-        return Health(BAD, "NodeCutOff" if is_marked_cut_off(pod) else "NodeLost")
+        # The workload's health then depends on the temporary replica.
+        state = LEAVING if is_silent_original(pod) else BAD
+        return Health(state, "NodeCutOff" if is_marked_cut_off(pod) else "NodeLost")
     if status == "SchedulingGated":
         return Health(BUSY, status)
     # `unscheduled_message` returns the message of the pod's condition PodScheduled, if its status is False.

@@ -16,7 +16,7 @@ from typing import Final
 from orchestra.objects.findings.finding import Finding, abbreviate_names
 from orchestra.objects.findings.paths import path_findings, send_only_nodes
 from orchestra.objects.network.sites import SITE_LABEL
-from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT
+from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT, is_out_of_service
 from orchestra.objects.pods.path_faults import PathFaultType
 from orchestra.objects.pods.readiness import is_site_cut_off
 from orchestra.pb import api_v1_pb2 as api
@@ -69,10 +69,16 @@ def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
     down = [name for name in not_ready if name not in send_only]
     if down:
         remedy = (
-            f"switch the machine on and {_RUN_DOCTOR_THERE}; if it is permanently gone: "
+            f"switch the machine on and {_RUN_DOCTOR_THERE}; if it is off, move its other pods with "
+            f"`orchestra taint node {down[0]} {OUT_OF_SERVICE_TAINT}:NoExecute`; if it is permanently gone: "
             f"`orchestra delete node {down[0]}`"
         )
         yield Finding(f"{_nodes_are(down)} not ready", remedy, is_fatal=len(down) == len(nodes))
+    if returned := [node.metadata.name for node in filter(is_out_of_service, ready)]:
+        remedy = f"run `orchestra taint node {returned[0]} {OUT_OF_SERVICE_TAINT}:NoExecute-`"
+        yield Finding(
+            f"{_nodes_are(returned)} back, but still marked as out of service", remedy, is_fatal=False
+        )
     if cordoned := [node.metadata.name for node in nodes if node.spec.unschedulable]:
         remedy = f"when the maintenance is over, run `orchestra uncordon {cordoned[0]}`"
         yield Finding(f"{_nodes_are(cordoned)} cordoned", remedy, is_fatal=False)

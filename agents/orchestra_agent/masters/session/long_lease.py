@@ -10,11 +10,14 @@ import heapq
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final, Protocol
 
+from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.objects.pods.fencing import LONG_LEASE_GRACE_NS, LONG_LEASE_MS, WITNESS_CANDIDATES_MAX
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.runtime.contract import LongLeaseState
+
+log = get_logger("agent.lease")
 
 _NEVER_NS: Final = 1 << 62
 # The witnesses are asked when the last renewal is this old, which is more than any heartbeat interval.
@@ -67,6 +70,8 @@ class LongLeaseHolder:
             self._terms = wire.LongLease(duration_ms=saved.duration_ms, witnesses=saved.witnesses)
             self._expiry_ns = saved.kill_at_ns - LONG_LEASE_GRACE_NS
         self._can_enforce = True
+        # `acknowledged_ns` at the last log message, so that each outage is logged once.
+        self._logged_for_ns: int | None = None
         self._report()
 
     def adopt(self, uid: str) -> None:
@@ -129,6 +134,9 @@ class LongLeaseHolder:
         if not await self._host.ask_witnesses(self._terms.witnesses) or now() >= self._expiry_ns:
             return False
         self._expiry_ns = until_ns
+        if self._logged_for_ns != self._registration.acknowledged_ns:
+            self._logged_for_ns = self._registration.acknowledged_ns
+            log.warning("a witness reaches no master either: stateful pods keep running")
         return True
 
     async def _enforce(self) -> None:

@@ -34,7 +34,7 @@ from orchestra.control.controllers.garbage_collection.plans.pod_garbage_collecto
     garbage_reason,
     waits_for_node_until_ns,
 )
-from orchestra.control.controllers.plans.pods import is_deleting, is_finished
+from orchestra.control.controllers.plans.pods import condition, is_deleting, is_finished
 from orchestra.objects.kinds import NODE, POD, ApiObject
 from orchestra.objects.pods.fencing import (
     is_fenced,
@@ -43,6 +43,8 @@ from orchestra.objects.pods.fencing import (
     needs_long_lease,
     safe_after_ns,
 )
+from orchestra.objects.pods.readiness import is_marked_node_lost
+from orchestra.objects.times import ns_of
 from orchestra.pb import core
 from orchestra.store.informer import BY_NODE
 
@@ -134,14 +136,23 @@ class PodGarbageCollector:
         # Check the cache again: if the pod has just vanished, nothing would delete its `_safe_at_ns` entry.
         elif (needs_long_lease(pod) or not is_pinned(pod)) and self._pods.get(*key_of(pod)) is not None:
             now_ns = self._clock.monotonic_ns()
-            wait_ns = (
-                long_lease_safe_after_ns() if needs_long_lease(pod) else safe_after_ns(self._context.lease_ns)
-            )
+            wait_ns = safe_after_ns(self._context.lease_ns)
+            if needs_long_lease(pod):
+                # Without the Node, nothing can prove the expiry. Its deletion has declared the machine dead.
+                wait_ns = max(wait_ns, long_lease_safe_after_ns() - self._silent_for_ns(pod))
             safe_ns = self._safe_at_ns.setdefault(pod.metadata.uid, now_ns + wait_ns)
             if now_ns < safe_ns:
                 return requeue_at(safe_ns, now_ns)
             await self._remove(pod, reason)
         return DONE
+
+    def _silent_for_ns(self, pod: core.Pod) -> int:
+        """Returns for how long the pod has been unready only because its node is lost."""
+        ready = condition(pod, "Ready")
+        containers = condition(pod, "ContainersReady")
+        if ready is None or containers is None or containers.status != "True" or not is_marked_node_lost(pod):
+            return 0
+        return max(0, self._clock.wall_ns() - ns_of(ready.lastTransitionTime))
 
     async def _node_exists(self, node: str) -> bool:
         """Whether a Node exists. If the cache lacks it, the store is asked, because the cache may lag."""

@@ -48,6 +48,7 @@ from orchestra.objects.pods.readiness import (
     readiness_gate_statuses,
 )
 from orchestra.objects.pods.start_order import SERVICE_LABEL, has_start_order_gate
+from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.objects.volumes import csi, snapshots
 from orchestra.objects.volumes.matching import claim_key
 from orchestra.objects.workloads import jobs
@@ -407,7 +408,7 @@ def _pod_text(pod: core.Pod, state: pb.State.ValueType, status: str) -> str:
         return f"It is ready, on {node}." if state == pb.WELL else "It has completed."
     if state == pb.FAILED:
         return f"It has failed. {sentence(pod.status.message)}"
-    if state == pb.LEAVING:
+    if pod.metadata.HasField("deletionTimestamp"):
         if finalizers := ", ".join(pod.metadata.finalizers):
             return f"It is being deleted, and waits for the finalizers {finalizers}."
         return "It is being deleted."
@@ -416,7 +417,9 @@ def _pod_text(pod: core.Pod, state: pb.State.ValueType, status: str) -> str:
     if is_marked_cut_off(pod):
         return f"Its node {node} is cut off from the masters. It probably still runs there, so it is kept."
     if is_marked_node_lost(pod):
-        return f"Its node {node} does not answer."
+        if is_silent_original(pod):
+            return f"Its node {node} does not answer, so it gets a temporary replica."
+        return f"Its node {node} does not answer. It may still run there, so it has not been replaced."
     if status == RESTARTING:
         return f"It is ready on {node} for now, but keeps restarting."
     gates = dict(readiness_gate_statuses(pod))
