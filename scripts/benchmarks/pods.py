@@ -12,7 +12,7 @@ from orchestra.client.waiting.readiness import pod_network_obstacle
 from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.hosts.local.cluster import LocalCluster, free_port
 from orchestra.hosts.local.readiness import wait_for_nodes
-from orchestra.objects.kinds import NODE, POD
+from orchestra.objects.kinds import NODE, POD, REPLICA_SET
 from orchestra.objects.pods.network import POD_NETWORK
 from orchestra.pb import apps, core
 from orchestra.security.auth.model import SUPERUSERS
@@ -134,7 +134,6 @@ async def agent_failover_ms() -> list[Figure]:
     """kill -9 of one of three agents with its pods, until all six replicas are Running on the others."""
     taken: list[float] = []
     async with cluster_of(3, keep=False) as (cluster, client):
-        await client.create(sleepers("six", 6))
         running: list[Any] = []
 
         def six_running(pods: object) -> bool:
@@ -147,6 +146,8 @@ async def agent_failover_ms() -> list[Figure]:
             return len(running) >= 6
 
         for _ in range(KILLS):
+            # New pods each time, because those of a flapping node would still have their temporary replicas.
+            await client.create(sleepers("six", 6))
             await watch_objects_until(client, POD, "default", six_running, 60)
             victim = running[0].spec.nodeName
             lost = {pod.metadata.uid for pod in running if pod.spec.nodeName == victim}
@@ -161,4 +162,6 @@ async def agent_failover_ms() -> list[Figure]:
             taken.append((time.perf_counter() - began) * 1000)
             await cluster.restart(cluster.agents[victim])
             await wait_for_nodes(client, cluster, lambda line: None)
+            await client.delete(REPLICA_SET, "default", "six")
+            await watch_objects_until(client, POD, "default", lambda pods: not pods, 60)
     return [latency("agent_failover_ms", taken)]

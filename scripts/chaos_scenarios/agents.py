@@ -69,7 +69,7 @@ async def partition_agents(trial: Trial) -> None:
     for number in trial.rounds():
         if number % 2:
             agent = trial.rng.choice(agents)
-            # The cut lasts longer than the eviction grace, so that the agent's pods are replaced.
+            # The cut lasts long enough for the agent's pods to get temporary replicas.
             trial.network.cut([agent], masters)
             trial.fault(f"{agent} is cut off from all masters")
             await trial.pause(4.0, 7.0)

@@ -76,9 +76,10 @@ async def upgrade(client: Client, version: int) -> None:
     await retry(lambda: client.patch(DEPLOYMENT, "default", "sleepers", patch))
 
 
-async def ready_pods(client: Client, seconds: float) -> dict[str, str]:
+async def ready_pods(client: Client, seconds: float, *, allows_spares: bool = False) -> dict[str, str]:
     """Waits until the rollout is complete. Returns the pods' nodes by uid.
 
+    allows_spares: whether the temporary replicas of a flapping node may remain.
     Raises: TimeoutError, with the present state.
     """
     state = "no master has answered"
@@ -91,7 +92,8 @@ async def ready_pods(client: Client, seconds: float) -> dict[str, str]:
         except (ApiError, Expired) as error:
             state = str(error)
         else:
-            if _settled(deployment, pods) and all(map(is_ready, nodes)):
+            has_count = len(pods) >= REPLICAS if allows_spares else len(pods) == REPLICAS
+            if has_count and _settled(deployment, pods) and all(map(is_ready, nodes)):
                 return {pod.metadata.uid: pod.spec.nodeName for pod in pods}
             state = ", ".join(map(_describe, pods)) + f"; {deployment.status}".replace("\n", " ")
         await asyncio.sleep(0.1)
@@ -103,7 +105,6 @@ def _settled(deployment: Any, pods: list[Any]) -> bool:
     return (
         status.observedGeneration >= deployment.metadata.generation
         and status.updatedReplicas == status.replicas == status.availableReplicas == REPLICAS
-        and len(pods) == REPLICAS
         and all(is_ready(pod) and not pod.metadata.HasField("deletionTimestamp") for pod in pods)
     )
 

@@ -128,9 +128,9 @@ class Trial:
         return [other for other in sorted(self.cluster.masters) if other != name]
 
     async def wait_for_pods(self) -> None:
-        """Waits until exactly the wanted pods are there and ready. Raises: TimeoutError."""
+        """Waits until the wanted pods are there and ready. Raises: TimeoutError."""
         async with self.cluster.client() as client:
-            await pods.ready_pods(client, CONVERGE_SECONDS)
+            await pods.ready_pods(client, CONVERGE_SECONDS, allows_spares=True)
 
     @property
     def workload(self) -> Workload:

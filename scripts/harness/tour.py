@@ -14,6 +14,7 @@ from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, SERVICE
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.temporary_replicas import is_silent_original
 
 NODE_PORT = 30080
 WAIT_SECONDS = 30.0
@@ -70,7 +71,9 @@ class Tour:
             found[:] = [
                 pod
                 for pod in pods.values()
-                if pod.metadata.labels.get(key) == value and not pod.metadata.HasField("deletionTimestamp")
+                if pod.metadata.labels.get(key) == value
+                and not pod.metadata.HasField("deletionTimestamp")
+                and not is_silent_original(pod)
             ]
             return len(found) == count and all(is_ready(pod) for pod in found)
 

@@ -18,6 +18,7 @@ from orchestra.hosts.local.cluster import LocalCluster, LocalProcess, descendant
 from orchestra.hosts.local.readiness import wait_for_node_ports, wait_for_nodes
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, SERVICE
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.pb import core
 from scripts.harness.load import Load, ask
 from scripts.harness.tour import until_old_pods_are_gone
@@ -43,7 +44,9 @@ def alive(pods: Mapping[str, Any], app: str) -> list[Any]:
     return [
         pod
         for pod in pods.values()
-        if pod.metadata.labels.get("app") == app and not pod.metadata.HasField("deletionTimestamp")
+        if pod.metadata.labels.get("app") == app
+        and not pod.metadata.HasField("deletionTimestamp")
+        and not is_silent_original(pod)
     ]
 
 

@@ -8,7 +8,7 @@ from orchestra.base.errors import Forbidden, Reported
 from orchestra.client.waiting.draining import DrainOptions, drain
 from orchestra.control.controllers.plans.pods import is_deleting, pod_from_template
 from orchestra.objects.kinds import POD
-from orchestra.objects.pods.fencing import fence
+from orchestra.objects.pods.fencing import AT_MOST_ONE
 from tests.conformance.place import message, pod
 from tests.conformance.policies import limit_range
 from tests.integration.access.secure_master import secure_master
@@ -48,7 +48,7 @@ async def test_no_grace_period_gets_past_fencing(shell: Shell) -> None:
     client = shell.master.client
     await client.create(samples.node("n1"))
     fenced = message(pod("db", nodeName="n1"))
-    fence(fenced, has_local_data=False)
+    fenced.metadata.annotations[AT_MOST_ONE] = "true"
     await client.create(fenced)
     async with asyncio.timeout(60), asyncio.TaskGroup() as group:
         group.create_task(shell.good("drain n1 --force --grace-period=0"))

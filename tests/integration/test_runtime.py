@@ -15,6 +15,7 @@ from orchestra_agent.runtime import local
 from orchestra_agent.runtime.contract import (
     CommandStreams,
     ContainerSpec,
+    LongLeaseState,
     RuntimeFailure,
     RuntimeLost,
     SandboxSpec,
@@ -84,6 +85,18 @@ async def test_arguments_reach_the_program_unchanged(machine: Machine) -> None:
     await machine.start("p", [sys.executable, "-c", "import sys; print(repr(sys.argv[1]))", odd])
     await machine.exit()
     assert machine.said("p") == repr(odd)
+
+
+async def test_the_spawner_kills_only_the_pods_of_an_expired_long_lease(machine: Machine) -> None:
+    for pod in ("leased", "other"):
+        await machine.pod(pod)
+        await machine.start(pod, ["sleep", "1000"])
+    lease = LongLeaseState(kill_at_ns=1, pods=["leased", "gone"], duration_ms=300_000, witnesses=["n2", "n3"])
+    assert await machine.runtime.set_long_lease(lease)
+    found = await machine.exit()
+    assert (found.container, found.signal) == ("leased/main/1", 9)
+    recovered = await machine.runtime.recover()
+    assert (recovered.long_lease, list(recovered.running)) == (lease, ["other/main/1"])
 
 
 _DAEMON = """

@@ -1,5 +1,7 @@
 """CSI volumes follow their pods through lost nodes, changes of the leader and a failing attacher."""
 
+from dataclasses import replace
+
 import pytest
 
 from orchestra.base.units import NS_PER_SECOND
@@ -19,7 +21,7 @@ def test_volumes_converge_after_faults(seed: int) -> None:
 
 
 async def cut_off(world: World, app: str = "fenced") -> None:
-    """A pod is force-deleted from a node that is cut off. Its volume moves only if the pod is fenced."""
+    """A pod is force-deleted from a node that is cut off. Its volume moves only if the pod has a lease."""
     array = await attachments.begin(world)
     (old,) = pods(world, app)
     world.network.partition(old.spec.nodeName)
@@ -34,8 +36,25 @@ async def cut_off(world: World, app: str = "fenced") -> None:
     await world.until(array.missing, 10.0)
 
 
+def test_by_default_a_volume_moves_when_the_long_lease_has_expired() -> None:
+    async def story(world: World) -> None:
+        await attachments.begin(world)
+        (old,) = pods(world, "plain")
+        world.network.partition(old.spec.nodeName)
+        await world.sleep(290.0)
+        assert world.nodes[old.spec.nodeName].pods[old.metadata.uid].running
+        await world.until(wants(lambda: ready(world, "plain") == 1, "its replacement"), 60.0, 0.5)
+
+    simulate(1, story, nodes=3)
+
+
 def _play_cut_off(app: str) -> None:
-    simulate(1, lambda world: cut_off(world, app), nodes=3, settings=attachments.SETTINGS)
+    simulate(
+        1,
+        lambda world: cut_off(world, app),
+        nodes=3,
+        settings=replace(attachments.SETTINGS, node_eviction_grace_ms=400),
+    )
 
 
 @pytest.mark.parametrize("app", exhaustive_except(["fenced"], ["fenced", "plain"]))

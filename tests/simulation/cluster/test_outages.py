@@ -164,6 +164,26 @@ def test_deleting_the_node_waits_for_the_lease():
     run(story, MOVABLE)
 
 
+def test_deleting_a_node_that_has_been_dead_for_long_frees_its_pods_soon():
+    async def story(world, workloads):
+        await world.nodes[HOME].lose_power(silently=True)
+        await world.sleep(400.0)
+        await world.user.delete(NODE, "", HOME)
+        await world.until(has_moved(workloads, *MOVABLE), 40.0, 0.5)
+
+    run(story, MOVABLE, nodes=2)
+
+
+def test_a_leader_that_keeps_its_sessions_but_renews_no_lease_stops_nothing():
+    async def story(world, workloads):
+        # As when its store hangs.
+        world.masters.leader().control_plane.hub._leases._confirm = lambda: world.sleep(700.0)
+        await world.sleep(750.0)
+        workloads.check_intact()
+
+    run(story, ("set",))
+
+
 def test_a_rollout_with_recreate_waits_for_the_silent_pod():
     async def story(world, workloads):
         unplug(world)

@@ -30,6 +30,12 @@ def test_a_master_without_flags_is_alone_on_this_machine() -> None:
     assert settings.api_address(7070) == "127.0.0.1:7070"
 
 
+def test_only_a_given_flag_asks_for_fast_failover() -> None:
+    assert (read().node_eviction_grace_ms, read().node_lease_ms) == (None, None)
+    given = read("--node-eviction-grace=0s", "--node-lease=30s")
+    assert (given.node_eviction_grace_ms, given.node_lease_ms) == (0, 30_000)
+
+
 def test_a_master_splits_into_several_processes_only_on_request() -> None:
     assert read().processes == 1
     automatic = read("--processes=auto")

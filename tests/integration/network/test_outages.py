@@ -1,0 +1,156 @@
+"""Real agents and processes under some of the outages of tests/simulation/cluster/outages.py, with default flags."""
+
+import contextlib
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+from orchestra.objects.pods.fencing import AT_MOST_ONE, LONG_LEASE_TERMS
+from scripts.harness.released_code import running_code_of
+from scripts.site_network.layout import Lan
+from tests.integration.netns_cluster import until
+from tests.integration.sites_cluster import SitesCluster, is_ready, master_on
+from tests.needs import needs_sites
+from tests.released.versions import old_code
+
+pytestmark = needs_sites
+
+KINDS = {"web": "Deployment", "writer": "Deployment", "set": "StatefulSet", "job": "Job", "bare": "Pod"}
+WITNESSED = "a witness reaches no master either"
+
+
+def workload(cluster, name):
+    command = [
+        str(Path(sys.executable).resolve()),
+        "-ISc",
+        "import time; time.sleep(1e6)",
+        str(cluster.directory),
+        name,
+    ]
+    spec = {"terminationGracePeriodSeconds": 1, "containers": [{"name": "main", "command": command}]}
+    if name == "writer":
+        spec["volumes"] = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
+    labels = {"app": name}
+    made = {"kind": KINDS[name], "metadata": {"name": name, "labels": labels}}
+    template = {"metadata": {"labels": labels}, "spec": spec}
+    if name == "bare":
+        return {"apiVersion": "v1", **made, "spec": spec}
+    if name == "job":
+        spec["restartPolicy"] = "Never"
+        return {"apiVersion": "batch/v1", **made, "spec": {"backoffLimit": 0, "template": template}}
+    return {
+        "apiVersion": "apps/v1",
+        **made,
+        "spec": {"selector": {"matchLabels": labels}, "template": template},
+    }
+
+
+def processes(cluster):
+    """The application and the pid of each container, whatever the masters know."""
+    found = []
+    for path in Path("/proc").glob("[0-9]*/cmdline"):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            name = path.read_text(errors="replace").partition(f"\0{cluster.directory}\0")[2].rstrip("\0")
+            if name in KINDS:
+                found.append((name, path.parent.name))
+    return sorted(found)
+
+
+def ready(cluster):
+    pods = cluster.read("pods")["items"]
+    return sorted(
+        (pod["metadata"]["labels"]["app"], pod["spec"]["nodeName"]) for pod in pods if is_ready(pod)
+    )
+
+
+def wait_until_all_run_at_home(cluster):
+    until(lambda: ready(cluster), lambda found: found == [(name, "pi1") for name in sorted(KINDS)])
+    until(lambda: processes(cluster), lambda found: len(found) == len(KINDS))
+
+
+def wait_for_terms(cluster, terms="300000,pi2,pi3"):
+    until(
+        lambda: cluster.read("node", "pi1")["metadata"]["annotations"].get(LONG_LEASE_TERMS),
+        lambda found: found == terms,
+    )
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with SitesCluster(tmp_path, [Lan("home", ["srv", "pi1", "pi2", "pi3"])]) as made:
+        made.start_master("srv", patient=False)
+        made.up([], ["pi1"])
+        spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}
+        claim = {
+            "apiVersion": "v1",
+            "kind": "PersistentVolumeClaim",
+            "metadata": {"name": "data"},
+            "spec": spec,
+        }
+        made.apply(claim, *(workload(made, name) for name in KINDS))
+        wait_until_all_run_at_home(made)
+        made.up([], ["pi2", "pi3"])
+        wait_for_terms(made)
+        yield made
+
+
+@pytest.mark.parametrize(
+    "seconds", [0, pytest.param(600, marks=[pytest.mark.exhaustive, pytest.mark.timeout(1200)])]
+)
+def test_a_cut_and_the_absence_of_the_master_restart_nothing(cluster, seconds):
+    before = processes(cluster)
+    cluster.network.link("pi1", up=False)
+    until(lambda: ready(cluster), lambda found: found in ([("web", "pi2")], [("web", "pi3")]))
+    assert len(cluster.read("pods")["items"]) == len(KINDS) + 1
+    cluster.network.link("pi1", up=True)
+    wait_until_all_run_at_home(cluster)
+
+    cluster.cut_power("srv")
+    for node in ("pi1", "pi2", "pi3"):
+        cluster.stop(node)
+        cluster.start_agent(node)
+    until(lambda: cluster.log_of("pi1"), lambda log: WITNESSED in log)
+    time.sleep(seconds)
+    cluster.start_master("srv", patient=False)
+    until(lambda: cluster.log_of("pi1").rpartition(WITNESSED)[2], lambda log: "registered" in log)
+    wait_until_all_run_at_home(cluster)
+    assert processes(cluster) == before
+
+
+def test_the_terms_are_recorded_only_while_the_agent_enforces_them(cluster):
+    before = processes(cluster)
+    cluster.stop("pi1")
+    with running_code_of(old_code("0.6.0")):
+        cluster.start_agent("pi1")
+    wait_for_terms(cluster, None)
+    cluster.stop("pi1")
+    cluster.start_agent("pi1")
+    wait_for_terms(cluster)
+    assert processes(cluster) == before
+
+
+def test_a_leader_of_0_6_0_does_not_replace_a_pod_with_the_long_lease(cluster):
+    # The eviction of this pod shows that the short lease is over.
+    cluster.cli("annotate", "pod", "bare", f"{AT_MOST_ONE}=true")
+    cluster.stop(master_on("srv"))
+    with running_code_of(old_code("0.6.0")):
+        cluster.start_master("srv", patient=False)
+    cluster.network.link("pi1", up=False)
+    until(lambda: cluster.read("pods", "--selector=app=bare")["items"], lambda found: not found)
+    assert cluster.read("pod", "set-0")["spec"]["nodeName"] == "pi1"
+    assert "deletionTimestamp" not in cluster.read("pod", "set-0")["metadata"]
+    assert [name for name, _ in processes(cluster)].count("set") == 1
+
+
+@pytest.mark.exhaustive
+@pytest.mark.timeout(900)
+def test_a_stateful_set_moves_after_its_node_has_stopped_the_pod(cluster):
+    before = set(processes(cluster))
+    cluster.network.link("pi1", up=False)
+    time.sleep(280)
+    assert before <= set(processes(cluster))
+    until(lambda: [each for each in processes(cluster) if each[0] == "set"], lambda found: not found)
+    until(lambda: dict(ready(cluster)), lambda found: found["set"] != "pi1")
+    assert "writer" not in dict(ready(cluster))
