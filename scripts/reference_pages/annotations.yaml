@@ -49,7 +49,8 @@ sections:
         `"true"`: the pod never runs at the same time as its replacement, because a node that loses contact
         with the masters stops the pod. `"pinned"`: the pod keeps running
         when its node loses contact, and is replaced only after it has stopped. `"false"`: no such
-        protection, and the pod is evicted from a lost node at once. The leader also sets `"true"` on a VolumeAttachment that only such pods use.
+        protection, and the pod is evicted from a lost node at once. The leader also
+        sets `"true"` on a VolumeAttachment that only such pods use.
       see: how-to/stateful-sets.md#at-most-one-pod-per-ordinal
     orchestra.dev/certificate:
       where: Ingress, Gateway, ListenerSet
@@ -510,7 +511,7 @@ sections:
       means: >-
         For how many milliseconds the node may keep its at-most-one pods running while its site is cut off,
         followed by the names of the nodes that can confirm such a cut.
-      see: concepts/nodes.md#when-a-site-is-cut-off
+      see: concepts/node-failures.md#when-a-site-is-cut-off
     orchestra.dev/stands-in-for:
       where: Pod
       by: the ReplicaSet controller
