@@ -13,13 +13,13 @@ from orchestra.objects.kinds import (
     Kind,
 )
 from orchestra.objects.quantity import parse_quantity
-from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.pb import core
 from tests.simulation.cluster import custom_kinds
 from tests.simulation.cluster.rollouts import Rollouts
 from tests.simulation.cluster.state import (
     Violation,
     controller_uid,
+    counted_replicas,
     is_active,
     is_deleting,
     is_finished,
@@ -166,7 +166,7 @@ class Invariants:
             return
         _forget(history, self._now() - LAG_SECONDS)
         most = max(size for _, size in history)
-        active = [p for p in self.state.owned(POD, owner) if is_active(p) and not is_silent_original(p)]
+        active = counted_replicas(self.state.owned(POD, owner))
         if len(active) > most:
             raise Violation(f"{title(new)} is one too many: {len(active)} of {most}")
 

@@ -11,12 +11,12 @@ from typing import Any
 
 from orchestra.objects import intstr
 from orchestra.objects.kinds import DEPLOYMENT, NAMESPACE, NODE, POD, REPLICA_SET, Kind
-from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.pb import apps, core
 from tests.simulation.cluster.state import (
     State,
     Violation,
     controller_uid,
+    counted_replicas,
     is_active,
     is_deleting,
     is_finished,
@@ -192,7 +192,7 @@ class Rollouts:
         now, since = self._now(), self._now() - self._lag
         allowed = max(_since(kept.allowed, since))
         pods = self._pods(deployment)
-        active = [p for p in pods if is_active(p) and not is_silent_original(p)]
+        active = counted_replicas(pods)
         if self._is_meddled(deployment) or "paused" in _since(kept.strategies, since):
             return
         if kept.scaled_at >= since or kept.grown_at < kept.scaled_at:

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from orchestra.objects.kinds import BY_PLURAL, KINDS, Kind, added_kind
+from orchestra.objects.temporary_replicas import STANDS_IN_FOR, is_silent_original
 from orchestra.pb import core, meta
 from orchestra.store.mvcc.model import Event, EventType
 
@@ -97,6 +98,13 @@ def ready_since_ns(pod: core.Pod) -> int | None:
         if condition.type == "Ready" and condition.status == "True":
             return time_ns(condition.lastTransitionTime)
     return None
+
+
+def counted_replicas(pods: list[core.Pod]) -> list[core.Pod]:
+    """The active pods, except for silent originals and those that still have their temporary replica."""
+    active = list(filter(is_active, pods))
+    covered = {pod.metadata.annotations.get(STANDS_IN_FOR) for pod in active}
+    return [pod for pod in active if not is_silent_original(pod) and pod.metadata.name not in covered]
 
 
 def is_ready(pod: core.Pod) -> bool:
