@@ -1,0 +1,19 @@
+"""The Node condition DiskFailure: a disk with the agent's data directory or its volumes does not work."""
+
+from typing import Final
+
+from orchestra.pb import core
+
+DISK_FAILURE: Final = "DiskFailure"
+# The reasons while the condition is True. Its message names the disk.
+DISK_HUNG: Final = "DiskHung"
+DISK_READ_ONLY: Final = "DiskReadOnly"
+FILE_SYSTEM_ERRORS: Final = "FileSystemErrors"
+
+
+def disk_failure(node: core.Node) -> core.NodeCondition | None:
+    """Returns the condition DiskFailure if it is True. Agents up to 0.6.0 do not report it."""
+    for condition in node.status.conditions:
+        if condition.type == DISK_FAILURE and condition.status == "True":
+            return condition
+    return None
