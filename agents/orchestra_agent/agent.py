@@ -197,6 +197,7 @@ class Agent:
                 parts.plugins.start(parts.supervisor)
                 parts.supervisor.start("volumes", parts.provisioner.run)
                 parts.supervisor.start("disks", parts.disks.run)
+                parts.supervisor.start("disk-health", parts.disk_monitor.run)
                 parts.supervisor.start("known-volumes", parts.known_volumes.run)
                 parts.supervisor.start("mirrors", parts.mirrors.run)
                 parts.supervisor.start("mirror-support", parts.mirror_support.run)

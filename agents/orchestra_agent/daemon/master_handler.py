@@ -90,6 +90,7 @@ class MasterHandler:
                 # In Orchestra, a StorageClass can have a parameter `folder`: the directory on the nodes in
                 # which its volumes are created. The node reports the free space of these directories.
                 parts.disks.set_folders(order.object.node_resources.folders)
+                parts.disk_monitor.set_volume_folders(order.object.node_resources.folders)
         services_caught_up = await parts.updates.handle(orders)
         parts.vpn.handle(orders)
         # `synced` marks the last batch of a session's initial snapshot.

@@ -40,6 +40,7 @@ from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from orchestra_agent.network.vpn.loader import VpnLoader
 from orchestra_agent.node import facts, memory
 from orchestra_agent.node.address import LOOPBACK, NodeAddress
+from orchestra_agent.node.disk_health.monitor import DiskMonitor
 from orchestra_agent.node.kubelet_root import KubeletRoot
 from orchestra_agent.node.mirror_support import MirrorSupport
 from orchestra_agent.node.reboots import Rebooter
@@ -160,6 +161,7 @@ class AgentParts:
         self.memory_trimmer = memory.MemoryTrimmer()
         # Reports whether the machine has what mirrored volumes need.
         self.mirror_support = MirrorSupport(self.reporter.node_changed)
+        self.disk_monitor = DiskMonitor(settings.data_dir, self.reporter.node_changed)
         # Reboots the machine on the master's request.
         self.rebooter = Rebooter(settings.reboot_command, boot_id(), self.reporter.node_changed)
 
@@ -325,8 +327,7 @@ class AgentParts:
         self.evictions = EvictionManager(
             self.context, self.registry, self.allocatable, self.reporter.node_changed
         )
-        # Returns the Node's pressure conditions that are true now, such as MemoryPressure.
-        self.context.pressure_conditions = self.evictions.current
+        self.context.pressure_conditions = lambda: self.evictions.current() | self.disk_monitor.current()
         self.status = NodeStatus(
             settings,
             runtime,
@@ -337,6 +338,7 @@ class AgentParts:
             self.clock,
             lambda: [
                 *self.evictions.conditions(),
+                self.disk_monitor.condition(self.clock.wall_ns()),
                 *self.rebooter.conditions(self.clock.wall_ns()),
                 self.mirror_support.condition(self.clock.wall_ns()),
             ],

@@ -21,6 +21,8 @@ from orchestra.objects.quantity import parse_quantity, quantity_of_bytes
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core, meta
 from orchestra_agent.node import user_ids
+from orchestra_agent.node.disk_health.detectors import SlowDiskDetector
+from orchestra_agent.node.disk_health.readings import device_name, read_counters
 from orchestra_agent.node.program_platform import own_platform, own_target
 from orchestra_agent.runtime.spawner.control_groups import huge_pages
 
@@ -233,48 +235,13 @@ def disk_free_bytes(folder: Path) -> int:
     return disk.f_bavail * disk.f_frsize
 
 
-class SlowDiskDetector:
-    """Tells from the kernel's counters whether a disk is saturated, or has recently been.
-
-    On such a disk even mkdir(2) waits for seconds, for the file system's journal. The agent's event loop
-    makes such calls, so its heartbeats ask the master for patience.
-    """
-
-    # The mean duration of a write, with its time in the queue, from which a disk is slow.
-    _SLOW_WRITE_MS = 200
-    # A slow disk will probably be saturated again, perhaps too suddenly for a heartbeat to announce it.
-    _REMEMBERED_SECONDS = 600
-
-    def __init__(self) -> None:
-        # The number of completed writes and their total milliseconds, at the last call.
-        self._last: tuple[int, int] | None = None
-        self._slow_until = 0.0
-
-    def update(self, stat: str, now: float) -> bool:
-        """Takes the device's file `stat` ("" if it has none), and returns whether the disk counts as slow.
-
-        `now` is the monotonic time in seconds. Source: the kernel's Documentation/block/stat.
-        """
-        fields = stat.split()
-        if not fields:
-            return False
-        writes = int(fields[4])
-        total_ms = int(fields[7])
-        last_writes, last_ms = self._last or (writes, total_ms)
-        self._last = writes, total_ms
-        if writes > last_writes and total_ms - last_ms >= (writes - last_writes) * self._SLOW_WRITE_MS:
-            self._slow_until = now + self._REMEMBERED_SECONDS
-        return now < self._slow_until
-
-
 class LoadMeter:
     """Reads the machine's resource usage. The CPU usage is the mean since the previous reading."""
 
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir
         self._busy, self._total = self._ticks()
-        device = data_dir.stat().st_dev
-        self._disk_stat = f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat"
+        self._device = device_name(data_dir.stat().st_dev)
         self._slow_disk = SlowDiskDetector()
 
     @staticmethod
@@ -300,7 +267,7 @@ class LoadMeter:
             memory_bytes=total_memory - available_memory,
             disk_free_bytes=disk.f_bavail * disk.f_frsize,
             disk_used_bytes=(disk.f_blocks - disk.f_bfree) * disk.f_frsize,
-            has_slow_disk=self._slow_disk.update(_read(self._disk_stat), time.monotonic()),
+            has_slow_disk=self._slow_disk.update(read_counters(self._device), time.monotonic()),
         )
 
 

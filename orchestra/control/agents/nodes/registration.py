@@ -23,6 +23,7 @@ from orchestra.objects.names import (
     self_assigned_node_label,
 )
 from orchestra.objects.nodes import AGENT_LABELS, LEASE_NAMESPACE
+from orchestra.objects.nodes.disk_failure import DISK_FAILURE
 from orchestra.objects.nodes.images import largest_images
 from orchestra.objects.nodes.reboot_conditions import REBOOT_CONDITIONS
 from orchestra.objects.pods.network import POD_NETWORK, POLICIES_ENFORCED
@@ -45,11 +46,11 @@ ANNOTATION_RESOURCES: Final = "orchestra.dev/agent-resources"
 # The Node conditions that agents may set. Only the node lifecycle controller sets Ready. Orchestra's own are:
 # PodsIsolated (pods get Linux namespaces), LimitsEnforced (resource limits take effect), POD_NETWORK (pods
 # get their own addresses, and Services work), POLICIES_ENFORCED (NetworkPolicies can be enforced),
-# MIRRORS_SUPPORTED (the node can hold copies of mirrored volumes), and
+# MIRRORS_SUPPORTED (the node can hold copies of mirrored volumes), DISK_FAILURE, and
 # REBOOT_CONDITIONS (whether the node can be rebooted, and whether it needs a reboot).
 AGENT_CONDITIONS: Final = (
     "MemoryPressure", "DiskPressure", "PIDPressure", "PodsIsolated", "LimitsEnforced", "NetworkUnavailable",
-    POD_NETWORK, POLICIES_ENFORCED, MIRRORS_SUPPORTED, *REBOOT_CONDITIONS,
+    POD_NETWORK, POLICIES_ENFORCED, MIRRORS_SUPPORTED, DISK_FAILURE, *REBOOT_CONDITIONS,
 )  # fmt: skip
 _INSTANCE_CHARS_MAX: Final = 128
 # How long admission webhooks may take each time that `write_node` writes the Node. It is short, because a
@@ -237,7 +238,7 @@ def update_node_status(node: core.Node, register: agent.Register) -> bool:
         update_volumes_in_use(node, register.volumes_in_use)
     update_conditions(node, register.conditions)
     # These conditions are removed from the Node when the agent no longer reports them.
-    optional = {POLICIES_ENFORCED, MIRRORS_SUPPORTED, *REBOOT_CONDITIONS}
+    optional = {POLICIES_ENFORCED, MIRRORS_SUPPORTED, DISK_FAILURE, *REBOOT_CONDITIONS}
     withdrawn = optional - {each.type for each in register.conditions}
     for condition in [each for each in status.conditions if each.type in withdrawn]:
         status.conditions.remove(condition)

@@ -45,18 +45,3 @@ def test_swap_is_reported_only_by_a_machine_that_has_some() -> None:
     assert facts.swap_status(meminfo.format(2048)) == core.NodeSwapStatus(capacity=2 << 20)
     assert facts.swap_status(meminfo.format(0)) is None
     assert facts.swap_status("") is None
-
-
-def test_a_disk_counts_as_slow_for_ten_minutes_after_slow_writes() -> None:
-    detector = facts.SlowDiskDetector()
-
-    def is_slow(now: float, writes: int, total_ms: int) -> bool:
-        return detector.update(f"9 0 72 5 {writes} 0 800 {total_ms} 0 10 20", now)
-
-    assert not detector.update("", 1)
-    assert not is_slow(5, 10, 90_000), "the time before the agent's start does not count"
-    assert not is_slow(10, 10, 90_000)
-    assert not is_slow(15, 110, 95_000)
-    assert is_slow(20, 120, 99_000)
-    assert is_slow(600, 130, 99_010)
-    assert not is_slow(625, 140, 99_020)
