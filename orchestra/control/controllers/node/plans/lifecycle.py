@@ -24,6 +24,7 @@ from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.plans.failover import FailoverPolicy, tolerates
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines, pods_to_evict
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished, is_ready
+from orchestra.objects.nodes.disk_failure import disk_failure
 from orchestra.objects.nodes.out_of_service import is_out_of_service
 from orchestra.objects.pods.admission import default_tolerations
 from orchestra.objects.pods.fencing import LEASE_MS, needs_lease, needs_long_lease, safe_after_ns
@@ -270,6 +271,10 @@ def _taints(observed: NodeObserved, wall_ns: int) -> tuple[core.Taint, ...] | No
         for condition in observed.node.status.conditions
         if condition.type in PRESSURE_TAINTS and condition.status == "True"
     ]
+    # A failed disk shares the taint of a full one, which other controllers and older masters already know.
+    disk_taint = (PRESSURE_TAINTS["DiskPressure"], NO_SCHEDULE)
+    if disk_failure(observed.node) and disk_taint not in wanted:
+        wanted.append(disk_taint)
     if observed.agent is AgentState.LOST:
         wanted += [(UNREACHABLE_TAINT, NO_SCHEDULE), (UNREACHABLE_TAINT, NO_EXECUTE)]
     elif observed.agent in (AgentState.RESTARTING, AgentState.SHUTTING_DOWN):

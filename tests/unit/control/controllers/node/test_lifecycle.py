@@ -248,6 +248,16 @@ async def test_a_pod_that_names_an_unknown_node_waits_for_it_and_says_so(world: 
     await world.gone(POD, "default", "p")
 
 
+async def test_a_disk_that_is_both_full_and_failed_gets_one_taint(world: World) -> None:
+    def change(node: core.Node) -> None:
+        for type_ in ("DiskPressure", "DiskFailure"):
+            node.status.conditions.add(type=type_, status="True")
+
+    await world.objects.mutate(NODE, "", "n1", change, subresource="status")
+    wanted = ["node.kubernetes.io/disk-pressure"]
+    await world.until(NODE, "", "n1", lambda node: [each.key for each in node.spec.taints] == wanted)
+
+
 async def test_a_node_under_memory_pressure_is_tainted(world: World) -> None:
     for status, wanted in (
         ("True", {("node.kubernetes.io/memory-pressure", "NoSchedule")}),
