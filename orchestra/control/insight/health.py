@@ -21,6 +21,7 @@ from orchestra.objects import kinds, volumes
 from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.kinds.families import ObjectWithStatus, WorkloadOrCronJob
+from orchestra.objects.nodes.disk_failure import DISK_FAILURE
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.objects.pods.readiness import (
     RESTARTING,
@@ -51,7 +52,13 @@ MOUNT_GRACE_NS: Final = 10 * NS_PER_SECOND
 STEADY_NS: Final = 60 * NS_PER_SECOND
 # The values of the STATUS column of `kubectl get pods` for a pod that is not ready yet, but has no error.
 _STARTING: Final = frozenset(("", "Pending", "ContainerCreating", "PodInitializing", "Running", "NotReady"))
-_BAD_NODE_CONDITIONS: Final = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable")
+_BAD_NODE_CONDITIONS: Final = (
+    DISK_FAILURE,
+    "MemoryPressure",
+    "DiskPressure",
+    "PIDPressure",
+    "NetworkUnavailable",
+)
 
 
 class Health(NamedTuple):

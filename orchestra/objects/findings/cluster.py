@@ -16,6 +16,7 @@ from typing import Final
 from orchestra.objects.findings.finding import Finding, abbreviate_names
 from orchestra.objects.findings.paths import path_findings, send_only_nodes
 from orchestra.objects.network.sites import SITE_LABEL
+from orchestra.objects.nodes.disk_failure import DISK_FAILURE
 from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT, is_out_of_service
 from orchestra.objects.pods.path_faults import PathFaultType
 from orchestra.objects.pods.readiness import is_site_cut_off
@@ -32,6 +33,10 @@ _RUN_DOCTOR_THERE: Final = "run `orchestra doctor` as root there"
 _CONDITIONS: Final = {
     ("MemoryPressure", "True"): ("memory is short", "see `orchestra top pods -A`, and limit the largest"),
     ("DiskPressure", "True"): ("disk space is short", "make room on the disk of the agent's data directory"),
+    (DISK_FAILURE, "True"): (
+        "a disk is failing",
+        "read `dmesg` there, check the disk's cable and power supply, and repair or replace the disk",
+    ),
     ("PIDPressure", "True"): ("process ids are short", "end the program that starts so many processes"),
     ("NetworkUnavailable", "True"): ("the node's address is gone", "restore it, or change --address"),
     # Orchestra's own conditions: whether the pod network works, whether containers' resource limits are

@@ -38,6 +38,7 @@ from orchestra.objects.findings.finding import Finding
 from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT, kind_of
 from orchestra.objects.kinds.families import WorkloadOrCronJob
+from orchestra.objects.nodes.disk_failure import disk_failure
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.placement import NEAREST_NODE_EVENT_REASON, unscheduled_message
 from orchestra.objects.pods.readiness import (
@@ -247,6 +248,9 @@ class CauseChain:
                 if may_lack_port(pod, each) and await self._permissions.may_list(kinds.NODE):
                     each.advice.extend(shared_ports_advice(pod, self._informers.of(kinds.NODE).list()))
                 self._steps.append(each)
+            node = await self._find_if_visible(kinds.NODE, "", pod.spec.nodeName)
+            if node is not None and disk_failure(node):
+                await self._explain_node(node, depth + 1)
         await self._explain_claims(pod, depth + 1)
         if _waits_on_node(pod):
             for driver in sorted({each.volumeSource.csi.driver for each in pod.spec.volumes} - {""}):
@@ -359,6 +363,8 @@ class CauseChain:
         state = health.of_node(node).state
         ready = next((each.message for each in node.status.conditions if each.type == "Ready"), "")
         text = f"It is not ready. {sentence(ready)}" if not is_ready(node) else "It is ready."
+        if is_ready(node) and disk_failure(node):
+            text = "It takes no new pods, because its disk is failing."
         step = await self._add_step(node, depth, state, text)
         _add_findings(step, node_findings([node]))
         # A ready node with findings is shown as BUSY, so that it does not appear fully healthy.
