@@ -1,4 +1,4 @@
-"""Creates, mounts and grows the ext4 file system of a mirrored volume, on the primary's DRBD device.
+"""Creates, checks, mounts and grows the ext4 file system of a mirrored volume, on the primary's DRBD device.
 
 Everything that touches the file system blocks while DRBD is suspended. So `mounter.py` runs these functions
 in the background, and they never use it in the event loop. They raise VolumeFailure and OSError.
@@ -13,12 +13,16 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.aio.waiting import in_daemon_thread
+from orchestra.base.log import get_logger
 from orchestra.objects.volumes import DATA_FOLDER
 from orchestra.objects.volumes.mirrors import MOUNT_FOLDER
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra_agent.node.tree_removal import mounts_below
 from orchestra_agent.runtime.spawner.linux import mountinfo
+from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.mirrors.programs import run
+
+log = get_logger("agent.mirrors")
 
 # No blocks are reserved for root, and the inode tables and the journal are not zeroed: the image has only
 # zeros. The usage type "default" gives a small volume the block size and layout with which it can grow large.
@@ -27,6 +31,9 @@ MOUNT_OPTIONS: Final = "nodev,noinit_itable"
 # The position and the value of the magic number in the superblock, which mkfs.ext4 writes last.
 _MAGIC_OFFSET: Final = 1080
 _MAGIC: Final = b"\x53\xef"
+# The next field, s_state, without recorded errors. A journal that needs a replay does not change it.
+_STATE_CLEAN: Final = b"\x01\x00"
+_CHECK_OUTPUT_CHARS_MAX: Final = 300
 # Two lines of a file in /proc/PID/fdinfo.
 _DESCRIPTOR: Final = re.compile(rb"^flags:\s*(?P<flags>[0-7]+)\nmnt_id:\s*(?P<mount>\d+)", re.MULTILINE)
 
@@ -36,9 +43,32 @@ def is_mounted(point: Path) -> bool:
     return bool(mounts_below(point.parent.resolve()))
 
 
-def _has_file_system(device: str) -> bool:
+def _superblock_has(device: str, fields: bytes) -> bool:
     with open(device, "rb", buffering=0) as opened:
-        return os.pread(opened.fileno(), len(_MAGIC), _MAGIC_OFFSET) == _MAGIC
+        return os.pread(opened.fileno(), len(fields), _MAGIC_OFFSET) == fields
+
+
+async def has_errors(device: str) -> bool:
+    """Whether the superblock records errors, or is itself damaged."""
+    return not await in_daemon_thread(lambda: _superblock_has(device, _MAGIC + _STATE_CLEAN))
+
+
+async def check(device: str) -> None:
+    """Replays the journal. If errors are recorded, it checks everything and makes the safe repairs.
+
+    An error may be recorded only in the journal, so this has to precede every mount, as under the kubelet.
+    """
+    try:
+        await run("e2fsck", "-p", device)
+    except VolumeFailure as error:
+        output = str(error)[:_CHECK_OUTPUT_CHARS_MAX]
+        if await has_errors(device):
+            raise VolumeFailure(
+                "the file system has errors that cannot be repaired automatically: restore a backup, or run "
+                f"`e2fsck -fy {device}` on this node, which may discard damaged files ({output})"
+            ) from error
+        # e2fsck also exits with an error after a repair, and if it is too old for the file system.
+        log.warning("a mirrored volume has no recorded errors after its check", device=device, output=output)
 
 
 async def mount(device: str, point: Path, *, may_format: bool, needs_flushes: bool = True) -> None:
@@ -46,7 +76,7 @@ async def mount(device: str, point: Path, *, may_format: bool, needs_flushes: bo
 
     `needs_flushes` may be False only if each completed write to the device is durable.
     """
-    if may_format and not await in_daemon_thread(lambda: _has_file_system(device)):
+    if may_format and not await in_daemon_thread(lambda: _superblock_has(device, _MAGIC)):
         await run("mkfs.ext4", *MKFS_OPTIONS, device)
     point.mkdir(0o700, exist_ok=True)
     options = MOUNT_OPTIONS if needs_flushes else f"{MOUNT_OPTIONS},nobarrier"

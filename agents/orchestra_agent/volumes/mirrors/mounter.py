@@ -19,6 +19,8 @@ log = get_logger("agent.mirrors")
 
 # The pause after a failed operation.
 _RETRY_SECONDS: Final = 2.0
+# The pause after a failed check, which reads the whole file system and locks out an administrator's e2fsck.
+_RECHECK_SECONDS: Final = 600.0
 # How long the peer gets to answer a request to grow the device.
 _RESIZE_SECONDS: Final = 0.5
 
@@ -34,8 +36,11 @@ class Mounter:
         # The sizes that the image and the file system are known to have, in bytes. 0 means unknown.
         self.image_size = 0
         self.file_system_size = 0
-        # Why the last operation has failed, or "".
+        # Why the last operation has failed, or why this one takes long, or "".
         self.problem = ""
+        # Why the last check has failed, and the event loop's time until which that result stands.
+        self._check_failure = ""
+        self._recheck_at = 0.0
         self._task: asyncio.Task[None] | None = None
         # The removal of the staging copy of backups, or None if none has begun since the last mount.
         self._staging_removal: asyncio.Task[None] | None = None
@@ -107,6 +112,8 @@ class Mounter:
         # An earlier agent process may have begun a mount that has ended only now.
         if not file_system.is_mounted(self._files.mount_point):
             needs_flushes = not await self._resource.disable_flushes()
+            if not may_format:
+                await self._check()
             await file_system.mount(
                 self._resource.path,
                 self._files.mount_point,
@@ -115,6 +122,21 @@ class Mounter:
             )
         self.is_mounted = True
         self._staging_removal = None
+
+    async def _check(self) -> None:
+        loop = asyncio.get_running_loop()
+        if await file_system.has_errors(self._resource.path):
+            if loop.time() < self._recheck_at:
+                raise VolumeFailure(self._check_failure)
+            self.problem = "the file system has recorded errors, and is being checked"
+            self._changed()
+        try:
+            await file_system.check(self._resource.path)
+        except VolumeFailure as error:
+            self._check_failure = str(error)
+            self._recheck_at = loop.time() + _RECHECK_SECONDS
+            raise
+        self._recheck_at = 0.0
 
     async def _grow_image(self, size: int) -> None:
         await asyncio.to_thread(self._files.grow, size)
