@@ -34,6 +34,7 @@ DEBIAN = {
         "conntrack": "conntrack",
     },
     "throughput": {"iperf3": "iperf3"},
+    "failing-disk": {"nbdkit": "nbdkit", "nbdfuse": "libnbd-bin", "mke2fs": "e2fsprogs"},
     "small-machine": {
         "nbdkit": "nbdkit",
         "nbdfuse": "libnbd-bin",

@@ -294,6 +294,8 @@ class PodWorker(Actor[Message]):
         waiting.add_done_callback(lambda _: self._send_soon(events.TimerFired(events.Timer.DRAIN)))
 
     async def receive(self, message: Message) -> None:
+        if isinstance(message, events.Exited):
+            message = await self._runner.with_termination_message(message)
         with OPERATIONS.pod_worker("update" if isinstance(message, PodChanged) else "sync"):
             self._handle(message)
         if self._start_meter is not None and self._start_meter.has_ended_with(message):
@@ -319,7 +321,6 @@ class PodWorker(Actor[Message]):
             deletion = self._spawn(self._runner.delete_layer(message))
             self._layer_deletions.add(deletion)
             deletion.add_done_callback(self._layer_deletions.discard)
-            message = self._runner.with_termination_message(message)
         elif isinstance(message, events.PodDeleted):
             # A new pod that needs this pod's hostPorts then waits for them instead of failing.
             self.network.mark_terminating()
@@ -381,7 +382,6 @@ class PodWorker(Actor[Message]):
         plans = (ephemeral_plan(container) for container in pod.spec.ephemeralContainers)
         new = tuple(plan for plan in plans if self.state.container(plan.name) is None)
         if new:
-            self._directory.make(pod)
             self._carry_out(self._machine.step(events.ContainersAdded(new), self._now()))
         deadline_s = pod.spec.activeDeadlineSeconds
         if deadline_s != old.spec.activeDeadlineSeconds:
@@ -493,6 +493,7 @@ class PodWorker(Actor[Message]):
         name = instruction.container
         if any(each.plan.name == name for each in self.state.ephemeral_containers):
             try:
+                await asyncio.to_thread(self._directory.make, self._pod)
                 await self._volumes.provide_for_added_container(name, self.retry_blocked_starts)
             except (VolumeFailure, NotKnownYet, PodRejected, OSError) as error:
                 await self.tell(events.StartFailed(name, instruction.run, events.CONFIG_ERROR, str(error)))
@@ -562,7 +563,8 @@ class PodWorker(Actor[Message]):
         # The layers are in the pod's directory. Two threads that remove one tree may each leave a part of it.
         if self._layer_deletions:
             await asyncio.wait(self._layer_deletions)
-        await asyncio.to_thread(self._directory.remove)
+        async with self._runner.linking_log:
+            await asyncio.to_thread(self._directory.remove)
         self._context.reporter.report(self.pod_report())
         await self._ignore_failure(self._context.runtime.delete_checkpoint(self.uid))
         # This makes the agent forget the pod and its worker.

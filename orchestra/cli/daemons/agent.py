@@ -84,6 +84,7 @@ def run_agent_command(session: Session) -> int:
         # Only a warning: Orchestra 0.3.0 accepted any text here, and its command lines must keep working.
         session.warn("warning: --token is ignored: it takes the whole string of `orchestra token create`")
     from orchestra.aio.lifetime import run_until_stopped
+    from orchestra_agent.daemon.background_log import logging_in_background
     from orchestra_agent.main import run_agent
     from orchestra_agent.runtime.spawner.linux.process_tags import tag_as_relay
 
@@ -98,8 +99,9 @@ def run_agent_command(session: Session) -> int:
         enter_namespaces(config.live.value)
 
     async def main(stop: Event) -> int:
-        async with config.reloading():
-            await run_agent(config.live.value, stop, config.live)
+        with logging_in_background():
+            async with config.reloading():
+                await run_agent(config.live.value, stop, config.live)
         return 0
 
     # SIGINT and SIGTERM set `stop`. With --with-parent, so does the end of stdin, a pipe from the parent.

@@ -69,7 +69,7 @@ class DaemonConfiguration(Generic[T]):
             log.error("the configuration is wrong: keeping the settings in force", why=error)
             return
         self._effective = after
-        logging.configure(self.options.v + 1)
+        logging.set_verbosity(self.options.v + 1)
         self.live.set(settings)
         if unapplied := self._differences(after, wanted):
             log.warning("these changes need a restart", keys=unapplied)

@@ -26,6 +26,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
+from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS
@@ -103,6 +104,8 @@ class ContainerRunner:
         self._directory = directory
         self._send = send
         self._blocking = BlockingCalls()
+        # Held while a log gets its symlink, which would be left behind if the logs were removed meanwhile.
+        self.linking_log = asyncio.Lock()
         # The worker sets this for a pod that may need devices.
         self.devices: PodDevices | None = None
         # The probes and the running hook of each container, by the container's name.
@@ -184,10 +187,12 @@ class ContainerRunner:
                 events.Started(instruction.container, instruction.run, running.started_ns, running.user)
             )
             run_id = container_id(self.pod.metadata.uid, instruction.container, instruction.run)
-            # Adds the symlink by which log collectors find the log of this run.
-            self._directory.link_log_for_shippers(instruction.container, instruction.run, run_id)
             if docker is not None:
                 docker.started()
+            if self._context.settings.node_log_dir is not None:
+                link = self._directory.link_log_for_shippers
+                async with self.linking_log:
+                    await in_daemon_thread(partial(link, instruction.container, instruction.run, run_id))
         # The failures that have returned above do not count as runs, so they make no log obsolete.
         if instruction.run > 1:
             remove = self._directory.remove_runs_before
@@ -260,10 +265,10 @@ class ContainerRunner:
         )
         # Resolving a subPath, or checking the path of a Bidirectional mount, can block, because the volume
         # may be on a file server that does not respond.
-        may_block = any(map(is_persistent, self.pod.spec.volumes)) or any(
+        may_use_file_server = any(map(is_persistent, self.pod.spec.volumes)) or any(
             mount.mountPropagation for mount in container.volumeMounts
         )
-        spec = await self._blocking.run(build_spec) if may_block else build_spec()
+        spec = await (self._blocking.run(build_spec) if may_use_file_server else in_daemon_thread(build_spec))
         if docker is not None:
             spec = await asyncio.to_thread(docker.complete, spec)
             for message in docker.warnings:
@@ -361,9 +366,10 @@ class ContainerRunner:
             self.pod, instructions.RecordEvent(event_type, reason, message, container)
         )
 
-    def with_termination_message(self, exited: events.Exited) -> events.Exited:
+    async def with_termination_message(self, exited: events.Exited) -> events.Exited:
         """Returns the exit event with the container's termination message added."""
-        return with_termination_message(exited, self.manifest_of(exited.container), self._directory)
+        container = self.manifest_of(exited.container)
+        return await in_daemon_thread(partial(with_termination_message, exited, container, self._directory))
 
     async def delete_layer(self, exited: events.Exited) -> None:
         """Deletes the writable layer of a run that has ended."""

@@ -83,7 +83,8 @@ def _read(file: Path) -> str:
         return ""
     try:
         file_stat = os.fstat(fd)
-        if not stat.S_ISREG(file_stat.st_mode):
+        # Even reading an empty file updates its access time, which waits if the disk hangs.
+        if not stat.S_ISREG(file_stat.st_mode) or not file_stat.st_size:
             return ""
         return os.pread(fd, _BYTES_MAX, max(0, file_stat.st_size - _BYTES_MAX)).decode(errors="replace")
     finally:

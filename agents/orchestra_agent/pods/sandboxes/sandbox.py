@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 
 from orchestra.aio.mailbox import MailboxClosed
+from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.dns import hostname_of
 from orchestra.objects.pods.fencing import needs_lease, needs_long_lease
@@ -116,7 +117,7 @@ class PodSandbox:
         settings = self._context.settings
         runtime = self._context.runtime
         # The directories are created here, not in the constructor, so that a failure is retried.
-        self._directory.make(self.pod, logs_in=settings.node_log_dir)
+        await in_daemon_thread(partial(self._directory.make, self.pod, logs_in=settings.node_log_dir))
         # `prepare` waits for the ConfigMaps, Secrets and PersistentVolumes that the pod needs, and creates
         # the volumes' directories. `populate`, at the end, writes their files, which has to wait until the
         # sandbox has mounted the tmpfs volumes.
