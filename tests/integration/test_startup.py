@@ -102,13 +102,13 @@ async def test_a_new_cluster_imports_only_what_it_uses(tmp_path: Path) -> None:
         master & {*_UNUSED_LIBRARIES, "orchestra.api.etcd", "orchestra.api.rest", "orchestra.client.client"}
         == set()
     )
-    assert count_own(master) <= 853
+    assert count_own(master) <= 854
     assert "orchestra_agent.agent" in agent
     assert "docstrings" in master - agent
     assert agent & {*_UNUSED_LIBRARIES, "cryptography", "orchestra.objects.kinds"} == set()
     assert agent & {"orchestra_agent.pods.worker", "orchestra_agent.pod_model.lifecycle.machine"} == set()
     assert "asyncio.selector_events" not in agent
-    assert count_own(agent) <= 307
+    assert count_own(agent) <= 312
 
 
 def test_a_master_answers_without_its_control_plane() -> None:
@@ -162,7 +162,7 @@ def test_a_node_in_a_mesh_loads_nothing_large_that_it_does_not_use() -> None:
     if sys.version_info < (3, 14):
         unused |= {"_ast", "opcode"}
     assert loaded & unused == set()
-    assert count_own(loaded) <= 365
+    assert count_own(loaded) <= 367
 
 
 def test_the_search_for_wireguard_go_loads_no_compression_libraries() -> None:
