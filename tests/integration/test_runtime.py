@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from orchestra_agent.masters.session.registration import boot_time_ns
 from orchestra_agent.runtime import local
 from orchestra_agent.runtime.contract import (
     CommandStreams,
@@ -97,6 +98,28 @@ async def test_the_spawner_kills_only_the_pods_of_an_expired_long_lease(machine:
     assert (found.container, found.signal) == ("leased/main/1", 9)
     recovered = await machine.runtime.recover()
     assert (recovered.long_lease, list(recovered.running)) == (lease, ["other/main/1"])
+
+
+def parent_of(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/stat").read_text().split()[3])
+
+
+async def test_a_lease_is_enforced_while_the_spawner_is_blocked(machine: Machine) -> None:
+    await machine.pod("p")
+    await machine.start("p", ["sleep", "1000"])
+    (pid,) = await machine.runtime.pids({"p"})
+    spawner = parent_of(pid)
+    for seconds in (1000, 3):
+        until_ns = boot_time_ns() + seconds * 10**9
+        await machine.runtime.set_long_lease(LongLeaseState(until_ns, ["p"], 300_000, []))
+    # The spawner passes the deadline on before it answers the next request.
+    await machine.runtime.recover()
+    os.kill(spawner, signal.SIGSTOP)
+    try:
+        await until(machine.processes, lambda found: pid not in found)
+    finally:
+        os.kill(spawner, signal.SIGCONT)
+    assert (await machine.exit()).signal == 9
 
 
 _DAEMON = """

@@ -41,6 +41,7 @@ from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.server import dns_sockets, lease, node_port_sockets, reexec
 from orchestra_agent.runtime.spawner.server.connection import AgentLink
 from orchestra_agent.runtime.spawner.server.death_notice import DeathNotice
+from orchestra_agent.runtime.spawner.server.lease_watchdog import LeaseWatchdog
 from orchestra_agent.runtime.spawner.server.poller import Poller
 from orchestra_agent.runtime.spawner.server.stale_mounts import StaleMounts
 from orchestra_agent.runtime.spawner.server.standby import Standby
@@ -66,7 +67,7 @@ class Spawner(state.Serializable):
     # How this object is handed over at an upgrade (see `state`). TRANSIENT attributes are left out, and
     # STATE_FIELDS maps attributes to the keys under which they are stored. PARTS names the attributes that
     # are flattened: the fields of `_supervisor` are stored as if they were the Spawner's.
-    TRANSIENT = ("_agent", "_own_fds", "_poller", "_stale_mounts", "_standby", "build")
+    TRANSIENT = ("_agent", "_own_fds", "_poller", "_stale_mounts", "_standby", "_watchdog", "build")
     STATE_FIELDS: ClassVar = {
         "_checkpoints": "_records", "_death_notice": "_will", "_got_sigterm": "_told_to_end",
         "_node_port_sockets": "_sockets",
@@ -108,6 +109,7 @@ class Spawner(state.Serializable):
         # caused its pod to be killed.
         self._lease_ns = 0
         self._long_lease: requests.LongLease | None = None
+        self._watchdog = LeaseWatchdog()
         # If the agent dies, the spawner tells the control plane in a gRPC call that the containers still run.
         # The control plane then does not replace the pods. `due` is the time to make that call, or 0.
         self._death_notice = DeathNotice()
@@ -158,6 +160,7 @@ class Spawner(state.Serializable):
         self._sandboxes.clear()
         # Cancels the call to the control plane if it is in progress.
         self._death_notice.hang_up()
+        self._watchdog.end()
         self._forker.close()
         # Reap the helper processes that were just killed. After the timeout, init inherits the rest.
         deadline = time.monotonic() + _REAP_S
@@ -183,15 +186,24 @@ class Spawner(state.Serializable):
     def _leased_sandboxes(self) -> list[tuple[Sandbox, int]]:
         return lease.deadlines(self._sandboxes, self._lease_ns, self._long_lease)
 
+    def _enforce_leases(self) -> None:
+        leased = self._leased_sandboxes()
+        expired_pods = lease.expire(leased)
+        deadlines = []
+        if until_ns := {sandbox.pod: at_ns for sandbox, at_ns in leased}:
+            for process in self._supervisor.processes.values():
+                if process.pod in expired_pods and not process.ended:
+                    self._supervisor.kill(process)
+                elif process.pod in until_ns and not (process.ended or process.parent_container):
+                    deadlines.append((process.tag, until_ns[process.pod]))
+        self._watchdog.update(deadlines)
+
     def _check_deadlines(self) -> None:
         now = time.monotonic()
         if 0 < self._death_notice.due <= now:
             self._death_notice.send(agent_is_back=self._agent.is_connected)
         self._supervisor.check_deadlines()
-        if expired_pods := lease.expire(self._leased_sandboxes()):
-            for process in self._supervisor.processes.values():
-                if process.pod in expired_pods and not process.ended:
-                    self._supervisor.kill(process)
+        self._enforce_leases()
         if self._agent.is_connected:
             return
         disconnected_s = now - self._agent.disconnected_at
@@ -468,6 +480,7 @@ class Spawner(state.Serializable):
         # Kills the processes that were forked in advance, and closes the namespaces created in advance. It
         # also ends the guard, a helper process that kills the containers if the spawner dies.
         self._forker.undo_preparation()
+        self._watchdog.end()
         self._stale_mounts.close()
         try:
             fds_not_inherited = self._own_fds | self._agent.descriptors()

@@ -23,11 +23,13 @@ def deadlines(
     sandboxes: dict[str, Sandbox], lease_ns: int, long_lease: LongLease | None
 ) -> list[tuple[Sandbox, int]]:
     """Returns the sandboxes that a lease may still end, each with the time to kill its pod."""
-    leased = [(sandbox, lease_ns) for sandbox in sandboxes.values() if sandbox.leased]
+    leased: list[tuple[Sandbox, int]] = []
     if long_lease is not None and long_lease["duration_ms"]:
         leased += [
             (sandboxes[uid], long_lease["kill_at_ns"]) for uid in long_lease["pods"] if uid in sandboxes
         ]
+    # For a pod with both leases, the shorter one comes last.
+    leased += [(sandbox, lease_ns) for sandbox in sandboxes.values() if sandbox.leased]
     return [(sandbox, until_ns) for sandbox, until_ns in leased if not sandbox.lease_over]
 
 
