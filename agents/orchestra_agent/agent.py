@@ -234,6 +234,7 @@ class Agent:
                     parts.store,
                     death_notice,
                     self._stop_pod_updates,
+                    parts.give_up_long_lease,
                 )
                 # This tells the master that the agent is exiting, and returns whether to stop the spawner.
                 stop_containers = await shutdown.run()

@@ -31,6 +31,7 @@ from orchestra.control.agents.health.lease_duration import LeaseDuration
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.agents.restore_detection import last_restore_ns
 from orchestra.control.controllers.auth.certificates import Authority
+from orchestra.control.controllers.framework.failover import FailoverPolicies
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.runner import end_all_delays
 from orchestra.control.controllers.framework.settings import ControllerSettings
@@ -116,6 +117,7 @@ class ControlPlane:
             # Returns why some pods could not move to a given node, or "" if they could.
             why_unplaced=self.scheduler.why_unplaced,
         )
+        self.scheduler.binding_annotations = FailoverPolicies(self.controllers.context).binding_annotations
         # A workload that scales to zero gets new pods each time it is scaled up again. Its pods share one
         # rate limit for Events, because with a fresh limit for each pod the Events would pile up.
         self.recorder.rate_limit_group = self.controllers.scale_to_zero_index.event_rate_limit_group

@@ -471,8 +471,8 @@ sections:
       where: Pod, VolumeAttachment
       by: the leader, or you
       means: >-
-        The pod stops when its node's long lease expires, and can then be replaced. Only pods with a lease may
-        use a VolumeAttachment that has this annotation.
+        With `"true"`, the pod stops when its node's long lease expires, and can then be replaced. Only pods
+        with a lease may use a VolumeAttachment that has this annotation.
       see: concepts/node-failures.md#the-long-lease
     orchestra.dev/long-lease-terms:
       where: Node

@@ -387,6 +387,10 @@ class AgentParts:
             if pod.metadata.uid in sandboxes:
                 self._start_long_lease().adopt(pod.metadata.uid)
 
+    async def give_up_long_lease(self) -> None:
+        """Ends the long lease, also for the next agent process."""
+        await self._start_long_lease().give_up()
+
     def _start_long_lease(self) -> "LongLeaseHolder":
         if self._long_lease is None:
             from orchestra_agent.daemon.long_lease import AgentLeaseHost

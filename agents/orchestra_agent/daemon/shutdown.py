@@ -8,13 +8,14 @@ because their containers are children of a separate process, the "spawner", whic
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio import notify
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
 from orchestra.objects.pods.critical import is_critical
+from orchestra.objects.pods.fencing import needs_long_lease
 from orchestra_agent.daemon.local_store import NodeStateStore
 from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
 from orchestra_agent.masters.session.master_session import MasterSession
@@ -39,6 +40,10 @@ _UNSTAGE_SECONDS: Final = 5.0
 _MIRRORS_SECONDS: Final = 20.0
 
 
+def _needs_long_lease(worker: "PodWorker") -> bool:
+    return needs_long_lease(worker.pod)
+
+
 @dataclass(frozen=True, slots=True)
 class AgentShutdown:
     """The shutdown procedure, with the agent's components that it needs."""
@@ -59,6 +64,7 @@ class AgentShutdown:
     # Called before the agent stops its pods. From then on, the agent starts no pod and reports no pod's
     # status, so that the stopped pods do not look failed.
     close: Callable[[], None]
+    give_up_long_lease: Callable[[], Awaitable[None]]
 
     async def run(self) -> bool:
         """Tells the master that the agent is exiting, and stops or moves the pods if that is needed.
@@ -70,9 +76,14 @@ class AgentShutdown:
             return True
         if self.settings.stop_pods_on_exit:
             await self._flush()
-            # This tells the master that the agent is exiting. Without `restarting_s`, the master does not
-            # wait for a new agent before it replaces the node's pods.
-            await self.session.say_goodbye()
+            # Without witnesses, only the goodbye can free the pods with the long lease, so they stop first.
+            has_long_lease = any(map(_needs_long_lease, self.registry))
+            if has_long_lease:
+                self.close()
+                await self.registry.stop_all(self.settings.exit_grace_seconds, _needs_long_lease)
+                await self.give_up_long_lease()
+            is_returned = has_long_lease and not any(map(_needs_long_lease, self.registry))
+            await self.session.say_goodbye(returns_long_lease=is_returned)
             self.close()
             await self._stop_csi_users(self.settings.exit_grace_seconds)
             await self.registry.stop_all(self.settings.exit_grace_seconds)
@@ -87,7 +98,7 @@ class AgentShutdown:
         if len(self.registry):
             log.warning(
                 "the agent stops, its pods keep running: the next agent of this data directory takes them "
-                "over; without one they are replaced elsewhere. --stop-pods stops them with the agent",
+                "over; without one the node counts as lost. --stop-pods stops them with the agent",
                 pods=len(self.registry), wait_s=RESTART_SECONDS,
             )  # fmt: skip
         return False

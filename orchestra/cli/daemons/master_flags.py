@@ -157,10 +157,7 @@ FLAGS = (
     *ETCD_FLAGS,
     *security_flags.FLAGS,
     *oidc_flags.FLAGS,
-    # --node-eviction-grace: how long after losing contact with a node's agent its pods are replaced.
     NODE_EVICTION_GRACE,
-    # --node-lease: an agent that cannot reach any master for this long stops its StatefulSet pods. The
-    # masters wait at least as long before they replace those pods, so that no pod runs on two nodes at once.
     NODE_LEASE,
     Flag(
         "node-ping-timeout",

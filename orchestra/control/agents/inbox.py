@@ -134,7 +134,9 @@ class Inbox:
         elif kind == "goodbye":
             # The agent is about to stop or restart. `mark_leaving` records that the session ends on purpose.
             goodbye = message.goodbye
-            self.liveness.mark_leaving(node, stops_pods=not goodbye.restarting)
+            self.liveness.mark_leaving(
+                node, stops_pods=not goodbye.restarting, returns_long_lease=goodbye.returns_long_lease
+            )
             if goodbye.restarting:
                 session.restarting_seconds = clamp_wait_seconds(goodbye.restart_seconds)
                 # `spawner_calls` means that the spawner is expected to contact this master during the

@@ -12,6 +12,7 @@ that are reserved for a pod, and `mark_dirty` makes it read an object from the i
 """
 
 import asyncio
+from collections.abc import Mapping
 from functools import partial
 
 from orchestra.aio.time_slicing import yield_if_due
@@ -63,13 +64,15 @@ class Binder:
         self._clock = clock
         self._repeats = TokenBucketLimiter(REPEATS_PER_SECOND, REPEATS_BURST_SECONDS)
 
-    async def bind(self, pod: core.Pod, node: str) -> bool:
+    async def bind(self, pod: core.Pod, node: str, annotations: Mapping[str, str]) -> bool:
         """Binds a pod to the node on which it is assumed. Returns whether that has succeeded."""
         key = f"{pod.metadata.namespace}/{pod.metadata.name}"
         # Lets other tasks run first if the CPU time allowed for one iteration of the event loop is used up.
         await yield_if_due()
         try:
-            await self._objects.bind(pod.metadata.namespace, pod.metadata.name, pod.metadata.uid, node)
+            await self._objects.bind(
+                pod.metadata.namespace, pod.metadata.name, pod.metadata.uid, node, own_annotations=annotations
+            )
         except (NotFound, Conflict) as error:
             # The pod is gone, or another scheduler has bound it. The informer will report that.
             log.debug("pod has changed, not bound", pod=key, node=node, error=error)

@@ -21,7 +21,7 @@ is a PersistentVolumeClaim. The cache has these parts:
 """
 
 import asyncio
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -113,6 +113,8 @@ class Scheduler:
         # Whether the next round has to create `_devices`.
         self._needs_devices = False
         self._resource_claims = informers.of(RESOURCE_CLAIM)
+        # Returns the annotations to add to a pod that is being bound to a node. The control plane sets it.
+        self.binding_annotations: Callable[[core.Pod, str], Mapping[str, str]] = lambda pod, node: {}
         self._reset()
         self._has_run = False
         self._meter: SchedulerMeter | None = None
@@ -382,7 +384,7 @@ class Scheduler:
             self._nearest.enqueue(pod, rejected_shape, needs.obstacle)
         if node is not None and preemption is None and not needs.unbound:
             cache.assumed.add(uid)
-            write_binding = partial(self._binder.bind, pod, node)
+            write_binding = partial(self._binder.bind, pod, node, self.binding_annotations(pod, node))
             bind: _Write = write_binding
             if self._meter is not None:
                 bind = partial(self._meter.bind, write_binding, began_ns, *self._queue.history(key))

@@ -38,7 +38,7 @@ SITE_CUT_TIMEOUT_MS: Final = 900_000
 # A node's own renewal lasts as long as this many leases, so that it outlasts a restart of the node's agent
 # and a reboot of a witness.
 SELF_RENEWAL_LEASES: Final = 4
-# Marks a pod that stops when its node's long lease expires, and a VolumeAttachment of only leased pods.
+# "true" on a pod that stops when its node's long lease expires, and on a VolumeAttachment of leased pods.
 LONG_LEASE: Final = "orchestra.dev/long-lease"
 # The Node annotation with the terms of the long lease that the node has promised to enforce.
 LONG_LEASE_TERMS: Final = "orchestra.dev/long-lease-terms"
@@ -89,7 +89,7 @@ def long_lease_of(node: core.Node | None) -> LeaseTerms | None:
 
 def needs_long_lease(pod: core.Pod) -> bool:
     """Whether the pod may run only while its node holds the long lease."""
-    return LONG_LEASE in pod.metadata.annotations
+    return pod.metadata.annotations.get(LONG_LEASE) == "true"
 
 
 def needs_lease(pod: core.Pod) -> bool:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from orchestra.objects.kinds import ApiObject, name_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.policies.budgets import is_healthy
+from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.pb import core
 
 if TYPE_CHECKING:
@@ -63,9 +64,13 @@ class Workload:
     def __init__(self, owner: "ScalableObject", pods: Iterable[core.Pod]) -> None:
         self.owner = owner
         self.replicas: int = 0 if owner.metadata.HasField("deletionTimestamp") else owner.spec.replicas
-        # The workload's pods that are not Succeeded or Failed, including those that are being deleted.
+        # The workload's unfinished pods, including terminating ones, but without silent originals.
         self.pods = [
-            pod for pod in pods if pod.status.phase not in FINISHED and _is_controlled_by(pod, owner)
+            pod
+            for pod in pods
+            if pod.status.phase not in FINISHED
+            and _is_controlled_by(pod, owner)
+            and not is_silent_original(pod)
         ]
         active = [pod for pod in self.pods if not pod.metadata.HasField("deletionTimestamp")]
         # `is_healthy` is true for the pods that a PodDisruptionBudget counts as ready.

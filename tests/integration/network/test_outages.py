@@ -126,9 +126,12 @@ def test_the_terms_are_recorded_only_while_the_agent_enforces_them(cluster):
         cluster.start_agent("pi1")
     wait_for_terms(cluster, None)
     cluster.stop("pi1")
-    cluster.start_agent("pi1")
+    cluster.start_agent("pi1", "--stop-pods")
     wait_for_terms(cluster)
     assert processes(cluster) == before
+    # An agent that stops its pods returns the lease, so nothing waits for its expiry.
+    cluster.stop("pi1")
+    until(lambda: dict(ready(cluster)), lambda found: found["set"] != "pi1")
 
 
 def test_a_leader_of_0_6_0_does_not_replace_a_pod_with_the_long_lease(cluster):

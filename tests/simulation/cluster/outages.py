@@ -25,8 +25,8 @@ from tests.unit.control.csi_objects import use_claims
 HOME = "n1"
 # About the time after which pods move.
 TURBULENT_SECONDS = 340.0
-# The StatefulSets, and the Deployments with a ReadWriteOnce claim, which must never run twice.
-MOVABLE = ("set", "set-nfs", "writer-nfs")
+# The StatefulSets, and the Deployments that alone write to a claim, which must never run twice.
+MOVABLE = ("set", "set-nfs", "writer-nfs", "sharer-nfs")
 LOCAL = ("set-local", "writer-local")
 # These may run twice only after the toleration.
 SINGLE = ("recreate", "compose", "job", "bare")
@@ -40,6 +40,7 @@ def workload(app: str) -> object:
     term.preference.matchFields.add(key="metadata.name", operator="In", values=[HOME])
     if app.endswith(("-nfs", "-local")):
         use_claims(template.spec, app)
+        template.spec.containers[0].volumeMounts.add(name=app, mountPath="/data")
     metadata = meta.ObjectMeta(name=app, namespace="default")
     spec = {"replicas": 1, "selector": {"matchLabels": {"app": app}}, "template": template}
     match app.partition("-")[0]:
@@ -74,17 +75,22 @@ class Workloads:
 
     async def begin(self) -> None:
         world = self._world
+        # The pods exist before their claims, as when manifests are applied in alphabetical order.
+        for each in (*map(workload, self._names), daemon_set("daemon"), builders.service("web")):
+            await world.user.create(each)
+        await world.sleep(1.0)
         for app in self._names:
+            mode = "ReadWriteMany" if app == "sharer-nfs" else "ReadWriteOnce"
             if app.endswith("-local"):
-                volume = claims.volume(app, HOME, local={"path": "/data"})
+                volume = claims.volume(app, HOME, hostPath={"path": "/data"})
             elif app.endswith("-nfs"):
-                volume = claims.volume(app, "", nfs={"server": "nas", "path": "/data"})
+                volume = claims.volume(app, nfs={"server": "nas", "path": "/data"}, accessModes=[mode])
             else:
                 continue
             await world.user.create(message(volume))
-            await world.user.create(message(claims.claim(app, storageClassName="", volumeName=app)))
-        for each in (*map(workload, self._names), daemon_set("daemon"), builders.service("web")):
-            await world.user.create(each)
+            await world.user.create(
+                message(claims.claim(app, mode=mode, storageClassName="", volumeName=app))
+            )
         await world.until(lambda: [app for app in self._names if not ready(world, app)], 30.0)
         await world.sleep(10.0)
         assert {app: self.nodes_of(app) for app in self._names} == {app: [HOME] for app in self._names}

@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra.control.controllers.framework import long_leases
-from orchestra.objects.kinds import DEPLOYMENT, NODE
+from orchestra.objects.kinds import DEPLOYMENT, NODE, POD
 from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT
 from tests.seeds import seeds
 from tests.simulation.cluster import outages
@@ -182,6 +182,22 @@ def test_a_leader_that_keeps_its_sessions_but_renews_no_lease_stops_nothing():
         workloads.check_intact()
 
     run(story, ("set",))
+
+
+def test_a_drain_of_a_silent_node_starts_no_duplicate():
+    names = ("recreate", "compose", "set-local", *MOVABLE)
+
+    async def story(world, workloads):
+        unplug(world)
+        await world.sleep(5.0)
+        for app in names:
+            await world.user.delete(POD, "default", pods(world, app)[0].metadata.name)
+        await world.sleep(200.0)
+        assert not workloads.started
+        repair(world)
+        await workloads.recover()
+
+    run(story, names)
 
 
 def test_a_rollout_with_recreate_waits_for_the_silent_pod():

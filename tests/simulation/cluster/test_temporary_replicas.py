@@ -6,6 +6,7 @@ from orchestra.objects.kinds import NODE
 from orchestra.pb import core, meta, scheduling
 from tests.simulation.cluster import builders
 from tests.simulation.cluster.scenes import play, pods, ready, wants
+from tests.simulation.cluster.state import is_ready
 
 
 def uids(world, app="web"):
@@ -79,14 +80,34 @@ def test_the_original_outlives_a_temporary_replica_whose_node_falls_silent_too()
         await world.user.create(builders.deployment("web", 1))
         await world.converge()
         before = uids(world)
-        for _ in range(2):
+        for count in (2, 3, 3):
             for pod in pods(world, "web"):
                 world.network.partition(pod.spec.nodeName)
             await world.sleep(10.0)
-            assert (ready(world, "web"), len(pods(world, "web"))) == (1, 2)
+            assert (ready(world, "web"), len(pods(world, "web"))) == (1, count)
         world.network.cuts.clear()
         await world.converge(20.0)
         assert uids(world) == before
+
+    play(story, nodes=6)
+
+
+def test_the_node_of_a_temporary_replica_may_flap_without_a_storm():
+    async def story(world):
+        await world.user.create(builders.deployment("web", 1))
+        await world.converge()
+        world.network.partition(pods(world, "web")[0].spec.nodeName)
+        await world.sleep(10.0)
+        (replica,) = filter(is_ready, pods(world, "web"))
+        seen = set()
+        for _ in range(6):
+            world.network.partition(replica.spec.nodeName)
+            await world.sleep(10.0)
+            seen |= uids(world)
+            world.network.join(replica.spec.nodeName)
+            await world.sleep(10.0)
+        assert replica.metadata.uid in uids(world)
+        assert len(seen) == 4
 
     play(story)
 

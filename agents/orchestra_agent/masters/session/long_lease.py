@@ -70,6 +70,7 @@ class LongLeaseHolder:
             self._terms = wire.LongLease(duration_ms=saved.duration_ms, witnesses=saved.witnesses)
             self._expiry_ns = saved.kill_at_ns - LONG_LEASE_GRACE_NS
         self._can_enforce = True
+        self._is_given_up = False
         # `acknowledged_ns` at the last log message, so that each outage is logged once.
         self._logged_for_ns: int | None = None
         self._report()
@@ -90,6 +91,12 @@ class LongLeaseHolder:
                 elif uid in enforced.pods:
                     return
             await registration.wait_for_change(registration.version)
+
+    async def give_up(self) -> None:
+        """Lets the lease expire now. This process never renews it again."""
+        self._is_given_up = True
+        self._expiry_ns = self._registration.now()
+        await self._enforce()
 
     async def run(self) -> None:
         """Runs until it is cancelled. Raises: RuntimeLost."""
@@ -113,7 +120,7 @@ class LongLeaseHolder:
 
     def _follow_leader(self) -> None:
         registration = self._registration
-        if not registration.acknowledged_ns:
+        if self._is_given_up or not registration.acknowledged_ns:
             return
         if registration.long_lease is not None:
             self._terms = registration.long_lease

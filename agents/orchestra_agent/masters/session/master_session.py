@@ -175,7 +175,9 @@ class MasterSession:
         self.registration.witnessed_ns = self.registration.now()
         return True
 
-    async def say_goodbye(self, *, restarting_s: int = 0, attended: bool = False) -> None:
+    async def say_goodbye(
+        self, *, restarting_s: int = 0, attended: bool = False, returns_long_lease: bool = False
+    ) -> None:
         """Tells the master that this agent is exiting. It waits for at most one second.
 
         restarting_s: how long the master should wait for a new agent before it replaces the node's pods.
@@ -185,7 +187,10 @@ class MasterSession:
         if not self._connected:
             return
         self._requests.goodbye = wire.Goodbye(
-            restarting=restarting_s > 0, restart_seconds=restarting_s, attended=attended
+            restarting=restarting_s > 0,
+            restart_seconds=restarting_s,
+            attended=attended,
+            returns_long_lease=returns_long_lease,
         )
         self._requests.wake.set()
         with contextlib.suppress(TimeoutError):

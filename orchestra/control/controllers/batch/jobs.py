@@ -105,7 +105,7 @@ class JobsReconciler:
             context, self._dependents, self._writes, backoff=None, recorder=self._recorder
         )
         self._states: dict[Key, _JobState] = {}
-        self.informers = (self._jobs, self._pods, *self._control.informers)
+        self.informers = (self._jobs, self._pods)
 
     def all_keys(self) -> list[Key]:
         """Returns the keys of all Jobs that have not finished."""

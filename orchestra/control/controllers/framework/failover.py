@@ -7,6 +7,7 @@ from orchestra.control.controllers.plans.failover import (
     ClaimUse,
     FailoverPolicy,
     ReplicaOwner,
+    binding_annotations,
     claim_use,
     policy_of,
 )
@@ -34,7 +35,10 @@ class ClaimReader:
         self.informers = (self._claims, self._volumes, self._classes)
 
     def uses(
-        self, pod: core.Pod, templates: Mapping[str, storage.PersistentVolumeClaim] | None = None
+        self,
+        pod: core.Pod,
+        templates: Mapping[str, storage.PersistentVolumeClaim] | None = None,
+        node: str = "",
     ) -> list[ClaimUse]:
         """Returns the pod's claims. One that does not exist is looked up in `templates`, or is left out."""
         uses = []
@@ -44,7 +48,7 @@ class ClaimReader:
             claim = self._claims.get(pod.metadata.namespace, name) or (templates or {}).get(name)
             if claim is not None:
                 volume = self._volumes.get("", claim.spec.volumeName)
-                use = claim_use(claim, volume, self._classes.list(), pod.spec.nodeName)
+                use = claim_use(claim, volume, self._classes.list(), node or pod.spec.nodeName)
                 uses.append(use._replace(is_ephemeral=each.volumeSource.HasField("ephemeral")))
         return uses
 
@@ -65,6 +69,15 @@ class FailoverPolicies:
         return policy_of(
             pod, self._claims.uses(pod), self._owner(pod), has_eviction_grace=self._has_eviction_grace
         )
+
+    def binding_annotations(self, pod: core.Pod, node: str) -> dict[str, str]:
+        """Returns the annotations that the scheduler adds when it binds a pod to a node."""
+        # Most pods have only their ServiceAccount's token.
+        if self._has_eviction_grace or all(
+            each.volumeSource.HasField("projected") for each in pod.spec.volumes[:]
+        ):
+            return {}
+        return binding_annotations(pod, self._claims.uses(pod, node=node), self._owner(pod))
 
     def _owner(self, pod: core.Pod) -> ReplicaOwner | None:
         namespace = pod.metadata.namespace

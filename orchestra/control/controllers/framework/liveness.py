@@ -46,6 +46,8 @@ class NodeState:
     is_leaving: bool = False
     # Whether it announced that it stops its pods too.
     stops_pods: bool = False
+    # Whether it has already stopped those with the long lease.
+    has_returned_long_lease: bool = False
 
     def suspect_since_ns(self) -> int | None:
         """Returns the time from which the node is suspected to have failed, or None while it is connected.
@@ -122,11 +124,18 @@ class Liveness:
         if previous is not None and previous.connected:
             self._set(replace(previous, shutdown=shutdown, is_leaving=True))
 
-    def mark_leaving(self, node: str, *, stops_pods: bool = False) -> None:
+    def mark_leaving(self, node: str, *, stops_pods: bool = False, returns_long_lease: bool = False) -> None:
         """Records that a connected agent is about to end its session on purpose."""
         previous = self._states.get(node)
         if previous is not None and previous.connected:
-            self._set(replace(previous, is_leaving=True, stops_pods=stops_pods))
+            self._set(
+                replace(
+                    previous,
+                    is_leaving=True,
+                    stops_pods=stops_pods,
+                    has_returned_long_lease=returns_long_lease,
+                )
+            )
 
     def heartbeat(self, node: str, now_ns: int) -> None:
         """Records a message from a connected agent. Subscribers are not called."""

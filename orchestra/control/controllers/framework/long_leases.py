@@ -60,6 +60,9 @@ class LongLeases:
 
     def is_over(self, node: str) -> bool:
         """Whether a node is lost, and has certainly stopped the pods that need its long lease."""
+        state = self._liveness.state(node)
+        if state is not None and state.has_returned_long_lease and not state.connected:
+            return True
         return node in self._expired and self._expired[node] == self._lost_at_ns(node)
 
     def record_heartbeat(self, witness: str, heartbeat: agent.Heartbeat) -> None:

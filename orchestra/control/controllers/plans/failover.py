@@ -14,7 +14,14 @@ from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.objects import volumes
 from orchestra.objects.pods.admission.default_tolerations import DEFAULT_SECONDS, UNREACHABLE_TAINT
-from orchestra.objects.pods.fencing import AT_MOST_ONE, LONG_LEASE, PINNED, is_pinned, needs_lease
+from orchestra.objects.pods.fencing import (
+    AT_MOST_ONE,
+    LONG_LEASE,
+    PINNED,
+    is_pinned,
+    needs_lease,
+    needs_long_lease,
+)
 from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.temporary_replicas import NODE_SILENT, VOLUME_FAILOVER
 from orchestra.objects.volumes.copies import FAILOVER_SECONDS, REPLICATED_PARAMETERS, seconds_of
@@ -35,6 +42,10 @@ class Storage(Enum):
     # Outside the nodes, with an access mode for one node, or for many.
     EXCLUSIVE = auto()
     SHARED = auto()
+
+
+# A pod with such a claim needs no lease. It cannot move, or the mirror's link does the job of one.
+_TIED = frozenset((Storage.LOCAL, Storage.MIRRORED))
 
 
 class ClaimUse(NamedTuple):
@@ -79,10 +90,11 @@ def claim_use(
     node: str = "",
 ) -> ClaimUse:
     """Describes the claim of a pod on `node`. `volume` is its bound volume, if any."""
-    is_shared = not {"ReadWriteMany", "ReadOnlyMany"}.isdisjoint(claim.spec.accessModes)
+    modes = set(claim.spec.accessModes)
+    is_shared = "ReadWriteMany" in modes or modes == {"ReadOnlyMany"}
     external = ClaimUse(Storage.SHARED if is_shared else Storage.EXCLUSIVE)
     if volume is not None and not volumes.is_provisioned(volume):
-        return ClaimUse(Storage.LOCAL) if volume.spec.persistentVolumeSource.HasField("local") else external
+        return ClaimUse(Storage.LOCAL) if _is_only_on(volume, node) else external
     is_withdrawn = volume is not None and (
         volumes.node_of(volume) != node or volumes.HOLD in volume.metadata.annotations
     )
@@ -97,8 +109,21 @@ def claim_use(
     # All other parameters of the built-in provisioner are about copies on other nodes.
     if set(found.parameters) <= {volumes.FOLDER_PARAMETER, volumes.SOURCE_PARAMETER}:
         return ClaimUse(Storage.LOCAL, is_withdrawn)
-    seconds = seconds_of(found.parameters.get(FAILOVER_SECONDS, REPLICATED_PARAMETERS[FAILOVER_SECONDS]))
+    seconds = seconds_of(found.parameters.get(FAILOVER_SECONDS, "")) or int(
+        REPLICATED_PARAMETERS[FAILOVER_SECONDS]
+    )
+    if volume is None or not volumes.listed_nodes(volume, volumes.COPY_NODES):
+        # Without a replica, an early eviction gains nothing.
+        seconds = max(seconds, DEFAULT_SECONDS)
     return ClaimUse(Storage.REPLICATED, is_withdrawn, seconds * NS_PER_SECOND)
+
+
+def _is_only_on(volume: storage.PersistentVolume, node: str) -> bool:
+    """Whether a volume is on a node's own disk. Each provisioner has its own label for the node's name."""
+    terms = volume.spec.nodeAffinity.required.nodeSelectorTerms
+    requirements = [*terms[0].matchExpressions, *terms[0].matchFields] if len(terms) == 1 else []
+    names_node = any(each.operator == "In" and each.values == [node] for each in requirements)
+    return names_node or volume.spec.persistentVolumeSource.HasField("local")
 
 
 def _is_converted_to_mirror(volume: storage.PersistentVolume) -> bool:
@@ -118,22 +143,28 @@ def fence(pod: core.Pod, claims: Iterable[ClaimUse], *, wants_fast_failover: boo
         return
     kinds = {each.storage for each in claims}
     annotations[AT_MOST_ONE] = PINNED
-    # A mirror's link does the job of a lease.
-    if kinds & {Storage.LOCAL, Storage.MIRRORED}:
-        annotations.pop(LONG_LEASE, None)
-    elif wants_fast_failover or Storage.REPLICATED in kinds:
+    if kinds & _TIED:
+        return
+    if wants_fast_failover or Storage.REPLICATED in kinds:
         annotations[AT_MOST_ONE] = "true"
-        annotations.pop(LONG_LEASE, None)
     elif not _outlasts_long_lease(pod):
-        annotations[LONG_LEASE] = "true"
+        annotations.setdefault(LONG_LEASE, "true")
 
 
-def lease_writer(pod: core.Pod, claims: Iterable[ClaimUse]) -> None:
-    """Gives a new, unfenced pod the long lease if only that lets its volumes move by themselves."""
+def binding_annotations(
+    pod: core.Pod, claims: Sequence[ClaimUse], owner: ReplicaOwner | None
+) -> dict[str, str]:
+    """Returns the fencing to add when a pod is bound to a node. Only then are its volumes certainly known."""
+    annotations = pod.metadata.annotations
     kinds = {each.storage for each in claims if not each.is_ephemeral}
-    is_movable = Storage.EXCLUSIVE in kinds and Storage.LOCAL not in kinds
-    if is_movable and AT_MOST_ONE not in pod.metadata.annotations and not _outlasts_long_lease(pod):
-        pod.metadata.annotations[LONG_LEASE] = "true"
+    if needs_long_lease(pod):
+        if kinds & _TIED:
+            return {LONG_LEASE: "false"}
+        return {LONG_LEASE: "false", AT_MOST_ONE: "true"} if Storage.REPLICATED in kinds else {}
+    if AT_MOST_ONE in annotations or LONG_LEASE in annotations or Storage.LOCAL in kinds:
+        return {}
+    is_writer = Storage.EXCLUSIVE in kinds or (kinds <= {Storage.SHARED} and _is_only_writer(pod, owner))
+    return {LONG_LEASE: "true"} if is_writer and not _outlasts_long_lease(pod) else {}
 
 
 def _outlasts_long_lease(pod: core.Pod) -> bool:
@@ -175,6 +206,8 @@ def policy_of(
     policy = FailoverPolicy()
     if not is_finished(pod):
         policy = _default_policy(pod, [each for each in claims if not each.is_ephemeral], owner)
+    if needs_long_lease(pod) and not (is_finished(pod) or policy.replaceable):
+        policy = FailoverPolicy(needs_proof=True)
     if has_eviction_grace or pod.metadata.annotations.get(AT_MOST_ONE) == "false":
         return FailoverPolicy(policy.replaceable, evict_after_ns=0)
     return policy
@@ -192,17 +225,16 @@ def _default_policy(pod: core.Pod, claims: Sequence[ClaimUse], owner: ReplicaOwn
         return FailoverPolicy(evict_after_ns=max(each.failover_ns for each in claims))
     if Storage.MIRRORED in kinds:
         return FailoverPolicy(VOLUME_FAILOVER)
-    if SERVICE_LABEL in pod.metadata.labels:
+    if _is_only_writer(pod, owner) or SERVICE_LABEL in pod.metadata.labels:
         return FailoverPolicy(delays_successor=True)
     if owner is None:
         controller = controller_of(pod.metadata)
         return FailoverPolicy(delays_successor=controller is not None and controller.kind == "Job")
     if owner.is_recreate:
         return FailoverPolicy(delays_successor=True)
-    is_only_writer = owner.replicas <= 1 and _writes_shared_volume(pod)
     # Its temporary replica could be assigned to the silent node too, and would need another.
     may_return_to_node = owner.names_node or _unreachable_toleration(pod, "NoSchedule") is not None
-    return FailoverPolicy("" if is_only_writer or may_return_to_node else NODE_SILENT)
+    return FailoverPolicy("" if may_return_to_node else NODE_SILENT)
 
 
 def written_volumes(pod: core.Pod) -> list[core.VolumeSource]:
@@ -213,7 +245,9 @@ def written_volumes(pod: core.Pod) -> list[core.VolumeSource]:
     return [each.volumeSource for each in pod.spec.volumes if each.name in names]
 
 
-def _writes_shared_volume(pod: core.Pod) -> bool:
+def _is_only_writer(pod: core.Pod, owner: ReplicaOwner | None) -> bool:
+    if owner is None or owner.replicas > 1:
+        return False
     return any(
         field.name in ("persistentVolumeClaim", *_NETWORK_SOURCES) and not source.readOnly
         for volume in written_volumes(pod)

@@ -56,6 +56,7 @@ from orchestra.objects.kinds import (
     kind_of,
 )
 from orchestra.objects.kinds.families import ScalableObject, WebhookConfigurationLike
+from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, SLEEP_AFTER, wake, waking_replicas
 from orchestra.pb import apps, core, discovery
 from orchestra.store.informer import BY_CONTROLLER, Informer, latest
@@ -256,12 +257,15 @@ class ScaleToZeroReconciler:
         return requeue_at(plan.replan_at_ns, self._clock.monotonic_ns(), cooldown_ns=cooldown_ns)
 
     def _pods_of(self, entry: ScaleToZeroEntry) -> list[core.Pod]:
-        """Returns the workload's pods that have neither finished nor are being deleted."""
+        """Returns the workload's pods that count as its replicas."""
         uid = entry.workload.metadata.uid
         # The index BY_CONTROLLER finds objects by the uid of their controlling owner.
         owners = [uid, *(each.metadata.uid for each in self._replica_sets.by_index(BY_CONTROLLER, uid))]
         return [
-            pod for owner in owners for pod in self._pods.by_index(BY_CONTROLLER, owner) if is_active(pod)
+            pod
+            for owner in owners
+            for pod in self._pods.by_index(BY_CONTROLLER, owner)
+            if is_active(pod) and not is_silent_original(pod)
         ]
 
     def _cluster_ip_services(self, entry: ScaleToZeroEntry) -> list[str]:

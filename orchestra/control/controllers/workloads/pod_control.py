@@ -15,14 +15,12 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import ApiError
 from orchestra.base.records import dataclass
 from orchestra.control.controllers.framework.contract import ControllerContext, Key, key_of
-from orchestra.control.controllers.framework.failover import ClaimReader
 from orchestra.control.controllers.framework.writes import (
     OwnWrites,
     is_namespace_terminating,
     run_in_batches,
     unless_gone,
 )
-from orchestra.control.controllers.plans.failover import lease_writer
 from orchestra.control.controllers.plans.pods import PodActions, condition
 from orchestra.control.controllers.workloads.backoff import PodBackoff
 from orchestra.control.controllers.workloads.dependents import Dependents
@@ -72,9 +70,6 @@ class PodControl:
         self._writes = writes
         self._backoff = backoff
         self._recorder = recorder
-        self._claims = ClaimReader(context)
-        self._has_eviction_grace = context.settings.node_eviction_grace_ms is not None
-        self.informers = self._claims.informers
 
     async def apply(self, owner: WorkloadObject, actions: PodActions) -> PodChanges:
         """Performs the actions, and returns what was done.
@@ -105,9 +100,6 @@ class PodControl:
         size = 1
         # For N identical pods, `pods` has the same Python object N times.
         templates = {id(pod): pod for pod in pods}
-        if not self._has_eviction_grace:
-            for pod in templates.values():
-                lease_writer(pod, self._claims.uses(pod))
         # `series(pod)` returns a factory, whose `create()` creates one pod from that template in the cluster.
         factories = {pod_id: self._objects.series(pod) for pod_id, pod in templates.items()}
 

@@ -81,7 +81,7 @@ class ReplicasReconciler:
         self._pod_counter = PodCounter(self._pods)
         self._throttle = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
         # The informers that this reconciler reads. `PodBackoff` reads that of the Nodes.
-        self.informers = (self._owners, self._pods, context.informers.of(NODE), *self._control.informers)
+        self.informers = (self._owners, self._pods, context.informers.of(NODE))
 
     def all_keys(self) -> list[Key]:
         """Returns the keys of all objects of the kind."""

@@ -117,6 +117,7 @@ class PodWriter(ApplyingWriter):
         node_name: str,
         *,
         annotations: Mapping[str, str] | None = None,
+        own_annotations: Mapping[str, str] | None = None,
         resource_version: str = "",
         dry_run: bool = False,
         write_options: WriteOptions = DEFAULT_OPTIONS,
@@ -124,6 +125,7 @@ class PodWriter(ApplyingWriter):
     ) -> None:
         """Binds a pod to a node, and adds the annotations to it.
 
+        own_annotations: those of the built-in scheduler, which alone may set Orchestra's.
         is_subresource: whether the request is for `pods/binding` rather than the legacy resource `bindings`.
         Raises: Conflict if the pod is bound already, has scheduling gates, is being deleted, or has another
         uid or resourceVersion.
@@ -173,6 +175,8 @@ class PodWriter(ApplyingWriter):
             if added:
                 # This skips privileged annotations, such as orchestra.dev/*, which a binding must not set.
                 strict.annotate(bound.metadata, added)
+            if own_annotations:
+                bound.metadata.annotations.update(own_annotations)
             # `is_reviewed` keeps the webhooks and policies from being called for the write of the pod.
             return BindWrite(
                 POD,

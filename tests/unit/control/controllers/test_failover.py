@@ -7,12 +7,15 @@ from orchestra.control.controllers.plans.failover import (
     FailoverPolicy,
     ReplicaOwner,
     Storage,
+    binding_annotations,
     fence,
     policy_of,
 )
-from orchestra.objects.pods.fencing import AT_MOST_ONE, LONG_LEASE
+from orchestra.objects.kinds import POD
+from orchestra.objects.pods.fencing import AT_MOST_ONE, LONG_LEASE, needs_lease, needs_long_lease
 from orchestra.objects.temporary_replicas import NODE_SILENT, VOLUME_FAILOVER
 from orchestra.pb import core
+from tests.unit.control import csi_objects
 
 LOCAL, MIRRORED, REPLICATED, EXCLUSIVE, SHARED = map(ClaimUse, Storage)
 STATELESS = FailoverPolicy(NODE_SILENT)
@@ -79,6 +82,20 @@ def test_the_only_writer_of_a_shared_volume_gets_no_temporary_replica(
     made = pod(read_only=read_only)
     made.spec.volumes.add(name="data", volumeSource=source)
     assert (policy_of(made, [SHARED], ReplicaOwner(replicas)) == STATELESS) == gets_replica
+
+
+async def test_the_binding_corrects_the_fencing_of_a_pod_whose_claim_came_late(world):
+    made = csi_objects.pod("db-0", "")
+    del made.spec.tolerations[:]
+    made.spec.schedulerName = "test"
+    made.metadata.labels["statefulset.kubernetes.io/pod-name"] = "db-0"
+    fence(made, [], wants_fast_failover=False)
+    await world.objects.create(made)
+    await world.objects.bind(
+        "default", "db-0", "", "n1", own_annotations=binding_annotations(made, [REPLICATED], None)
+    )
+    bound = await world.objects.get(POD, "default", "db-0")
+    assert (needs_lease(bound), needs_long_lease(bound)) == (True, False)
 
 
 def test_an_eviction_grace_overrides_everything_but_a_pin():

@@ -31,9 +31,11 @@ from orchestra.control.controllers.workloads.plans.temporary_replicas import (
     is_temporary,
     new_pods,
     redundant_pods,
+    split_silent,
 )
 from orchestra.objects.kinds.families import ReplicaSetLike, ScalableObject
 from orchestra.objects.pods.fencing import is_fenced
+from orchestra.objects.pods.readiness import is_marked_node_lost
 from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import apps, core
@@ -211,19 +213,15 @@ def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan
         available_times.append(min(redundant[name] for name in spares))
     missing = 0 if deleting else wanted - counts.replicas
     held = min(observed.held, max(0, missing))
-    # The replacement of a fenced pod may start only after it has stopped.
-    still_stopping = sum(is_fenced(pod) for pod in terminating)
+    still_stopping = sum(map(_delays_replacement, terminating))
     create = min(max(0, missing - held - still_stopping), PODS_PER_RECONCILE_MAX)
     surplus = (yield from _surplus_pods(observed, active, -missing, redundant, now_ns)) if missing < 0 else ()
-    if not deleting and len(silent) > wanted:
-        # The owner was scaled down, or temporary replicas have fallen silent too. The newest pods go.
-        silent.sort(key=lambda pod: (ns_of(pod.metadata.creationTimestamp), is_temporary(pod)))
-        surplus += tuple(silent[wanted:])
-        temporary = [pod for pod in temporary if not is_silent_original(pod)]
+    kept_silent, surplus_silent = split_silent(silent, wanted)
+    surplus += () if deleting else surplus_silent
     return ReplicasPlan(
         PodActions(
             OwnershipPlan(tuple(adopt), tuple(release), tuple(owned)),
-            create=new_pods(owner, create, silent[:wanted], temporary) if create else (),
+            create=new_pods(owner, create, kept_silent, [*active, *kept_silent]) if create else (),
             # Both delete pods: `delete` active ones with a grace period, `remove` finished ones at once.
             delete=surplus[:PODS_PER_RECONCILE_MAX],
             remove=_oldest(finished, len(finished) - (FINISHED_MAX if wanted else 0)),
@@ -237,6 +235,13 @@ def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan
         terminating=tuple(terminating),
         requeue_at_ns=min((at for at in available_times if at is not None), default=None),
     )
+
+
+def _delays_replacement(pod: core.Pod) -> bool:
+    """Whether a terminating pod must be gone before its replacement starts."""
+    # After a forced deletion, only finalizers keep the pod.
+    may_be_running = is_marked_node_lost(pod) and pod.metadata.deletionGracePeriodSeconds > 0
+    return is_fenced(pod) or (may_be_running and not is_silent_original(pod))
 
 
 def _oldest(pods: Sequence[core.Pod], count: int) -> tuple[core.Pod, ...]:

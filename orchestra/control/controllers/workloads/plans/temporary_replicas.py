@@ -25,11 +25,28 @@ def is_temporary(pod: core.Pod) -> bool:
     return STANDS_IN_FOR in pod.metadata.annotations
 
 
+def split_silent(silent: Sequence[core.Pod], wanted: int) -> tuple[Sequence[core.Pod], tuple[core.Pod, ...]]:
+    """Returns the silent pods to keep, and those to delete, as after a scale-down.
+
+    The `wanted` oldest stay, and so do their temporary replicas that have fallen silent too.
+    """
+    by_age = sorted(silent, key=lambda pod: (ns_of(pod.metadata.creationTimestamp), is_temporary(pod)))
+    kept = by_age[:wanted]
+    names = {pod.metadata.name for pod in kept}
+    surplus = []
+    for pod in by_age[wanted:]:
+        if pod.metadata.annotations.get(STANDS_IN_FOR) in names:
+            kept.append(pod)
+        else:
+            surplus.append(pod)
+    return kept, tuple(surplus)
+
+
 def new_pods(
-    owner: ReplicaSetLike, count: int, silent: Sequence[core.Pod], temporary: Sequence[core.Pod]
+    owner: ReplicaSetLike, count: int, silent: Sequence[core.Pod], existing: Sequence[core.Pod]
 ) -> tuple[core.Pod, ...]:
     """Returns `count` new pods, beginning with the missing temporary replicas of the `silent` pods."""
-    covered = {pod.metadata.annotations[STANDS_IN_FOR] for pod in temporary}
+    covered = {pod.metadata.annotations.get(STANDS_IN_FOR) for pod in existing} if silent else set()
     uncovered = [pod.metadata.name for pod in silent if pod.metadata.name not in covered]
     pods = []
     for name in uncovered[:count]:

@@ -36,9 +36,6 @@ class DefaultTolerations(Plugin["core.Pod"]):
     operations = (CREATE, UPDATE)
 
     async def mutate(self, request: "Request[core.Pod]") -> None:
-        # Unlike Kubernetes, Orchestra evicts pods from an unreachable node after --node-eviction-grace, and
-        # ignores the default toleration's 300 seconds. But it honors the same toleration if the manifest has
-        # it. To tell the two apart, this call marks such a pod with an annotation.
         default_tolerations.add_defaults(request.obj, request.old)
 
     async def mutate_again(self, request: "Request[core.Pod]") -> None:
