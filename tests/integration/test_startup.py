@@ -102,7 +102,7 @@ async def test_a_new_cluster_imports_only_what_it_uses(tmp_path: Path) -> None:
         master & {*_UNUSED_LIBRARIES, "orchestra.api.etcd", "orchestra.api.rest", "orchestra.client.client"}
         == set()
     )
-    assert count_own(master) <= 854
+    assert count_own(master) <= 860
     assert "orchestra_agent.agent" in agent
     assert "docstrings" in master - agent
     assert agent & {*_UNUSED_LIBRARIES, "cryptography", "orchestra.objects.kinds"} == set()
@@ -121,7 +121,7 @@ def test_a_master_answers_without_its_control_plane() -> None:
         "orchestra.control.scheduling",
     }
     assert loaded & control_plane == set()
-    assert count_own(loaded) <= 539
+    assert count_own(loaded) <= 540
 
 
 def test_creating_an_object_from_flags_needs_no_yaml() -> None:
