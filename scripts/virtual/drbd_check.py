@@ -114,6 +114,7 @@ class _Side:
         await self.resource.disconnect()
         if device.is_primary:
             if device.disk != DISKLESS:
+                await self.resource.suspend()
                 await self.resource.detach()
             await self.resource.resume()
             await asyncio.gather(*map(asyncio.wrap_future, self.writes.values()), return_exceptions=True)

@@ -8,14 +8,15 @@ never mounted that disk, so the agent finds what it would find after a real boot
 
 import os
 import shutil
+import signal
 import socket
 import subprocess
 import threading
 import time
 import uuid
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 from scripts.harness.own_network import own_network
@@ -167,6 +168,16 @@ class ResumingNode(Machine):
                     expect(ssh.returncode in (0, 255), f"the boot has failed: see {self.folder}/console")
                     return
             time.sleep(0.5)
+
+    @contextmanager
+    def hung_disk(self) -> Iterator[None]:
+        """Makes the data disk complete no request during the block."""
+        assert self._disk_server is not None
+        self._disk_server.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self._disk_server.send_signal(signal.SIGCONT)
 
     def close(self) -> None:
         """Pulls the plug of the machine and of its disk."""

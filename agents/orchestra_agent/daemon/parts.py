@@ -270,6 +270,7 @@ class AgentParts:
                 self.context.volumes,
                 running_pod=self.registry.running_pod,
                 kill_pod=self.registry.kill,
+                has_cgroups=lambda: bool(runtime.cgroups.version),
                 save_volume=self.known_volumes.save,
                 send_reports=self.session.outbox.report_mirrors,
                 accept_packets=partial(self.network.firewall.accept, "mirrors"),

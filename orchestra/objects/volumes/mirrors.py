@@ -116,6 +116,9 @@ class Mirror:
     may_verify: bool = False
     # The Unix time at which the copies were last compared.
     verified_at: int = 0
+    # The one node of a pair in sync whose disk has failed, or "". The other node reports on this record only
+    # after a write to its own disk, which may have failed too without anybody having noticed yet.
+    failing_node: str = ""
     # The time of the store's last restore from a backup after which both nodes have confirmed this record, in
     # nanoseconds since the epoch. If the store has been restored since, the record may be out of date.
     confirmed_restore_ns: int = 0

@@ -12,7 +12,7 @@ from scripts.harness.tour import expect
 from scripts.virtual import node_image
 from scripts.virtual.machine import has_kvm
 from scripts.virtual.mirror_cluster import mirror_cluster, until
-from scripts.virtual.mirror_faults import databases, faults
+from scripts.virtual.mirror_faults import databases, disk_faults, faults
 from scripts.virtual.mirror_faults.client import Client
 from scripts.virtual.mirror_faults.trial import Failover, Trial
 
@@ -38,6 +38,11 @@ _ONCE: Sequence[tuple[Fault, int]] = (
     (faults.isolate_peer, 0),
     (faults.cut_off_masters, 0),
     (faults.fill_volumes, 0),
+    (disk_faults.hang_primary_disk, 0),
+    (disk_faults.hang_peer_disk, 0),
+    (disk_faults.hang_both_disks, 0),
+    (disk_faults.slow_down_disk, 0),
+    (disk_faults.report_file_system_error, 0),
 )
 # These come last. A third node would replace each killed one, and a node keeps its taint for disk pressure for
 # some minutes.

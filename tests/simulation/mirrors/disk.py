@@ -45,6 +45,8 @@ class Copy:
     was_primary: bool = False
     is_crashed_primary: bool = False
     fault: Fault | None = None
+    # Whether the disk completes no request.
+    is_hung: bool = False
 
     def set_bitmap_uuid(self, uuid: int) -> None:
         """Replaces the bitmap's UUID, and moves the old one into the history."""

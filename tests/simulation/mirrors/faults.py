@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.objects.nodes.disk_failure import DISK_HUNG, FILE_SYSTEM_ERRORS
 from tests.simulation.mirrors.disk import BLOCKS, Fault
 from tests.simulation.mirrors.ledger import ROTTEN
 from tests.simulation.mirrors.masters import Leader
@@ -144,6 +145,21 @@ def disk_error(world: "World") -> str:
     return f"{node.name} {node.copy.fault.value}"
 
 
+def hang_disk(world: "World") -> str:
+    """Lets a node's disk complete no request. The condition comes and goes late, or not at all."""
+    name = _victim(world).name
+    until_ns = world.disk_hangs_until_ns[name] = max(world.some_time_later(), world.some_time_later())
+    world.disk_conditions[name] = DISK_HUNG, range(world.some_time_later(), until_ns + 3 * NS_PER_SECOND)
+    return name
+
+
+def file_system_error(world: "World") -> str:
+    """Gives a node the condition DiskFailure, while its copy keeps working."""
+    name = _victim(world).name
+    world.disk_conditions[name] = FILE_SYSTEM_ERRORS, range(world.some_time_later())
+    return name
+
+
 def rot(world: "World") -> str:
     """Changes a block of the peer's copy without any error, and asks for a comparison."""
     if world.is_redundant():
@@ -168,6 +184,6 @@ FAULTS: dict[str, Callable[["World"], str]] = {
     fault.__name__: fault
     for fault in (
         crash, restart_agent, pause, partition, delay_messages, change_leader, lag, restore, wipe, disk_error,
-        rot, verify, move,
+        rot, verify, move, hang_disk, file_system_error,
     )
 }  # fmt: skip

@@ -188,6 +188,7 @@ class Leader:
             reports=self._reports,
             lost_for_ns={node: world.now_ns - since for node, since in self._lost_since_ns.items()},
             addresses=world.addresses,
+            disk_failures=world.disk_failures(),
             unchanged_for_ns=world.now_ns - self._changed_ns,
             candidates=sorted(others, key=lambda node: node in mirror.former_peers),
             wanted_peer=mirror.peer if target == record.primary else target,

@@ -81,6 +81,9 @@ class Node:
         block = self.world.rng.randrange(BLOCKS)
         if pod is None or engine is None or block in pod.busy or len(pod.busy) >= 3:
             return
+        if self.copy.is_hung and not engine.status().is_synced:
+            # The model completes an unreplicated write at once.
+            return
 
         def done(write: Write, is_ok: bool) -> None:
             pod.busy.remove(block)
@@ -112,6 +115,7 @@ class Agent:
         self._is_connecting = False
         self._refusals = 0
         self._verified_link = 0
+        self._tested_serial = 0
         self._detaches_on_error: bool | None = None
 
     def talk(self) -> None:
@@ -131,6 +135,8 @@ class Agent:
         else:
             while session.records and world.happens(world.delivery_rate(name)):
                 self._receive(session, session.records.popleft())
+        if self._node.copy.is_hung:
+            return
         if world.happens(0.2):
             self._node.saved = self._known
         if world.happens(0.1):
@@ -154,6 +160,8 @@ class Agent:
         """Runs the next command of the current action, or decides on another one."""
         if self._action is None:
             self._reconcile()
+            return
+        if self._node.copy.is_hung:
             return
         try:
             next(self._action)
@@ -221,6 +229,7 @@ class Agent:
             refusals=self._refusals,
             has_begun_verification=self._verified_link == record.mirror.link,
             detaches_on_error=self._detaches_on_error,
+            tested_serial=self._tested_serial,
         )
 
     def _publish(self, view: NodeView) -> None:
@@ -280,6 +289,8 @@ class Agent:
         elif action is Action.ATTACH:
             node.engine = Engine(node.name, node.copy, self._world.environment)
             self._detaches_on_error = False
+        elif action is Action.TEST_DISK:
+            self._tested_serial = view.mirror.serial
         elif action is Action.TAKE_DOWN:
             yield from self._take_down()
         else:
@@ -335,6 +346,8 @@ class Agent:
         engine.disconnect()
         yield
         if engine.is_primary:
+            engine.suspend()
+            yield
             engine.detach()
             yield
             node.pod = None

@@ -28,6 +28,8 @@ def can_meet(one: Engine, other: Engine) -> bool:
     """Whether two devices are waiting for each other, and packets pass between them."""
     if one.network is None or other.network is None or not one.connection == other.connection == CONNECTING:
         return False
+    if one.copy.is_hung or other.copy.is_hung:
+        return False
     do_match = one.network[:2] == (other.network.other_endpoint, other.network.own_endpoint)
     return do_match and one.environment.can_reach(one.node, other.node)
 
@@ -116,6 +118,8 @@ def replicate(engine: Engine) -> bool:
     if not engine.in_flight:
         return False
     write = engine.in_flight[0]
+    if (engine if write.has_arrived else other).copy.is_hung:
+        return False
     if write.has_arrived:
         engine.finish(write)
     else:
@@ -132,6 +136,8 @@ def synchronize(source: Engine) -> bool:
     """Advances the resynchronization or comparison that this device leads. Returns whether there is one."""
     target = source.live_partner()
     if target is None or DISKLESS in (source.disk, target.disk):
+        return False
+    if source.copy.is_hung or target.copy.is_hung:
         return False
     if source.connection == BITMAP_SOURCE:
         _begin_resynchronization(source, target)

@@ -15,6 +15,7 @@ from functools import partial
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.volumes.mirrors import IN_SYNC
+from orchestra.pb import core
 from orchestra_agent.volumes.mirrors.drbd_status import DISKLESS
 from tests.simulation.mirrors import wire
 from tests.simulation.mirrors.engine import CONNECTING, VERIFY_SOURCE, Environment
@@ -52,6 +53,9 @@ class World:
         self.agent_paused_until_ns: dict[str, int] = defaultdict(int)
         self.slow_until_ns: dict[str, int] = defaultdict(int)
         self.disk_fails_until_ns: dict[str, int] = defaultdict(int)
+        self.disk_hangs_until_ns: dict[str, int] = defaultdict(int)
+        # By the node's name: the reason of its condition DiskFailure, and the times during which it is true.
+        self.disk_conditions: dict[str, tuple[str, range]] = {}
         self.deposed_until_ns = 0
         self.moves_until_ns = 0
         # The nodes whose disks have been wiped or have failed since the volume was last redundant.
@@ -106,6 +110,14 @@ class World:
         """Returns the probability that the next message from or to a node arrives now."""
         return 0.05 if self.now_ns < self.slow_until_ns[node] else 0.8
 
+    def disk_failures(self) -> dict[str, core.NodeCondition]:
+        """Returns the conditions DiskFailure that the masters see now."""
+        return {
+            name: core.NodeCondition(reason=reason)
+            for name, (reason, times_ns) in self.disk_conditions.items()
+            if self.now_ns in times_ns
+        }
+
     def depose_leaders(self, keep: int) -> None:
         """Stops all leaders but the newest `keep`."""
         while len(self.leaders) > keep:
@@ -122,6 +134,7 @@ class World:
             and node.engine.live_partner()
             and node.engine.status().is_synced
             and not node.copy.fault
+            and not node.copy.is_hung
             for node in nodes
         )
 
@@ -144,6 +157,11 @@ class World:
             self._tick()
         self.say("no more faults")
         self._recover()
+
+    def run_for(self, seconds: float) -> None:
+        """Lets time pass without new faults. Raises: Violation."""
+        for _ in range(int(seconds * NS_PER_SECOND) // _TICK_NS):
+            self._tick()
 
     def _recover(self) -> None:
         deadline_ns = self.now_ns + _RECOVERY_SECONDS_MAX * NS_PER_SECOND
@@ -191,6 +209,7 @@ class World:
             self.damaged = {name for name in self.damaged if self.nodes[name].copy.fault}
 
     def _repair(self, node: Node) -> None:
+        node.copy.is_hung = self.now_ns < self.disk_hangs_until_ns[node.name]
         if self.now_ns >= self.disk_fails_until_ns[node.name]:
             node.copy.fault = None
         if node.agent is None and self.now_ns >= self.starts_at_ns[node.name]:

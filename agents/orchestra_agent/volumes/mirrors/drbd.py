@@ -144,6 +144,10 @@ class Resource:
             found = re.search(rf"^exists device name:{self.name} .*\bminor:(\d+)", listing, re.MULTILINE)
             self.minor = int(found[1]) if found else None
 
+    def device(self) -> Device | None:
+        """Returns the device's state, or None if the kernel does not have it."""
+        return None if self.minor is None else read_devices().get(self.minor)
+
     def size(self) -> int:
         """Returns the device's size in bytes."""
         return int(Path(f"/sys/block/drbd{self.minor}/size").read_text()) * 512
@@ -237,7 +241,7 @@ class Resource:
 
         After an orderly disconnection, the primary would continue without asking the master.
         """
-        if self.minor is None or read_devices().get(self.minor, Device()).connection == STAND_ALONE:
+        if (self.device() or Device()).connection == STAND_ALONE:
             return
         shown = await run("drbdsetup", "show", self.name)
         # DRBD identifies a connection by its two addresses, which `show` prints in this order.
@@ -273,7 +277,14 @@ class Resource:
         await self._setup("resume-io")
 
     async def detach(self) -> None:
-        """Takes the disk away, so that all new reads and writes fail."""
+        """Takes the disk away, so that all new reads and writes fail. The device must be suspended.
+
+        DRBD would abort the requests that the disk has not completed, and panic the kernel if one of them
+        succeeds later (drbd_request_endio). The option --disk-timeout has the same effect.
+        """
+        for counters in Path(f"/sys/block/drbd{self.minor}/slaves").glob("*/inflight"):
+            if any(map(int, counters.read_text().split())):
+                raise VolumeFailure("the disk has not completed its requests yet")
         await self._setup("detach", "--force=yes")
 
     async def set_error_policy(self, *, detaches: bool) -> None:

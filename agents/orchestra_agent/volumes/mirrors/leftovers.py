@@ -13,7 +13,8 @@ from orchestra.objects import volumes
 from orchestra.objects.volumes.mirrors import MIRROR_FOLDER
 from orchestra.pb import storage
 from orchestra_agent.settings import AgentSettings
-from orchestra_agent.volumes.mirrors.worker import MirrorWorker, WorkerServices
+from orchestra_agent.volumes.mirrors.services import WorkerServices
+from orchestra_agent.volumes.mirrors.worker import MirrorWorker
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 from orchestra_agent.volumes.persistent_volumes.known_volumes import saved_volumes
 

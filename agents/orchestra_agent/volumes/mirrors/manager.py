@@ -8,6 +8,7 @@ import contextlib
 import time
 from typing import Final
 
+from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.log import get_logger
 from orchestra.objects import volumes
 from orchestra.objects.pods.fencing import is_fenced
@@ -19,7 +20,9 @@ from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.mirrors import file_system
 from orchestra_agent.volumes.mirrors.drbd import read_devices
 from orchestra_agent.volumes.mirrors.firewall import Link, LinkFirewall
-from orchestra_agent.volumes.mirrors.worker import MirrorWorker, WorkerServices
+from orchestra_agent.volumes.mirrors.pod_guard import kill_processes
+from orchestra_agent.volumes.mirrors.services import WorkerServices
+from orchestra_agent.volumes.mirrors.worker import MirrorWorker
 from orchestra_agent.volumes.persistent_volumes.mirror_loader import MirrorDependencies
 
 log = get_logger("agent.mirrors")
@@ -117,6 +120,8 @@ class MirrorManager:
         reports = MirrorReports(
             volumes={each.uid: each.report for each in workers if each.report is not None}
         )
+        for worker in workers:
+            reports.volumes[worker.uid].pods_killed_serial = worker.guard.pods_killed_serial
         state = reports, [worker.uid for worker in workers if worker.disconnected_since is not None]
         if state == self._sent:
             return
@@ -166,18 +171,24 @@ class MirrorManager:
                 log.warning("cannot update the firewall for mirrored volumes", why=error)
                 await asyncio.sleep(_FIREWALL_SECONDS)
 
-    async def _stop_pods(self, volume: str, message: str, only_fenced: bool) -> None:
+    async def _stop_pods(self, volume: str, message: str, only_fenced: bool) -> bool:
         listed = self._catalog.volumes.get(volume)
         if listed is not None and not uses_mirror(listed):
             # The volume is being converted, and its pods still use a plain folder.
-            return
-        for uid in self._catalog.users(volume):
+            return False
+        users = self._catalog.users(volume)
+        doomed = set() if only_fenced else set(users)
+        for uid in users:
             pod = self._agent.running_pod(uid)
             if pod is not None and (is_fenced(pod) or not only_fenced):
                 log.warning(
                     "stopping a pod", pod=f"{pod.metadata.namespace}/{pod.metadata.name}", why=message
                 )
                 await self._agent.kill_pod(uid, VOLUME_LOST, message)
+                doomed.add(uid)
+        if not doomed:
+            return True
+        return self._agent.has_cgroups() and await in_daemon_thread(lambda: kill_processes(doomed))
 
     async def flush(self, name: str) -> None:
         """Waits for a limited time until the writes that an ended pod has left in the cache are on disk."""

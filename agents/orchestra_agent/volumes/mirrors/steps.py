@@ -47,6 +47,7 @@ class Action(enum.Enum):
     SUSPEND = "block writes"
     RESUME = "continue without the peer"
     VERIFY = "compare the copies"
+    TEST_DISK = "test the disk with a write"
     # These choose how DRBD reacts to a failed write. See `_error_policy`.
     DETACH_ON_ERROR = "give up the disk at its next error"
     MARK_ON_ERROR = "mark the copy as inconsistent at the disk's next error"
@@ -88,6 +89,8 @@ class NodeView:
     has_begun_verification: bool = False
     # Whether DETACH_ON_ERROR is in effect, or None if an earlier agent process has chosen that.
     detaches_on_error: bool | None = False
+    # The serial of the last record under which TEST_DISK has succeeded.
+    tested_serial: int = 0
 
     @property
     def is_link_unused(self) -> bool:
@@ -130,6 +133,9 @@ def next_action(view: NodeView) -> Action | None:
         # The connection belongs to an earlier link. On a new primary, this step blocks the old one (rule 3).
         return Action.DISCONNECT
     action = None if is_peer else _primary_action(view, device)
+    is_test_due = mirror.failing_node not in ("", view.node) and view.tested_serial != mirror.serial
+    if is_test_due and action is not Action.SUSPEND:
+        return Action.TEST_DISK
     if action in (None, Action.VERIFY):
         action = _error_policy(view, device) or action
     if action is None and mirror.state == LINKING and view.is_link_unused and view.is_current:

@@ -7,54 +7,33 @@ carries it out, and prepares the report for the master.
 import asyncio
 import contextlib
 import time
-from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Final
 
 from orchestra.aio.backoff import Backoff
+from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.objects import volumes
 from orchestra.objects.volumes import mirrors
 from orchestra.pb import storage
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport
-from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.failures import VolumeFailure, describe_error
 from orchestra_agent.volumes.mirrors import file_system, steps
 from orchestra_agent.volumes.mirrors.copy_files import CopyFiles, image_bytes
-from orchestra_agent.volumes.mirrors.drbd import Resource, read_devices
-from orchestra_agent.volumes.mirrors.drbd_status import CONNECTED, DISKLESS, STAND_ALONE, Device
+from orchestra_agent.volumes.mirrors.drbd import Resource
+from orchestra_agent.volumes.mirrors.drbd_status import CONNECTED, STAND_ALONE, Device
 from orchestra_agent.volumes.mirrors.mounter import Mounter
+from orchestra_agent.volumes.mirrors.pod_guard import PodGuard
+from orchestra_agent.volumes.mirrors.services import WorkerServices
 from orchestra_agent.volumes.mirrors.steps import Action, CopyLabel, NodeView
-from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+from orchestra_agent.volumes.mirrors.teardown import Teardown
 from orchestra_agent.volumes.persistent_volumes.folders import make_home
 
 log = get_logger("agent.mirrors")
 
 _RETRY_MS: Final = 500
 _RETRY_MAX_MS: Final = 10_000
-# How long to wait for a killed pod's mounts to disappear, before demoting fails and is tried again.
-_CLOSE_SECONDS: Final = 10.0
-_CLOSE_POLL_SECONDS: Final = 0.2
-_CLEAN_UNMOUNT_SECONDS: Final = 5.0
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class WorkerServices:
-    """What the workers need from the rest of the agent."""
-
-    settings: AgentSettings
-    catalog: VolumeCatalog
-    # Saves the newest object of the volume with this name on disk.
-    save_volume: Callable[[str], Awaitable[object]]
-    # Kills the pods that use the volume with this name. It takes a message, and whether to kill only the pods
-    # that must not run twice.
-    stop_pods: Callable[[str, str, bool], Awaitable[None]]
-    # Updates the firewall before a link with these `endpoints` is connected.
-    protect_link: Callable[[str, str], Awaitable[None]]
-    # Called after a worker has changed its `report`.
-    report_changed: Callable[[], None]
 
 
 class MirrorWorker:
@@ -70,21 +49,23 @@ class MirrorWorker:
         self.files = CopyFiles(self._data_dir / volumes.home_of(volume), services.settings.eviction)
         self.resource = Resource(self.files)
         self.mounter = Mounter(self.files, self.resource, self.wake)
+        self.guard = PodGuard(self.name, self._current_view, services)
+        self._teardown = Teardown(self.name, self.resource, self.mounter, services)
         # The report for the master without `disconnected_ms`, or None if there is nothing to report.
         self.report: MirrorReport | None = None
         # This node's and the other node's "ADDRESS:PORT" for the current link, or None if none is open.
         self.endpoints: tuple[str, str] | None = None
         # DRBD's state when the worker last looked. The manager wakes the worker when that is out of date.
         self.observed_device: Device | None = None
-        # The monotonic times since which DRBD has been disconnected and suspended, or None while it is not.
+        # The monotonic time since which DRBD has been disconnected, or None while it is not.
         self.disconnected_since: float | None = None
-        self._suspended_since: float | None = None
         self._label: CopyLabel | None = None
         # Whether this process has made DRBD connect, and has not seen the connection established or refused.
         self._is_connecting = False
         self._refusals = 0
         # The link in which the comparison that the record asks for was begun, or 0.
         self._verified_link = 0
+        self._tested_serial = 0
         # Why the last action has failed, or "".
         self._problem = ""
         self._backoff = Backoff(_RETRY_MS, _RETRY_MAX_MS)
@@ -95,6 +76,7 @@ class MirrorWorker:
     def wake(self) -> None:
         """Makes the worker look at the volume and at DRBD again."""
         self._changed.set()
+        self.guard.wake()
 
     def leave(self) -> None:
         """Makes `run` take the copy from DRBD and return. The files stay."""
@@ -103,6 +85,12 @@ class MirrorWorker:
 
     async def run(self) -> None:
         """Reconciles until `leave` has taken effect. A failed action is retried."""
+        async with asyncio.TaskGroup() as tasks:
+            guard = tasks.create_task(self.guard.run())
+            await self._reconcile_until_left()
+            guard.cancel()
+
+    async def _reconcile_until_left(self) -> None:
         is_loaded = False
         timeout: float | None
         while True:
@@ -112,7 +100,7 @@ class MirrorWorker:
                     await self._load()
                     is_loaded = True
                 if self._is_leaving:
-                    await self._try_clean_demotion()
+                    await self._teardown.try_clean_demotion()
                     await self._take_down()
                     return
                 await self._reconcile()
@@ -120,7 +108,7 @@ class MirrorWorker:
                 self._record_failure(error)
                 timeout = self._backoff.next_ms() / 1000
             else:
-                timeout = self._seconds_until_due()
+                timeout = None
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(timeout):
                     await self._changed.wait()
@@ -132,12 +120,9 @@ class MirrorWorker:
         if not self._is_leaving:
             self._label = await asyncio.to_thread(self.files.read_label)
         self.mounter.is_mounted = file_system.is_mounted(self.files.mount_point)
-        device = self._device()
+        device = self.resource.device()
         if device is not None and steps.is_half_configured(device):
             await self._take_down()
-
-    def _device(self) -> Device | None:
-        return None if self.resource.minor is None else read_devices().get(self.resource.minor)
 
     def _volume(self) -> storage.PersistentVolume | None:
         """Returns the volume's object, or None while the master lacks it or has an outdated one."""
@@ -153,11 +138,11 @@ class MirrorWorker:
     def _observe(self, volume: storage.PersistentVolume) -> NodeView:
         """Returns the input for `steps.py`, and updates what the worker remembers of DRBD's states."""
         mirror = mirrors.read_mirror(volume)
-        device = self.observed_device = self._device()
+        device = self.observed_device = self.resource.device()
         now = time.monotonic()
         is_connected = device is not None and device.is_connected
         self.disconnected_since = None if is_connected else self.disconnected_since or now
-        self._suspended_since = (self._suspended_since or now) if device and device.is_suspended else None
+        self.guard.wake()
         if self._is_connecting and device and (is_connected or device.connection == STAND_ALONE):
             self._is_connecting = False
             self._refusals = 0 if is_connected else self._refusals + 1
@@ -169,6 +154,18 @@ class MirrorWorker:
         self.endpoints = None
         if self._node in mirror.endpoints and others:
             self.endpoints = mirror.endpoints[self._node], others[0]
+        return self._view(volume, mirror, device)
+
+    def _current_view(self) -> NodeView | None:
+        """Returns the view without changing anything. Raises: BadRequest."""
+        volume = self._volume()
+        if volume is None:
+            return None
+        return self._view(volume, mirrors.read_mirror(volume), self.resource.device())
+
+    def _view(
+        self, volume: storage.PersistentVolume, mirror: mirrors.Mirror, device: Device | None
+    ) -> NodeView:
         return NodeView(
             node=self._node,
             mirror=mirror,
@@ -181,6 +178,7 @@ class MirrorWorker:
             refusals=self._refusals,
             has_begun_verification=self._verified_link == mirror.link,
             detaches_on_error=self.resource.detaches_on_error,
+            tested_serial=self._tested_serial,
         )
 
     async def _reconcile(self) -> None:
@@ -192,7 +190,6 @@ class MirrorWorker:
                 break
             view = self._observe(volume)
             self._update_catalog(volume, view)
-            await self._stop_pods_if_blocked(view)
             action = steps.next_action(view)
             if action in (None, Action.MOUNT, Action.UNMOUNT):
                 self._problem = ""
@@ -237,6 +234,10 @@ class MirrorWorker:
                 await self.resource.promote_alone(by_force=action is Action.PROMOTE_BY_FORCE)
             case Action.DETACH_ON_ERROR | Action.MARK_ON_ERROR:
                 await self.resource.set_error_policy(detaches=action is Action.DETACH_ON_ERROR)
+            case Action.TEST_DISK:
+                assert view.label is not None
+                await self._write_label(view.label)
+                self._tested_serial = view.mirror.serial
             case Action.VERIFY:
                 await self.resource.verify()
                 self._verified_link = view.mirror.link
@@ -265,7 +266,8 @@ class MirrorWorker:
         self._refusals = 0
 
     async def _write_label(self, label: CopyLabel) -> None:
-        await asyncio.to_thread(self.files.write_label, label)
+        # All threads of the shared pool may be waiting for the blocked volume.
+        await in_daemon_thread(lambda: self.files.write_label(label))
         self._label = label
 
     async def _connect(self, volume: storage.PersistentVolume, view: NodeView) -> None:
@@ -278,82 +280,9 @@ class MirrorWorker:
         await self.resource.connect(*endpoints, secret, is_peer=self._node != view.primary)
         self._is_connecting = True
 
-    async def _try_clean_demotion(self) -> None:
-        """Unmounts an unused volume while its writes still work, so that the next mount needs no recovery."""
-        self._catalog.set_mirror_size(self.name, None)
-        volume = self._catalog.volumes.get(self.name)
-        if volume is not None and volumes.is_marked_for_erasure(volume):
-            await self._wait_for_primary_to_leave()
-        device = self._device()
-        if device is None or not device.is_primary or device.is_suspended or self._catalog.users(self.name):
-            return
-        self.mounter.start_unmount()
-        await self.mounter.wait(_CLEAN_UNMOUNT_SECONDS)
-        # If this fails, the caller takes the device down by force.
-        with contextlib.suppress(VolumeFailure):
-            await self.resource.demote()
-
-    async def _wait_for_primary_to_leave(self) -> None:
-        """On the peer, waits briefly. Leaving first would fill the primary's kernel log with I/O errors."""
-        deadline = time.monotonic() + _CLEAN_UNMOUNT_SECONDS
-        while time.monotonic() < deadline:
-            device = self._device()
-            if device is None or device.is_primary or not device.is_connected:
-                return
-            await asyncio.sleep(_CLOSE_POLL_SECONDS)
-
     async def _take_down(self) -> None:
-        """Takes the copy from DRBD, without waiting for the other node or acknowledging a blocked write."""
-        self._catalog.set_mirror_size(self.name, None)
-        device = self._device()
-        if device is None:
-            return
         self._is_connecting = False
-        await self.resource.disconnect()
-        if device.is_primary:
-            if device.disk != DISKLESS:
-                await self.resource.detach()
-            # Resuming completes the blocked writes, some of them successfully. No process may learn that.
-            message = "the node has lost its role as the primary of the pod's mirrored volume"
-            await self._services.stop_pods(self.name, message, False)
-            await file_system.kill_users(self.resource.path)
-            await self.resource.resume()
-            await self.mounter.wait()
-            await self.mounter.unmount()
-            await self._demote_when_closed()
-        await self.resource.remove()
-
-    async def _demote_when_closed(self) -> None:
-        deadline = time.monotonic() + _CLOSE_SECONDS
-        while True:
-            try:
-                await self.resource.demote()
-            except VolumeFailure:
-                if time.monotonic() > deadline:
-                    raise
-                await asyncio.sleep(_CLOSE_POLL_SECONDS)
-            else:
-                return
-
-    async def _stop_pods_if_blocked(self, view: NodeView) -> None:
-        """Stops the pods that must not run twice, if the master may be about to replace them elsewhere."""
-        since = self._suspended_since
-        if (
-            since is not None
-            and not view.may_write_alone
-            and time.monotonic() - since >= mirrors.BLOCKED_SECONDS_MAX
-        ):
-            message = (
-                f"the node has reached neither the other copy of the pod's mirrored volume nor a master for "
-                f"{mirrors.BLOCKED_SECONDS_MAX} s, so the pod may be replaced elsewhere"
-            )
-            await self._services.stop_pods(self.name, message, True)
-
-    def _seconds_until_due(self) -> float | None:
-        """Returns when `_stop_pods_if_blocked` has to run again, or None."""
-        if self._suspended_since is None:
-            return None
-        return max(1.0, self._suspended_since + mirrors.BLOCKED_SECONDS_MAX - time.monotonic())
+        await self._teardown.force()
 
     def _start_background_work(
         self, action: Action | None, volume: storage.PersistentVolume, view: NodeView
@@ -413,7 +342,7 @@ class MirrorWorker:
         # A damaged record has no serial that a report could name. The master reports that damage itself.
         with contextlib.suppress(OrchestraError):
             serial = mirrors.read_mirror(volume).serial
-            condition = MirrorReport.FAILED if self._device() is None else MirrorReport.BUSY
+            condition = MirrorReport.FAILED if self.resource.device() is None else MirrorReport.BUSY
             self._set_report(MirrorReport(serial=serial, condition=condition, problem=problem))
 
     def _set_report(self, report: MirrorReport | None) -> None:

@@ -28,6 +28,8 @@ class MirrorDependencies:
     running_pod: Callable[[str], core.Pod | None]
     # Kills the pod with this uid at once. It takes the reason and the message for the pod's status.
     kill_pod: Callable[[str, str, str], Awaitable[None]]
+    # Whether each pod's processes are in a cgroup of that pod.
+    has_cgroups: Callable[[], bool]
     # Saves the newest object of the volume with this name on disk.
     save_volume: Callable[[str], Awaitable[object]]
     # Sends an encoded MirrorReports message to the master.

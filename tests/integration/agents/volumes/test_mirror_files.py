@@ -22,9 +22,11 @@ from orchestra_agent.volumes.mirrors.copy_files import CopyFiles, image_bytes
 from orchestra_agent.volumes.mirrors.drbd import Resource, are_flushes_redundant
 from orchestra_agent.volumes.mirrors.drbd_status import Device
 from orchestra_agent.volumes.mirrors.mounter import Mounter
+from orchestra_agent.volumes.mirrors.pod_guard import kill_processes
 from orchestra_agent.volumes.mirrors.programs import run
+from orchestra_agent.volumes.mirrors.services import WorkerServices
 from orchestra_agent.volumes.mirrors.steps import CopyLabel
-from orchestra_agent.volumes.mirrors.worker import MirrorWorker, WorkerServices
+from orchestra_agent.volumes.mirrors.worker import MirrorWorker
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 from orchestra_agent.volumes.persistent_volumes.known_volumes import KnownVolumes, saved_volumes
 from tests.mirrored_volumes import mirrored_volume
@@ -221,3 +223,13 @@ async def test_an_image_is_made_synchronous(files, device):
     # The volume's file system is ext4, and /dev is a tmpfs or a devtmpfs.
     assert are_flushes_redundant(inner.image) == (int(os.uname().release.split(".")[0]) >= 6)
     assert not are_flushes_redundant(Path("/dev/null"))
+
+
+@pytest.mark.parametrize(("pod", "ended_by"), [("u1", signal.SIGKILL), ("u10", signal.SIGTERM)])
+def test_only_the_processes_in_a_pods_cgroup_are_killed(tmp_path: Path, pod: str, ended_by: int) -> None:
+    with subprocess.Popen(["sleep", str(TIMEOUT_SECONDS)]) as process:
+        (tmp_path / str(process.pid)).mkdir()
+        (tmp_path / str(process.pid) / "cgroup").write_text(f"0::/orchestra-7/{pod}/main.0\n")
+        assert kill_processes(["u1"], tmp_path)
+        process.terminate()
+    assert process.returncode == -ended_by

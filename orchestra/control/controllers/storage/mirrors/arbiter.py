@@ -14,10 +14,11 @@ from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.storage.plans.copies.model import VolumeEvent
 from orchestra.objects import volumes
+from orchestra.objects.nodes.disk_failure import FILE_SYSTEM_ERRORS
 from orchestra.objects.volumes import mirrors
 from orchestra.objects.volumes.mirrors import ALONE, HANDOVER, IN_SYNC, LINKING, Mirror
 from orchestra.objects.volumes.versions import advance, version_of
-from orchestra.pb import storage
+from orchestra.pb import core, storage
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport
 
 # How long the primary's node must be lost before a failover. This outlasts a reconnection of its agent.
@@ -50,6 +51,8 @@ class Situation:
     peer_connected_for_ns: int = RECONNECT_PATIENCE_NS
     # The record's nodes whose Node objects have been deleted.
     deleted_nodes: frozenset[str] = frozenset()
+    # The condition DiskFailure of those of the record's nodes for which it is true.
+    disk_failures: Mapping[str, core.NodeCondition] = field(default_factory=dict)
     # The IP addresses of the primary and the peer, by the node's name.
     addresses: Mapping[str, str]
     # How long the record has been unchanged, as far as this master has seen.
@@ -74,6 +77,10 @@ class Situation:
         found = self.reports.get(node)
         return found if found is not None and found.serial == self.mirror.serial else MirrorReport()
 
+    def is_disk_unwritable(self, node: str) -> bool:
+        """Whether a node's disk hangs or is read-only. With mere errors, a copy is still better than none."""
+        return node in self.disk_failures and self.disk_failures[node].reason != FILE_SYSTEM_ERRORS
+
 
 @dataclass(frozen=True, slots=True)
 class Change:
@@ -91,7 +98,8 @@ def decide(situation: Situation) -> Change | None:
         change = _confirm_after_restore(situation)
     else:
         change = (
-            _fail_over(situation)
+            _note_failing_node(situation)
+            or _fail_over(situation)
             or _close_link(situation)
             or _record_sync(situation)
             or _choose_peer(situation)
@@ -141,7 +149,25 @@ def _next_link(situation: Situation) -> Mirror:
     mirror = situation.mirror
     used_links = (situation.report(node).used_link for node in (situation.primary, mirror.peer))
     link = max(mirror.link, *used_links) + 1
-    return replace(mirror, state=ALONE, link=link, endpoints={}, wants_verification=False, may_verify=False)
+    return replace(
+        mirror,
+        state=ALONE,
+        link=link,
+        endpoints={},
+        wants_verification=False,
+        may_verify=False,
+        failing_node="",
+    )
+
+
+def _note_failing_node(situation: Situation) -> Change | None:
+    """Keeps `failing_node` up to date. If both disks have failed, neither copy is given up for the other."""
+    mirror = situation.mirror
+    nodes = [node for node in (situation.primary, mirror.peer) if node in situation.disk_failures]
+    node = nodes[0] if len(nodes) == 1 and mirror.is_in_sync else ""
+    return (
+        None if node == mirror.failing_node else Change(replace(mirror, failing_node=node), situation.primary)
+    )
 
 
 def needs_failover(situation: Situation) -> bool:
@@ -175,15 +201,21 @@ def why_peer_cannot_take_over(situation: Situation) -> str:
         return f"node {mirror.peer}, which has the other copy, is not connected"
     if not mirrors.is_copy_intact(mirror, report):
         return f"the copy on node {mirror.peer} is unusable"
+    if situation.is_disk_unwritable(mirror.peer):
+        return f"the disk of node {mirror.peer} has failed"
     return ""
 
 
 def _fail_over(situation: Situation) -> Change | None:
-    if not needs_failover(situation) or why_peer_cannot_take_over(situation) or situation.why_no_failover:
-        return None
     old = situation.primary
     new = situation.mirror.peer
+    has_bad_disk = situation.mirror.failing_node == old
+    is_needed = has_bad_disk or needs_failover(situation)
+    if not is_needed or why_peer_cannot_take_over(situation) or situation.why_no_failover:
+        return None
     cause = f"Node {old} is lost" if old in situation.lost_for_ns else f"The copy on node {old} has failed"
+    if has_bad_disk:
+        cause = f"The disk of node {old} has failed"
     message = f"{cause}. The volume continues on node {new}, with all acknowledged writes"
     mirror = replace(_next_link(situation), peer=old, peer_since_link=0)
     return Change(mirror, new, VolumeEvent("Warning", "VolumeFailover", message))
@@ -196,9 +228,12 @@ def _close_link(situation: Situation) -> Change | None:
     is_broken = primary.condition == MirrorReport.BROKEN
     if mirror.is_in_sync:
         # Only the primary's report counts here. If it were dead, the peer's copy would be the one to keep.
-        if not is_broken:
+        has_bad_peer = mirror.failing_node == mirror.peer and situation.is_disk_unwritable(mirror.peer)
+        if not (is_broken or (has_bad_peer and primary.condition == MirrorReport.SYNCED)):
             return None
         cause = f"The connection to node {mirror.peer} is lost"
+        if has_bad_peer:
+            cause = f"The disk of node {mirror.peer} has failed"
         if primary.differing_bytes:
             cause = f"{primary.differing_bytes} bytes differ on node {mirror.peer}, and are copied again"
         event = VolumeEvent(
@@ -206,6 +241,8 @@ def _close_link(situation: Situation) -> Change | None:
         )
         return Change(_next_link(situation), situation.primary, event)
     is_peer_broken = situation.report(mirror.peer).condition in (MirrorReport.BROKEN, MirrorReport.FAILED)
+    # During a resynchronization, writes wait for the peer's disk too.
+    is_peer_broken |= situation.is_disk_unwritable(mirror.peer)
     has_new_address = any(
         endpoint.rpartition(":")[0] != situation.addresses.get(node)
         for node, endpoint in mirror.endpoints.items()
@@ -238,9 +275,11 @@ def _choose_peer(situation: Situation) -> Change | None:
     primary = situation.report(situation.primary)
     if not primary.serial or primary.condition == MirrorReport.FAILED:
         return None
+    if situation.is_disk_unwritable(situation.primary) or mirror.failing_node == situation.primary:
+        return None
     if situation.wanted_peer:
         node = situation.wanted_peer
-    elif not mirror.is_in_sync and _is_peer_unusable(situation):
+    elif (mirror.failing_node or not mirror.is_in_sync) and _is_peer_unusable(situation):
         node = next(iter(situation.candidates), "")
     else:
         return None
@@ -263,6 +302,8 @@ def _is_peer_unusable(situation: Situation) -> bool:
         # A new volume has no data on the peer that is worth waiting for.
         patience_ns = situation.replace_after_ns if mirror.is_formatted else FAILOVER_AFTER_NS
         return situation.lost_for_ns[mirror.peer] >= patience_ns
+    if mirror.peer in situation.disk_failures and not mirror.is_formatted:
+        return True
     if situation.report(mirror.peer).condition == MirrorReport.FAILED:
         # The pause keeps the arbiter from cycling quickly through nodes that all fail.
         return situation.unchanged_for_ns >= _backoff_ns(len(mirror.former_peers) + 1)
@@ -279,7 +320,9 @@ def _open_link(situation: Situation) -> Change | None:
     mirror = situation.mirror
     nodes = situation.primary, mirror.peer
     is_ready = all(
-        situation.report(node).condition == MirrorReport.READY and node in situation.addresses
+        situation.report(node).condition == MirrorReport.READY
+        and node in situation.addresses
+        and not situation.is_disk_unwritable(node)
         for node in nodes
     )
     if mirror.state != ALONE or not is_ready or situation.unchanged_for_ns < _backoff_ns(mirror.attempts):
@@ -323,7 +366,12 @@ def _verify(situation: Situation) -> Change | None:
         changed = replace(mirror, may_verify=False, verified_at=situation.wall_seconds)
         event = VolumeEvent("Normal", "VolumeVerified", "The volume's two copies are identical")
         return Change(changed, situation.primary, event)
-    is_wanted = situation.is_verification_due and mirror.peer not in situation.lost_for_ns
+    # A comparison would overwrite the peer's good blocks with those of a failing disk.
+    is_wanted = (
+        situation.is_verification_due
+        and mirror.peer not in situation.lost_for_ns
+        and situation.primary not in situation.disk_failures
+    )
     if is_wanted != mirror.wants_verification:
         return Change(replace(mirror, wants_verification=is_wanted), situation.primary)
     if is_wanted and mirrors.is_copy_intact(mirror, situation.report(mirror.peer)):

@@ -11,11 +11,12 @@ from typing import Final
 from orchestra.base.errors import BadRequest
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.pods import is_deleting
-from orchestra.control.controllers.storage.plans.copies.mirror_state import can_be_peer
+from orchestra.control.controllers.storage.plans.copies.mirror_state import can_be_peer, has_primary_failed
 from orchestra.control.controllers.storage.plans.copies.model import VolumeObserved
 from orchestra.objects import volumes
 from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.objects.nodes import is_marked_as_master
+from orchestra.objects.nodes.disk_failure import FILE_SYSTEM_ERRORS, disk_failure
 from orchestra.objects.pods.fencing import is_fenced, is_pinned
 from orchestra.objects.temporary_replicas import why_replaceable
 from orchestra.objects.volumes import copies as record
@@ -195,13 +196,26 @@ def why_no_failover(observed: VolumeObserved, mirror: Mirror) -> str:
     if why:
         return f"node {mirror.peer} {why}"
     if observed.is_connected(observed.node):
-        return ""
+        return "" if peer is None else _why_working_pods_stay(observed, peer)
     for pod in observed.pods:
         # Any other pod that is still on the lost node has a toleration that keeps it there.
         is_leaving = is_deleting(pod) or why_replaceable(pod) or (is_fenced(pod) and _has_controller(pod))
         if pod.spec.nodeName == observed.node and not is_leaving:
             return f'pod "{pod.metadata.name}" has not been evicted from node {observed.node}'
     return ""
+
+
+def _why_working_pods_stay(observed: VolumeObserved, peer: core.Node) -> str:
+    """Pods still work on a file system with errors, so they stay unless they can start on the peer."""
+    primary = _node_named(observed, observed.node)
+    failure = None if primary is None else disk_failure(primary)
+    if failure is None or failure.reason != FILE_SYSTEM_ERRORS or has_primary_failed(observed):
+        return ""
+    for pod in observed.group.pods:
+        if not _has_controller(pod):
+            return f'pod "{pod.metadata.name}" has no controller'
+    why = observed.why_unfit(peer)
+    return f"node {peer.metadata.name} {why}" if why else ""
 
 
 def _has_controller(pod: core.Pod) -> bool:
@@ -220,3 +234,14 @@ def stranded_pods(observed: VolumeObserved) -> tuple[list[core.Pod], list[core.P
     reachable = [pod for pod in stranded if observed.is_connected(pod.spec.nodeName) and not is_deleting(pod)]
     lost = [pod for pod in stranded if not observed.is_connected(pod.spec.nodeName) and is_pinned(pod)]
     return reachable, lost
+
+
+def killed_pods(observed: VolumeObserved, mirror: Mirror) -> list[core.Pod]:
+    """Returns the pods that a former primary has killed, but cannot clean up because its disk has failed."""
+    report = observed.mirror_report(mirror.peer)
+    if report is None or report.pods_killed_serial != mirror.serial:
+        return []
+    peer = _node_named(observed, mirror.peer)
+    if peer is None or disk_failure(peer) is None:
+        return []
+    return [pod for pod in observed.pods if pod.spec.nodeName == mirror.peer and is_deleting(pod)]

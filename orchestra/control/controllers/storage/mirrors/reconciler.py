@@ -18,6 +18,7 @@ from orchestra.control.controllers.storage.mirrors.arbiter import Change, Situat
 from orchestra.control.controllers.storage.plans.copies.model import VolumeObserved
 from orchestra.control.controllers.storage.volume_copy_inputs import VolumeObserver, WhyUnplaced
 from orchestra.objects import volumes
+from orchestra.objects.nodes.disk_failure import disk_failure
 from orchestra.objects.volumes import mirrors
 from orchestra.objects.volumes.copies import COPIES, seconds_of
 from orchestra.objects.volumes.mirrors import Mirror, read_mirror
@@ -64,6 +65,7 @@ class MirrorsReconciler:
         self._volumes.add_index(_BY_MIRROR_NODE, _mirror_nodes)
         self._volumes.subscribe(self._volume_changed)
         self._pods.subscribe(self._pod_changed, replays=False)
+        self._observer.nodes.subscribe(self._node_changed, replays=False)
         context.liveness.subscribe(self._queue_volumes_of)
         context.liveness.on_mirror_reports = self._queue_volumes_of
 
@@ -82,6 +84,10 @@ class MirrorsReconciler:
         if pod.spec.volumes:
             for volume in self._observer.volumes_of(pod, volumes.claim_names(pod)):
                 self._volume_changed(None, volume)
+
+    def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
+        if old is not None and new is not None and disk_failure(old) != disk_failure(new):
+            self._queue_volumes_of(new.metadata.name)
 
     def _queue_volumes_of(self, node: str) -> None:
         for volume in self._volumes.by_index(_BY_MIRROR_NODE, node):
@@ -125,6 +131,7 @@ class MirrorsReconciler:
             for name, default in mirrors.DEFAULT_SECONDS.items()
         }
         is_overdue = abs(observed.wall_seconds - mirror.verified_at) >= seconds[mirrors.VERIFY_SECONDS]
+        failures = {name: disk_failure(node) for name, node in nodes.items() if node is not None}
         peer_state = self._context.liveness.state(mirror.peer)
         situation = Situation(
             mirror=mirror,
@@ -134,6 +141,7 @@ class MirrorsReconciler:
             lost_for_ns={name: observed.now_ns - ns for name, ns in lost_since_ns.items() if ns is not None},
             peer_connected_for_ns=observed.now_ns - peer_state.since_ns if peer_state else 0,
             deleted_nodes=frozenset(name for name, node in nodes.items() if node is None),
+            disk_failures={name: each for name, each in failures.items() if each is not None},
             addresses={
                 name: each.address
                 for name, node in nodes.items()
@@ -143,7 +151,9 @@ class MirrorsReconciler:
                 if each.type == "InternalIP"
             },
             unchanged_for_ns=observed.now_ns - seen_ns,
-            candidates=() if mirror.is_in_sync else placement.candidates(observed, mirror),
+            candidates=()
+            if mirror.is_in_sync and not mirror.failing_node
+            else placement.candidates(observed, mirror),
             replace_after_ns=seconds[mirrors.REPLACE_SECONDS] * NS_PER_SECOND,
             is_verification_due=is_overdue and not self._is_verifying(observed.node, mirror.peer),
             restored_ns=self._context.liveness.restored_ns or 0,
@@ -196,6 +206,7 @@ class MirrorsReconciler:
             return
         reachable, lost = placement.stranded_pods(observed)
         deletions: list[tuple[core.Pod, int | None]] = [(pod, None) for pod in reachable]
+        deletions += [(pod, 0) for pod in placement.killed_pods(observed, situation.mirror)]
         if lost and self._has_old_primary_stopped_pods(situation):
             deletions += [(pod, 0) for pod in lost]
         name = observed.volume.metadata.name

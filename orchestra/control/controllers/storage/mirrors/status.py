@@ -31,6 +31,8 @@ def why_degraded(situation: Situation, claim: core.ObjectReference) -> str | Non
         )
     if arbiter.needs_failover(situation):
         return _why_unavailable(situation, claim)
+    if why := _why_disks_failed(situation):
+        return why
     if situation.primary in situation.lost_for_ns:
         return f"node {situation.primary} {NOT_CONNECTED}"
     if mirror.peer in situation.lost_for_ns:
@@ -63,6 +65,26 @@ def why_degraded(situation: Situation, claim: core.ObjectReference) -> str | Non
             f"the nodes {situation.primary} and {mirror.peer} cannot connect: allow TCP between {endpoints}"
         )
     return f"{CONNECTING} {mirror.peer}"
+
+
+def _why_disks_failed(situation: Situation) -> str:
+    mirror = situation.mirror
+    problems = [
+        f"the disk of node {node} has failed ({situation.disk_failures[node].message})"
+        for node in (situation.primary, mirror.peer)
+        if node in situation.disk_failures
+    ]
+    if situation.primary in situation.disk_failures and len(problems) == 1:
+        is_peer_testing = (
+            mirror.is_in_sync
+            and mirror.peer not in situation.lost_for_ns
+            and not situation.report(mirror.peer).serial
+        )
+        if is_peer_testing:
+            problems.append(f"node {mirror.peer} is testing its own")
+        elif why := arbiter.why_peer_cannot_take_over(situation) or situation.why_no_failover:
+            problems.append(f"the volume cannot fail over: {why}")
+    return ", and ".join(problems)
 
 
 def _why_unavailable(situation: Situation, claim: core.ObjectReference) -> str:

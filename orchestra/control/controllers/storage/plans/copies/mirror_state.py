@@ -5,6 +5,7 @@
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.storage.plans.copies.model import RECONNECT_GRACE_NS, VolumeObserved, Wait
+from orchestra.objects.nodes.disk_failure import disk_failure
 from orchestra.objects.volumes.mirror_support import why_unsupported
 from orchestra.objects.volumes.mirrors import read_mirror, why_not_redundant
 from orchestra.pb import core
@@ -70,6 +71,7 @@ def can_be_peer(observed: VolumeObserved, node: core.Node) -> bool:
         observed.is_connected(node.metadata.name)
         and not node.spec.unschedulable
         and not why_unsupported(node)
+        and disk_failure(node) is None
         and observed.is_in_topology(node)
         and not (is_tainted and observed.why_ruled_out(node, include_transient_taints=True))
     )

@@ -120,6 +120,7 @@ def _next_record(observed: VolumeObserved, mirror: Mirror, primary: str, superse
         superseded=sorted({*mirror.superseded, *superseded} - {""}),
         wants_verification=False,
         may_verify=False,
+        failing_node="",
     )
 
 

@@ -17,6 +17,7 @@ from orchestra.control.scheduling.algorithm.fit_check import why_unplaced
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
 from orchestra.objects.network.sites import SITE_LABEL
+from orchestra.objects.nodes.disk_failure import DISK_FAILURE, DISK_HUNG, DISK_READ_ONLY, FILE_SYSTEM_ERRORS
 from orchestra.objects.pods.fencing import AT_MOST_ONE, PINNED
 from orchestra.objects.volumes.copies import COPIES
 from orchestra.objects.volumes.mirrors import IN_SYNC, Mirror, read_mirror, why_not_redundant, write_mirror
@@ -90,6 +91,13 @@ class Cluster:
             )
             reports.volumes[volume.metadata.uid].CopyFrom(report)
         self.liveness.record_mirror_reports(node, "", reports.SerializeToString(), self.clock.monotonic_ns())
+        await asyncio.sleep(0.1)
+
+    async def fail_disk(self, name: str, reason: str) -> None:
+        condition = core.NodeCondition(type=DISK_FAILURE, status="True", reason=reason, message="sda")
+        await self.objects.mutate(
+            NODE, "", name, lambda node: node.status.conditions.append(condition), subresource="status"
+        )
         await asyncio.sleep(0.1)
 
     def lose(self, node):
@@ -253,3 +261,60 @@ async def test_after_an_outage_of_the_masters_only_a_linked_primary_gets_time_to
         assert await cluster.nodes_of("a") == ("n1", "n2")
         await asyncio.sleep(2)
     assert await cluster.nodes_of("a") == ("n2", "n1")
+
+
+@pytest.mark.parametrize("reason", [DISK_HUNG, DISK_READ_ONLY, FILE_SYSTEM_ERRORS])
+async def test_a_pod_leaves_a_failed_disk_once_its_agent_has_killed_it(cluster: Cluster, reason: str) -> None:
+    room = {"allocatable": {"pods": {"string": "10"}}}
+    await cluster.objects.mutate(
+        NODE, "", "n2", lambda node: node.MergeFrom(core.Node(status=room)), subresource="status"
+    )
+    await cluster.add_volume("a", REDUNDANT)
+    await cluster.add_pod("a", annotations={AT_MOST_ONE: PINNED})
+    await cluster.report("n2", "a")
+    await cluster.fail_disk("n1", reason)
+    why = "the disk of node n1 has failed (sda)"
+    assert why_not_redundant(await cluster.volume("a")) == f"{why}, and node n2 is testing its own"
+    await cluster.report("n2", "a")
+    assert await cluster.nodes_of("a") == ("n2", "n1")
+    assert why_not_redundant(await cluster.volume("a")) == why
+    serial = read_mirror(await cluster.volume("a")).serial
+    await cluster.report("n2", "a", MirrorReport.READY, is_mounted=True, disconnected_ms=0)
+    await cluster.report("n1", "a", pods_killed_serial=serial - 1)
+    await asyncio.sleep(60)
+    assert await cluster.objects.get(POD, "default", "db")
+    await cluster.report("n1", "a", pods_killed_serial=serial)
+    with pytest.raises(NotFound):
+        await cluster.objects.get(POD, "default", "db")
+
+
+async def test_file_system_errors_stop_no_pod_that_could_not_start_on_the_peer(cluster: Cluster) -> None:
+    await cluster.objects.mutate(NODE, "", "n2", lambda node: setattr(node.spec, "unschedulable", True))
+    await cluster.add_volume("a", REDUNDANT)
+    await cluster.add_pod("a")
+    await cluster.fail_disk("n1", FILE_SYSTEM_ERRORS)
+    await cluster.report("n2", "a")
+    assert why_not_redundant(await cluster.volume("a")).endswith("cannot fail over: node n2 is cordoned")
+
+
+@pytest.mark.parametrize(("reason", "is_kept"), [(DISK_HUNG, False), (FILE_SYSTEM_ERRORS, True)])
+async def test_a_peer_with_a_failed_disk_is_replaced_after_ten_minutes(
+    cluster: Cluster, reason: str, is_kept: bool
+) -> None:
+    await cluster.add_volume("a", REDUNDANT)
+    await cluster.fail_disk("n2", reason)
+    await cluster.report("n1", "a", MirrorReport.SYNCED)
+    await cluster.report("n1", "a")
+    await asyncio.sleep(590)
+    assert read_mirror(await cluster.volume("a")).is_in_sync == is_kept
+    assert await cluster.nodes_of("a") == ("n1", "n2")
+    await asyncio.sleep(20)
+    assert await cluster.nodes_of("a") == ("n1", "n3")
+
+
+@pytest.mark.parametrize(("failed", "peer"), [("n2", "n3"), ("n3", "n2")])
+async def test_a_failed_disk_gets_no_new_copy(cluster: Cluster, failed: str, peer: str) -> None:
+    await cluster.fail_disk(failed, FILE_SYSTEM_ERRORS)
+    await cluster.add_volume("a", Mirror())
+    await cluster.report("n1", "a")
+    assert await cluster.nodes_of("a") == ("n1", peer)
