@@ -91,6 +91,13 @@ class MirrorCluster:
 
         until(f"the nodes {', '.join(nodes)} are not ready", lambda: ready_nodes() >= set(nodes))
 
+    def status(self) -> str:
+        """Returns the output of `orchestra status`, which ends with an error if it finds a problem."""
+        try:
+            return self.control.cli("status")
+        except subprocess.CalledProcessError as error:
+            return str(error.stdout)
+
     def cut_power(self, *names: str) -> None:
         """Kills virtual machines or masters with SIGKILL."""
         for name in names:

@@ -45,7 +45,7 @@ from orchestra.objects.volumes.copies import (
 from orchestra.objects.volumes.copies import title as describe_task
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER
 from orchestra.objects.volumes.mirror_readiness import record_of
-from orchestra.objects.volumes.mirrors import why_not_redundant
+from orchestra.objects.volumes.mirrors import OVERWRITTEN_ON, why_not_redundant
 from orchestra.pb import storage
 
 _FORCE: Final = Flag("force", "Also delete pods without a controller, which are not replaced.", type="bool")
@@ -163,7 +163,9 @@ def _copy_row(copy: Copy) -> list[str]:
 
 def _redundancy(volume: storage.PersistentVolume) -> str:
     why = why_not_redundant(volume)
-    return f"not redundant: {why}" if why else "redundant"
+    text = f"not redundant: {why}" if why else "redundant"
+    nodes = volume.metadata.annotations.get(OVERWRITTEN_ON)
+    return f"{text}, overwritten data kept on {nodes}" if nodes else text
 
 
 def _second_copy(volume: storage.PersistentVolume, copies: Copies) -> str:

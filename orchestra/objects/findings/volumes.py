@@ -67,6 +67,15 @@ def _redundancy_findings(
             else describe_hint
         )
         yield Finding(f"{claim} is not redundant: {why}", remedy, is_fatal=False)
+    for node in volumes.listed_nodes(volume, mirrors.OVERWRITTEN_ON):
+        folder = f"{volumes.home_of(volume)}/{mirrors.OVERWRITTEN_FOLDER}"
+        place = folder if folder.startswith("/") else f"{folder} in its data directory"
+        yield Finding(
+            f"the two copies of {claim} differed, and node {node} keeps its overwritten data in {place}",
+            'check the files as in "When the copies differ" in docs/how-to/mirrored-volumes.md, '
+            "and then delete that folder",
+            is_fatal=False,
+        )
 
 
 def _findings(volume: storage.PersistentVolume) -> Iterator[Finding]:

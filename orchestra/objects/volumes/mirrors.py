@@ -42,6 +42,8 @@ CONNECTING: Final = "connecting to node"
 RESYNCHRONIZING: Final = "resynchronizing node"
 # It ends with this while one of the two nodes is away.
 NOT_CONNECTED: Final = "is not connected"
+# This annotation lists the nodes that keep data which was overwritten after a comparison, with commas.
+OVERWRITTEN_ON: Final = "orchestra.dev/overwritten-on"
 # The secret with which the two nodes authenticate the current link. This annotation is never stored: the
 # master adds it to the objects that it sends to these nodes.
 LINK_SECRET: Final = "orchestra.dev/link-secret"
@@ -69,6 +71,8 @@ MIRROR_FOLDER: Final = "mirror"
 # pods, and the home folder's entry `data` is a symlink to that.
 MOUNT_FOLDER: Final = f"{MIRROR_FOLDER}/mounted"
 MIRRORED_DATA_FOLDER: Final = f"{MOUNT_FOLDER}/{volumes.DATA_FOLDER}"
+# The subfolder of the home folder with the data that OVERWRITTEN_ON refers to.
+OVERWRITTEN_FOLDER: Final = "overwritten"
 # DRBD's metadata file has room for a volume of this many bytes.
 SIZE_MAX: Final = 3900 << 30
 
@@ -116,6 +120,9 @@ class Mirror:
     may_verify: bool = False
     # The Unix time at which the copies were last compared.
     verified_at: int = 0
+    # The last link that was closed during a comparison or because of its result. The peer saves the blocks
+    # that differed before it connects again.
+    compared_link: int = 0
     # The one node of a pair in sync whose disk has failed, or "". The other node reports on this record only
     # after a write to its own disk, which may have failed too without anybody having noticed yet.
     failing_node: str = ""

@@ -1,6 +1,5 @@
 """The faults of `./scripts/vm mirror-faults` in which a node's data disk fails while its machine runs."""
 
-import subprocess
 import time
 from contextlib import AbstractContextManager
 
@@ -30,14 +29,9 @@ def _pauses(trial: Trial, since: float) -> str:
 
 
 def _expect_named(trial: Trial, node: str) -> None:
-    for command in (["status"], ["volume", "ls"]):
-        try:
-            output = trial.cluster.control.cli(*command)
-        except subprocess.CalledProcessError as error:
-            # `status` ends with 1 if it finds a problem.
-            output = error.stdout
+    for output in (trial.cluster.status(), trial.cluster.control.cli("volume", "ls")):
         count = output.count(f"not redundant: the disk of node {node} has failed")
-        expect(count == len(trial.volumes), f"{command} does not name the disk of node {node}:\n{output}")
+        expect(count == len(trial.volumes), f"the disk of node {node} is not named:\n{output}")
 
 
 def _outlast_hang(trial: Trial, node: str) -> str:

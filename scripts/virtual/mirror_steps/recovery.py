@@ -31,6 +31,13 @@ _MASTER = "m1"
 _CLASS = "mirrored-own"
 _DEFAULT_VERIFY_SECONDS = mirrors.DEFAULT_SECONDS[mirrors.VERIFY_SECONDS]
 _CHECK_FILE = "md5sum -c data/random.md5"
+# The commands of "When the copies differ" in docs/how-to/mirrored-volumes.md.
+_RESCUE = """cp mirror/image /var/tmp/rescue
+cd overwritten/*
+for block in *; do dd if=$block of=/var/tmp/rescue bs=4k seek=$block conv=notrunc; done
+mount -o loop /var/tmp/rescue /mnt
+base64 /mnt/data/random
+umount /mnt"""
 
 
 def _identity(cluster: MirrorCluster) -> tuple[int, str, int]:
@@ -112,20 +119,53 @@ def restart_agents(cluster: MirrorCluster) -> str:
     return "neither the link nor the pod was interrupted"
 
 
-def repair_damage(cluster: MirrorCluster) -> str:
-    """A comparison finds and repairs a damaged block"""
-    block = on_primary(cluster, "debugfs -c -R 'bmap data/random 0' mirror/image")
-    image = f"{read_volume(cluster)[1]}/mirror/image"
-    peer = cluster.machines[read_peer(cluster)]
-    digest = f"dd if={image} iflag=direct bs=4k skip={block} count=1 | md5sum"
-    intact = peer.run(digest)
-    peer.run(f"dd if=/dev/zero of={image} oflag=direct conv=notrunc bs=4k seek={block} count=1")
+def _compare(cluster: MirrorCluster) -> None:
+    """Runs a comparison that finds a difference, and waits until the copies are equal again."""
+    link = _identity(cluster)[0]
     _replace_class(cluster, verify_seconds=10)
-    message = _wait_for_event(cluster, "VolumeDegraded", "bytes differ")
+    until("no difference is found", lambda: _identity(cluster)[0] > link)
     _replace_class(cluster)
     wait_until_redundant(cluster)
-    expect(peer.run(digest) == intact, "the block is still damaged")
-    return message
+    finding = f"node {read_peer(cluster)} keeps its overwritten data"
+    expect(finding in cluster.status(), f"`status` does not say that {finding}")
+
+
+def _on_peer(cluster: MirrorCluster, script: str) -> str:
+    return cluster.machines[read_peer(cluster)].run(f"set -e; cd {read_volume(cluster)[1]}; {script}")
+
+
+def _delete_overwritten(cluster: MirrorCluster) -> None:
+    _on_peer(cluster, "rm -r overwritten")
+    until("the deleted data is still named", lambda: mirrors.OVERWRITTEN_ON not in read_volume(cluster)[2])
+
+
+def keep_damaged_copy(cluster: MirrorCluster) -> str:
+    """A copy that differs widely is kept as a whole, and replaced"""
+    _on_peer(
+        cluster, "yes | dd of=mirror/image iflag=fullblock oflag=direct conv=notrunc bs=1M seek=44 count=20"
+    )
+    _compare(cluster)
+    expect(_on_peer(cluster, "tail -c2 overwritten/*/image") == "y", "the kept copy was overwritten")
+    expect(_on_peer(cluster, "tail -c2 mirror/image") != "y", "the new copy is damaged")
+    _delete_overwritten(cluster)
+    return _wait_for_event(cluster, "VolumeDegraded", "bytes differ")
+
+
+def repair_damage(cluster: MirrorCluster) -> str:
+    """A block of the primary is damaged, and the file is rescued from what the comparison has overwritten"""
+    block = on_primary(cluster, "debugfs -c -R 'bmap data/random 0' mirror/image")
+    on_primary(
+        cluster, f"dd if=/dev/zero of=mirror/image oflag=direct conv=notrunc bs=4k seek={block} count=1"
+    )
+    _compare(cluster)
+    digest = f"dd if=mirror/image iflag=direct bs=4k skip={block} count=1 | md5sum"
+    expect(_on_peer(cluster, digest) == on_primary(cluster, digest), "the copies still differ")
+    expect(_on_peer(cluster, "ls overwritten/*") == block, "other blocks were kept")
+    rescued = _on_peer(cluster, _RESCUE)
+    node, home, _ = read_volume(cluster)
+    cluster.machines[node].run(f"cd {home} && base64 -d >data/random && sync && {_CHECK_FILE}", rescued)
+    _delete_overwritten(cluster)
+    return f"block {block}"
 
 
 def back_up(cluster: MirrorCluster) -> str:
@@ -244,6 +284,7 @@ def restore_deleted_claim(cluster: MirrorCluster) -> str:
 STEPS: Sequence[Callable[[MirrorCluster], str]] = (
     start,
     restart_agents,
+    keep_damaged_copy,
     repair_damage,
     back_up,
     reboot_by_command,

@@ -116,6 +116,7 @@ class Agent:
         self._refusals = 0
         self._verified_link = 0
         self._tested_serial = 0
+        self._kept_link = 0
         self._detaches_on_error: bool | None = None
 
     def talk(self) -> None:
@@ -230,6 +231,7 @@ class Agent:
             has_begun_verification=self._verified_link == record.mirror.link,
             detaches_on_error=self._detaches_on_error,
             tested_serial=self._tested_serial,
+            kept_link=self._kept_link,
         )
 
     def _publish(self, view: NodeView) -> None:
@@ -289,6 +291,8 @@ class Agent:
         elif action is Action.ATTACH:
             node.engine = Engine(node.name, node.copy, self._world.environment)
             self._detaches_on_error = False
+        elif action is Action.KEEP_DIFFERENCES:
+            self._kept_link = view.mirror.compared_link
         elif action is Action.TEST_DISK:
             self._tested_serial = view.mirror.serial
         elif action is Action.TAKE_DOWN:

@@ -21,7 +21,7 @@ from typing import Final
 from orchestra.base.system.disk_space import DiskBudget
 from orchestra.objects.volumes import DATA_FOLDER
 from orchestra.objects.volumes.copies import STAGING_FOLDER
-from orchestra.objects.volumes.mirrors import MIRROR_FOLDER, MOUNT_FOLDER, SIZE_MAX
+from orchestra.objects.volumes.mirrors import MIRROR_FOLDER, MOUNT_FOLDER, OVERWRITTEN_FOLDER, SIZE_MAX
 from orchestra.store.persistence.disk import SystemDisk, replace_file
 from orchestra_agent.node.pressure import EvictionSignal, disk_thresholds
 from orchestra_agent.node.tree_removal import remove_tree
@@ -62,6 +62,7 @@ class CopyFiles:
         self.metadata = self._folder / "metadata"
         self._label = self._folder / "label"
         self.mount_point = home / MOUNT_FOLDER
+        self.overwritten = home / OVERWRITTEN_FOLDER
 
     def read_label(self) -> CopyLabel | None:
         """Returns the copy's label, or None if there is no copy."""

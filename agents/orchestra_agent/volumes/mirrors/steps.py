@@ -47,6 +47,7 @@ class Action(enum.Enum):
     SUSPEND = "block writes"
     RESUME = "continue without the peer"
     VERIFY = "compare the copies"
+    KEEP_DIFFERENCES = "save the blocks that differed in the comparison"
     TEST_DISK = "test the disk with a write"
     # These choose how DRBD reacts to a failed write. See `_error_policy`.
     DETACH_ON_ERROR = "give up the disk at its next error"
@@ -91,6 +92,8 @@ class NodeView:
     detaches_on_error: bool | None = False
     # The serial of the last record under which TEST_DISK has succeeded.
     tested_serial: int = 0
+    # The last `compared_link` for which KEEP_DIFFERENCES has succeeded.
+    kept_link: int = 0
 
     @property
     def is_link_unused(self) -> bool:
@@ -132,7 +135,7 @@ def next_action(view: NodeView) -> Action | None:
     if view.is_link_unused and device.connection != STAND_ALONE:
         # The connection belongs to an earlier link. On a new primary, this step blocks the old one (rule 3).
         return Action.DISCONNECT
-    action = None if is_peer else _primary_action(view, device)
+    action = _peer_action(view, device) if is_peer else _primary_action(view, device)
     is_test_due = mirror.failing_node not in ("", view.node) and view.tested_serial != mirror.serial
     if is_test_due and action is not Action.SUSPEND:
         return Action.TEST_DISK
@@ -153,6 +156,13 @@ def _leave(view: NodeView) -> Action | None:
         return Action.SET_ASIDE
     # Until the new peer is up to date, an old copy is better than none.
     return Action.DISCARD if view.mirror.is_in_sync else None
+
+
+def _peer_action(view: NodeView, device: Device) -> Action | None:
+    link = view.mirror.compared_link
+    is_as_compared = link != 0 and view.label is not None and view.label.used_link == link
+    must_keep = is_as_compared and device.out_of_sync_bytes and view.kept_link != link
+    return Action.KEEP_DIFFERENCES if must_keep else None
 
 
 def _primary_action(view: NodeView, device: Device) -> Action | None:

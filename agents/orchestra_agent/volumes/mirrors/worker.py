@@ -19,7 +19,7 @@ from orchestra.objects.volumes import mirrors
 from orchestra.pb import storage
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport
 from orchestra_agent.volumes.failures import VolumeFailure, describe_error
-from orchestra_agent.volumes.mirrors import file_system, steps
+from orchestra_agent.volumes.mirrors import differences, file_system, steps
 from orchestra_agent.volumes.mirrors.copy_files import CopyFiles, image_bytes
 from orchestra_agent.volumes.mirrors.drbd import Resource
 from orchestra_agent.volumes.mirrors.drbd_status import CONNECTED, STAND_ALONE, Device
@@ -34,6 +34,8 @@ log = get_logger("agent.mirrors")
 
 _RETRY_MS: Final = 500
 _RETRY_MAX_MS: Final = 10_000
+# How soon the worker notices that a user has deleted the overwritten data.
+_OVERWRITTEN_POLL_SECONDS: Final = 15.0
 
 
 class MirrorWorker:
@@ -66,6 +68,9 @@ class MirrorWorker:
         # The link in which the comparison that the record asks for was begun, or 0.
         self._verified_link = 0
         self._tested_serial = 0
+        self._kept_link = 0
+        # True also until the worker has looked.
+        self._keeps_overwritten = True
         # Why the last action has failed, or "".
         self._problem = ""
         self._backoff = Backoff(_RETRY_MS, _RETRY_MAX_MS)
@@ -103,12 +108,15 @@ class MirrorWorker:
                     await self._teardown.try_clean_demotion()
                     await self._take_down()
                     return
+                if self._keeps_overwritten:
+                    folders = await in_daemon_thread(lambda: differences.kept_folders(self.files))
+                    self._keeps_overwritten = bool(folders)
                 await self._reconcile()
             except (VolumeFailure, OrchestraError, OSError) as error:
                 self._record_failure(error)
                 timeout = self._backoff.next_ms() / 1000
             else:
-                timeout = None
+                timeout = _OVERWRITTEN_POLL_SECONDS if self._keeps_overwritten else None
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(timeout):
                     await self._changed.wait()
@@ -179,6 +187,7 @@ class MirrorWorker:
             has_begun_verification=self._verified_link == mirror.link,
             detaches_on_error=self.resource.detaches_on_error,
             tested_serial=self._tested_serial,
+            kept_link=self._kept_link,
         )
 
     async def _reconcile(self) -> None:
@@ -234,6 +243,9 @@ class MirrorWorker:
                 await self.resource.promote_alone(by_force=action is Action.PROMOTE_BY_FORCE)
             case Action.DETACH_ON_ERROR | Action.MARK_ON_ERROR:
                 await self.resource.set_error_policy(detaches=action is Action.DETACH_ON_ERROR)
+            case Action.KEEP_DIFFERENCES:
+                assert view.device is not None
+                await self._keep_differences(view.mirror.compared_link, view.device.out_of_sync_bytes)
             case Action.TEST_DISK:
                 assert view.label is not None
                 await self._write_label(view.label)
@@ -264,6 +276,14 @@ class MirrorWorker:
         await self._write_label(CopyLabel(created_link=link))
         self.mounter.image_size = 0
         self._refusals = 0
+
+    async def _keep_differences(self, link: int, size: int) -> None:
+        self._keeps_overwritten = True
+        if not await asyncio.to_thread(differences.keep_blocks, self.files, link, size):
+            await self._take_down()
+            await asyncio.to_thread(differences.keep_copy, self.files, link)
+            self._label = None
+        self._kept_link = link
 
     async def _write_label(self, label: CopyLabel) -> None:
         # All threads of the shared pool may be waiting for the blocked volume.
@@ -320,6 +340,7 @@ class MirrorWorker:
             is_mounted=self.mounter.is_mounted,
             port=self.resource.minor or 0,
             problem=self._problem or self.mounter.problem,
+            keeps_overwritten=self._keeps_overwritten,
         )
         if report.condition == MirrorReport.FAILED:
             report.problem = f"{self.files.image} is {'damaged or unreadable' if self._label else 'missing'}"
@@ -343,7 +364,11 @@ class MirrorWorker:
         with contextlib.suppress(OrchestraError):
             serial = mirrors.read_mirror(volume).serial
             condition = MirrorReport.FAILED if self.resource.device() is None else MirrorReport.BUSY
-            self._set_report(MirrorReport(serial=serial, condition=condition, problem=problem))
+            report = MirrorReport(serial=serial, condition=condition, problem=problem)
+            if self._kept_link:
+                # The kept copy may be the reason why there is no room for a new one.
+                report.keeps_overwritten = self._keeps_overwritten
+            self._set_report(report)
 
     def _set_report(self, report: MirrorReport | None) -> None:
         self.report = report

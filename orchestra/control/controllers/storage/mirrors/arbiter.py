@@ -239,7 +239,8 @@ def _close_link(situation: Situation) -> Change | None:
         event = VolumeEvent(
             "Warning", "VolumeDegraded", f"{cause}. Only node {situation.primary} is up to date"
         )
-        return Change(_next_link(situation), situation.primary, event)
+        compared_link = mirror.link if mirror.wants_verification else mirror.compared_link
+        return Change(replace(_next_link(situation), compared_link=compared_link), situation.primary, event)
     is_peer_broken = situation.report(mirror.peer).condition in (MirrorReport.BROKEN, MirrorReport.FAILED)
     # During a resynchronization, writes wait for the peer's disk too.
     is_peer_broken |= situation.is_disk_unwritable(mirror.peer)
@@ -389,7 +390,10 @@ def _forget_nodes(situation: Situation) -> Change | None:
         # While the volume has no second copy, `former_peers` also shows which nodes have been tried.
         or (
             situation.report(node).condition == MirrorReport.GONE
-            and (mirror.is_in_sync or node in mirror.superseded)
+            and (
+                node in mirror.superseded
+                or (mirror.is_in_sync and not situation.report(node).keeps_overwritten)
+            )
         )
     }
     if not gone:

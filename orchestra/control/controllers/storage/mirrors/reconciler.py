@@ -112,7 +112,13 @@ class MirrorsReconciler:
         await self._remove_stranded_pods(observed, situation)
         why = status.why_degraded(situation, volume.spec.claimRef)
         if why is not None:
-            await self._store_status(volume, why[:_PROBLEM_CHARS_MAX])
+            nodes = status.nodes_with_overwritten_data(
+                situation, volumes.listed_nodes(volume, mirrors.OVERWRITTEN_ON)
+            )
+            await self._annotate(
+                volume,
+                {mirrors.DEGRADED: why[:_PROBLEM_CHARS_MAX], mirrors.OVERWRITTEN_ON: ",".join(nodes)},
+            )
         is_idle = why == "" and all(pod.spec.nodeName == observed.node for pod in observed.pods)
         return ReconcileResult(_IDLE_RECHECK_NS if is_idle else _BUSY_RECHECK_NS)
 
@@ -191,13 +197,16 @@ class MirrorsReconciler:
             log.info(change.event.message, volume=name)
             self._recorder.record(self._observer.claim(volume) or volume, *change.event)
 
-    async def _store_status(self, volume: storage.PersistentVolume, why: str) -> None:
-        def apply(live: storage.PersistentVolume) -> None:
-            live.metadata.annotations.pop(mirrors.DEGRADED, None)
-            if why:
-                live.metadata.annotations[mirrors.DEGRADED] = why
+    async def _annotate(self, volume: storage.PersistentVolume, values: dict[str, str]) -> None:
+        """Sets these annotations, and removes the empty ones."""
 
-        if volume.metadata.annotations.get(mirrors.DEGRADED, "") != why:
+        def apply(live: storage.PersistentVolume) -> None:
+            for key, value in values.items():
+                live.metadata.annotations.pop(key, None)
+                if value:
+                    live.metadata.annotations[key] = value
+
+        if any(volume.metadata.annotations.get(key, "") != value for key, value in values.items()):
             await self._writes.mutate(volume.metadata.name, volume, apply)
 
     async def _remove_stranded_pods(self, observed: VolumeObserved, situation: Situation) -> None:

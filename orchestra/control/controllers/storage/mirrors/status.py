@@ -1,5 +1,6 @@
 """Explains why a mirrored volume is not redundant. `reconciler.py` writes that to the annotation DEGRADED."""
 
+from collections.abc import Collection
 from typing import Final
 
 from orchestra.base.units import NS_PER_SECOND
@@ -65,6 +66,16 @@ def why_degraded(situation: Situation, claim: core.ObjectReference) -> str | Non
             f"the nodes {situation.primary} and {mirror.peer} cannot connect: allow TCP between {endpoints}"
         )
     return f"{CONNECTING} {mirror.peer}"
+
+
+def nodes_with_overwritten_data(situation: Situation, previous: Collection[str]) -> list[str]:
+    """Returns the nodes for the annotation OVERWRITTEN_ON. A node that does not say keeps its entry."""
+    nodes = []
+    for node in sorted({situation.primary, *situation.mirror.other_nodes()}):
+        report = situation.report(node)
+        if report.keeps_overwritten if report.HasField("keeps_overwritten") else node in previous:
+            nodes.append(node)
+    return nodes
 
 
 def _why_disks_failed(situation: Situation) -> str:

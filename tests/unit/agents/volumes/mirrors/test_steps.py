@@ -112,3 +112,11 @@ def test_a_disk_error_detaches_the_disk_while_drbd_would_ignore_it():
     )
     for before in (True, None):
         assert next_action(view("a", IN_SYNC, SYNCED, detaches_on_error=before)) is Action.MARK_ON_ERROR
+
+
+def test_the_peer_connects_after_a_comparison_only_when_it_has_kept_the_differences() -> None:
+    given = view("b", LINKING, replace(REBOOTED, out_of_sync_bytes=4096), link=5, record={"compared_link": 3})
+    assert next_action(given) is Action.KEEP_DIFFERENCES
+    assert next_action(replace(given, kept_link=3)) is Action.CONNECT
+    assert next_action(replace(given, device=REBOOTED)) is Action.CONNECT
+    assert next_action(replace(given, label=CopyLabel(1, used_link=4))) is Action.CONNECT

@@ -120,7 +120,7 @@ class Write:
             from orchestra.objects.volumes import mirrors
 
             # The controller of mirrored volumes describes the new record in a moment.
-            for name in (volumes.MIRROR, volumes.MIRROR_NODES, mirrors.DEGRADED):
+            for name in (volumes.MIRROR, volumes.MIRROR_NODES, mirrors.DEGRADED, mirrors.OVERWRITTEN_ON):
                 volume.metadata.annotations.pop(name, None)
             if self.mirror is not None:
                 mirrors.write_mirror(volume, self.mirror)

@@ -20,7 +20,14 @@ from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.objects.nodes.disk_failure import DISK_FAILURE, DISK_HUNG, DISK_READ_ONLY, FILE_SYSTEM_ERRORS
 from orchestra.objects.pods.fencing import AT_MOST_ONE, PINNED
 from orchestra.objects.volumes.copies import COPIES
-from orchestra.objects.volumes.mirrors import IN_SYNC, Mirror, read_mirror, why_not_redundant, write_mirror
+from orchestra.objects.volumes.mirrors import (
+    IN_SYNC,
+    OVERWRITTEN_ON,
+    Mirror,
+    read_mirror,
+    why_not_redundant,
+    write_mirror,
+)
 from orchestra.pb import core, storage
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport, MirrorReports
 from orchestra.store.informer import Informers
@@ -318,3 +325,14 @@ async def test_a_failed_disk_gets_no_new_copy(cluster: Cluster, failed: str, pee
     await cluster.add_volume("a", Mirror())
     await cluster.report("n1", "a")
     assert await cluster.nodes_of("a") == ("n1", peer)
+
+
+async def test_overwritten_data_is_named_until_its_node_reports_that_it_is_deleted(cluster: Cluster) -> None:
+    await cluster.add_volume("a", Mirror(state=IN_SYNC, peer="n2", is_formatted=True, former_peers=["n3"]))
+    await cluster.report("n1", "a")
+    await cluster.report("n2", "a")
+    await cluster.report("n3", "a", MirrorReport.GONE, keeps_overwritten=True)
+    await cluster.report("n3", "")
+    assert (await cluster.volume("a")).metadata.annotations[OVERWRITTEN_ON] == "n3"
+    await cluster.report("n3", "a", keeps_overwritten=False)
+    assert OVERWRITTEN_ON not in (await cluster.volume("a")).metadata.annotations
