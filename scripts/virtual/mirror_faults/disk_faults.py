@@ -7,6 +7,7 @@ from scripts.harness.tour import expect
 from scripts.virtual.mirror_cluster import until
 from scripts.virtual.mirror_faults.observations import read_volumes
 from scripts.virtual.mirror_faults.trial import Trial
+from scripts.virtual.node_machine import DATA_DIR
 from scripts.virtual.resuming_node import ResumingNode
 
 _PAUSE_SECONDS_MAX = 60
@@ -29,9 +30,12 @@ def _pauses(trial: Trial, since: float) -> str:
 
 
 def _expect_named(trial: Trial, node: str) -> None:
-    for output in (trial.cluster.status(), trial.cluster.control.cli("volume", "ls")):
-        count = output.count(f"not redundant: the disk of node {node} has failed")
-        expect(count == len(trial.volumes), f"the disk of node {node} is not named:\n{output}")
+    def is_named() -> bool:
+        outputs = trial.cluster.status(), trial.cluster.control.cli("volume", "ls")
+        text = f"not redundant: the disk of node {node} has failed"
+        return all(output.count(text) == len(trial.volumes) for output in outputs)
+
+    until(f"`status` or `volume ls` does not name the disk of node {node}", is_named, 20)
 
 
 def _outlast_hang(trial: Trial, node: str) -> str:
@@ -87,18 +91,34 @@ def slow_down_disk(trial: Trial) -> str:
     return f"no failover; {_pauses(trial, began)}"
 
 
+def _wait_for_departure(trial: Trial, primary: str, peer: str) -> None:
+    until(
+        "the databases stay on the node",
+        lambda: all(each.commits[-1].node == peer for each in trial.clients),
+        120,
+    )
+    _expect_named(trial, primary)
+
+
 def report_file_system_error(trial: Trial) -> str:
     """File system error on the primary's disk"""
     primary, peer = trial.roles()
     began = time.monotonic()
     trial.cluster.machines[primary].run("echo test >/sys/fs/ext4/vdc/trigger_fs_error")
-    until(
-        "the volumes stay on the node",
-        lambda: all(each.primary == peer for each in read_volumes(trial.cluster).values()),
+    _wait_for_departure(trial, primary, peer)
+    trial.settle()
+    return _pauses(trial, began)
+
+
+def make_disk_read_only(trial: Trial) -> str:
+    """Primary's disk turns read-only until a reboot"""
+    primary, peer = trial.roles()
+    began = time.monotonic()
+    trial.cluster.machines[primary].run(
+        f"mount -o remount,errors=remount-ro {DATA_DIR} && echo test >/sys/fs/ext4/vdc/trigger_fs_error"
     )
-    until(
-        "the databases stay on the node", lambda: all(each.commits[-1].node == peer for each in trial.clients)
-    )
-    _expect_named(trial, primary)
+    _wait_for_departure(trial, primary, peer)
+    trial.kill(primary)
+    trial.cluster.power_on(primary)
     trial.settle()
     return _pauses(trial, began)

@@ -43,6 +43,7 @@ _ONCE: Sequence[tuple[Fault, int]] = (
     (disk_faults.hang_both_disks, 0),
     (disk_faults.slow_down_disk, 0),
     (disk_faults.report_file_system_error, 0),
+    (disk_faults.make_disk_read_only, 1),
 )
 # These come last. A third node would replace each killed one, and a node keeps its taint for disk pressure for
 # some minutes.
