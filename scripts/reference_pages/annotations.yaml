@@ -572,6 +572,11 @@ sections:
       where: PersistentVolume
       by: the leader
       means: Why a mirrored volume would not survive the loss of its node right now. A redundant volume does not have it.
+    orchestra.dev/overwritten-on:
+      where: PersistentVolume
+      by: the leader
+      means: The nodes that keep data of a mirrored volume which was overwritten after a comparison, separated by commas.
+      see: how-to/mirrored-volumes.md
     orchestra.dev/erase:
       where: PersistentVolume
       by: the leader
