@@ -69,10 +69,7 @@ def _in_cluster(measure: Callable[[MirrorCluster], list[Figure]]) -> list[Figure
         node_image.system_image()
     with (
         tempfile.TemporaryDirectory(prefix="orchestra-vm-") as folder,
-        # A busy emulated node answers pings late, and a failover would spoil the measurement.
-        mirror_cluster(
-            Path(folder), (_PRIMARY, _PEER), master_flags=["--node-ping-timeout=2m"], resuming=True
-        ) as cluster,
+        mirror_cluster(Path(folder), (_PRIMARY, _PEER), resuming=True) as cluster,
     ):
         figures = measure(cluster)
     for figure in figures:

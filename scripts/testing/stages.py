@@ -23,8 +23,6 @@ _FUZZ_TARGETS_PER_STEP = 8
 _COST_FUZZ_SECONDS = 600
 # The areas of the conformance suite that get a step of their own. One more step has all other specs.
 _CONFORMANCE_AREAS = ("sig-api-machinery", "sig-apps", "sig-node", "sig-storage")
-# An emulated node that copies data answers pings late, and must not count as lost for that.
-_PATIENT_MASTERS = "--node-ping-timeout 15s"
 # pytest's last line, such as "3 passed, 1 skipped in 2.50s".
 _PYTEST_TOTALS = re.compile(r"^(?:=+ )?(\d+ \w+(?:, \d+ \w+)*) in [\d.]+s", re.MULTILINE)
 
@@ -99,8 +97,8 @@ def all_stages() -> list[Stage]:
         vm_stage("vm-mesh", "./scripts/vm mesh"),
         vm_stage("vm-mirror", "./scripts/vm mirror-faults"),
         vm_stage("vm-mirror-model", "./scripts/vm mirror-model", "vm"),
-        vm_stage("vm-mirror-operations", f"./scripts/vm mirror-operations {_PATIENT_MASTERS}", "vm-mirror"),
-        vm_stage("vm-mirror-recovery", f"./scripts/vm mirror-recovery {_PATIENT_MASTERS}", "vm-mirror"),
+        vm_stage("vm-mirror-operations", "./scripts/vm mirror-operations", "vm-mirror"),
+        vm_stage("vm-mirror-recovery", "./scripts/vm mirror-recovery", "vm-mirror"),
         Stage(
             "conformance-mirrored",
             [Step("all", "./scripts/conformance --mirrored")],

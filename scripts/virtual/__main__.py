@@ -112,14 +112,10 @@ def _mesh_throughput(folder: Path, _options: argparse.Namespace) -> bool:
     return True
 
 
-def _master_flags(options: argparse.Namespace) -> list[str]:
-    return [f"--node-ping-timeout={options.node_ping_timeout}"] if options.node_ping_timeout else []
-
-
 def _mirror_faults(folder: Path, options: argparse.Namespace) -> bool:
     seed = random.randrange(1_000_000) if options.seed is None else options.seed
     chosen = [mirror_faults.FAULTS[name] for name in options.fault]
-    mirror_faults.run(folder, chosen or mirror_faults.plan(options.kills, seed), seed, _master_flags(options))
+    mirror_faults.run(folder, chosen or mirror_faults.plan(options.kills, seed), seed)
     return True
 
 
@@ -128,9 +124,9 @@ def _mirror_model(folder: Path, options: argparse.Namespace) -> bool:
 
 
 def _mirror_steps(
-    steps: Sequence[Callable[[MirrorCluster], str]], folder: Path, options: argparse.Namespace
+    steps: Sequence[Callable[[MirrorCluster], str]], folder: Path, _options: argparse.Namespace
 ) -> bool:
-    with mirror_cluster(folder, spare_nodes=("c",), master_flags=_master_flags(options)) as cluster:
+    with mirror_cluster(folder, spare_nodes=("c",)) as cluster:
         is_right = walk(cluster, steps, "KVM" if has_kvm() else "emulated")
         if not is_right:
             keep_logs(cluster)
@@ -182,9 +178,6 @@ def main() -> int:
         choices=mirror_faults.FAULTS,
         metavar="NAME",
         help="run only this fault; may be repeated (%(choices)s)",
-    )
-    parser.add_argument(
-        "--node-ping-timeout", metavar="DURATION", help="for mirror-*: the masters' flag of this name"
     )
     options = parser.parse_args()
     if (options.scenario, options.arch) not in _SCENARIOS:

@@ -52,14 +52,14 @@ def until(problem: str, probe: Callable[[], T | None], seconds: float = _WAIT_SE
 class MirrorCluster:
     """The running cluster. `mirror_cluster` makes it. All methods raise Failed or SubprocessError."""
 
-    def __init__(self, control: SitesCluster, masters: Sequence[str], master_flags: Sequence[str]) -> None:
+    def __init__(self, control: SitesCluster, masters: Sequence[str]) -> None:
         # Runs commands as the administrator: see its methods `cli`, `read` and `apply`.
         self.control = control
         self.masters = tuple(masters)
         # The virtual machines, by the names of their nodes. `Machine.run` runs a script in one.
         self.machines: dict[str, Machine] = {}
         # The flags with which a master starts from now on.
-        self.master_flags = list(master_flags)
+        self.master_flags: list[str] = []
 
     def address(self, node: str) -> str:
         """Returns a node's IP address."""
@@ -162,7 +162,6 @@ def mirror_cluster(
     *,
     spare_nodes: Sequence[str] = (),
     masters: Sequence[str] = ("m1",),
-    master_flags: Sequence[str] = (),
     resuming: bool = False,
 ) -> Iterator[MirrorCluster]:
     """Runs a cluster with ready nodes. If the block raises, the logs are saved and their folder is printed.
@@ -172,7 +171,6 @@ def mirror_cluster(
         nodes: The names of the nodes.
         spare_nodes: Further machines, which stay switched off until `MirrorCluster.add_nodes`.
         masters: The names of the masters.
-        master_flags: Their flags.
         resuming: Whether the machines are those of `resuming_node.py`, which keep only the agent's data.
     """
     expect(os.geteuid() == 0, "only root can make the cluster's network")
@@ -181,7 +179,7 @@ def mirror_cluster(
     with ExitStack() as stack:
         control = stack.enter_context(SitesCluster(folder, [Lan("home", masters, f"{_LAN}.0/24")]))
         stack.enter_context(control.network.entered(router_of("home")))
-        cluster = MirrorCluster(control, masters, master_flags)
+        cluster = MirrorCluster(control, masters)
         for number, node in enumerate((*nodes, *spare_nodes), 1):
             if resuming:
                 machine: Machine = ResumingNode(folder / node, number, code)

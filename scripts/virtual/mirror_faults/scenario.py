@@ -64,11 +64,12 @@ def plan(kills: int, seed: int) -> list[Fault]:
     return [fault for fault, _ in (*chosen, *_LAST)]
 
 
-def run(folder: Path, planned: Sequence[Fault], seed: int, master_flags: Sequence[str]) -> None:
+def run(folder: Path, planned: Sequence[Fault], seed: int) -> None:
     """Runs the faults, and prints a line after each. Raises: Failed, SubprocessError."""
-    settings = [f"{databases.REPLACE_SECONDS} s until a peer is replaced", *master_flags]
     print(f"Seed {seed}, {len(planned)} faults, {'KVM' if has_kvm() else 'emulated'}.")
-    print(f"Settings that are not the default: {', '.join(settings)}.")
+    print(
+        f"The only setting that is not the default: {databases.REPLACE_SECONDS} s until a peer is replaced."
+    )
     print("Failover times are: master's decision/volume mounted/pod running/first commit.", flush=True)
     began = time.monotonic()
     system = node_image.system_image()
@@ -79,7 +80,6 @@ def run(folder: Path, planned: Sequence[Fault], seed: int, master_flags: Sequenc
                 folder,
                 spare_nodes=[faults.SPARE_NODE],
                 masters=("m1", "m2", "m3"),
-                master_flags=master_flags,
                 resuming=True,
             )
         )

@@ -205,8 +205,8 @@ class Resource:
         This also avoids a bug of DRBD 8.4. It holds back each request that ends while I/O is suspended, and
         later completes those in its transfer log. A flush without data is not in that log, and hangs forever.
 
-        Linux 6.12 resets the setting whenever DRBD attaches or connects. So it only covers mkfs, and the
-        caller must also mount the file system without flushes.
+        Linux 6.12 resets the setting whenever DRBD attaches or connects. So it only covers mkfs and e2fsck,
+        and the caller must also mount the file system without flushes.
         """
         # All threads of the shared pool may be waiting for another volume that is blocked.
         if not await in_daemon_thread(lambda: are_flushes_redundant(self._files.image)):
