@@ -45,6 +45,7 @@ BACKUPS: Final = pb.DESCRIPTOR.services_by_name["Backups"]
 # briefly disconnected after a change of leader.
 _EXPORT_ATTEMPTS: Final = 5
 _RETRY_SECONDS: Final = 2.0
+_REPORT_ATTEMPTS: Final = 5
 
 
 class BackupItems(Protocol):
@@ -152,16 +153,26 @@ class BackupsService:
         if (hub := self._agents.hub) is None:
             path = f"/{BACKUPS.full_name}/HasVolume"
             return await self._forwarding.unary(path, request.SerializeToString(), context)
-        volume = await self._objects.get(PERSISTENT_VOLUME, "", request.volume)
+        for _ in range(_REPORT_ATTEMPTS):
+            volume = await self._objects.get(PERSISTENT_VOLUME, "", request.volume)
+            has_data = await self._has_data(hub, volume)
+            if has_data is not None:
+                return pb.HasVolumeResponse(has_data=has_data)
+            await asyncio.sleep(_RETRY_SECONDS)
+        from orchestra.objects.volumes.mirrors import read_mirror
+
+        peer = read_mirror(volume).peer
+        raise Unavailable(f'node "{peer}" has not reported on its copy yet: try again', not_done=True)
+
+    async def _has_data(self, hub: "AgentHub", volume: storage.PersistentVolume) -> bool | None:
+        """Returns None while a mirror's peer has not reported on the current record. Raises: Unavailable."""
         node = volumes.node_of(volume)
-        has_data = False
         if await self._can_ask(hub, node):
             # LOOK changes nothing. The `kept` of its result is True if the volume's DATA_FOLDER exists.
             result = await run_commands(hub, [(node, _copy_command(volume, CopyCommand.LOOK))])
-            has_data = result.kept
-        if not has_data and volumes.is_mirrored(volume):
-            has_data = await self._peer_has_data(hub, volume)
-        return pb.HasVolumeResponse(has_data=has_data)
+            if result.kept:
+                return True
+        return volumes.is_mirrored(volume) and await self._peer_has_data(hub, volume)
 
     async def _can_ask(self, hub: "AgentHub", node: str) -> bool:
         """Returns True for a connected node, and False for a deleted one. Raises: Unavailable otherwise."""
@@ -178,7 +189,7 @@ class BackupsService:
             )
         return True
 
-    async def _peer_has_data(self, hub: "AgentHub", volume: storage.PersistentVolume) -> bool:
+    async def _peer_has_data(self, hub: "AgentHub", volume: storage.PersistentVolume) -> bool | None:
         """Whether the second copy of a mirrored volume has all acknowledged writes. Raises: Unavailable."""
         from orchestra.objects.volumes.mirrors import is_copy_intact, read_mirror
 
@@ -188,9 +199,7 @@ class BackupsService:
         report = hub.liveness.mirror_report(volume.metadata.uid, mirror.peer)
         # A peer that a restored store calls out of date may know a newer record, so it must report too.
         if report is None or report.serial != mirror.serial:
-            raise Unavailable(
-                f'node "{mirror.peer}" has not reported on its copy yet: try again', not_done=True
-            )
+            return None
         return mirror.is_in_sync and is_copy_intact(mirror, report)
 
     # The decorator delivers the requests as bytes, so that they can be forwarded without decoding.

@@ -87,7 +87,8 @@ async def test_a_volume_whose_primary_is_gone_counts_as_lost_only_without_a_curr
         with pytest.raises(Unavailable, match='"b" has not reported'):
             await has_data()
         reports = MirrorReports(volumes={volume.metadata.uid: report})
-        peer.up.put_nowait(wire.AgentMessage(mirror_reports=reports.SerializeToString()))
+        late = wire.AgentMessage(mirror_reports=reports.SerializeToString())
+        asyncio.get_running_loop().call_later(5, peer.up.put_nowait, late)
         assert await has_data() == is_kept
         await peer.disconnect()
         with pytest.raises(Unavailable, match='"b" is not connected'):
