@@ -49,7 +49,12 @@ class Member(SimulatedAgent):
         self.tasks.create_task(self._push(stub, report))
 
     async def _push(self, stub, report):
-        await stub.PushUsage(report)
+        try:
+            await stub.PushUsage(report)
+        except CallError as error:
+            # A test may revoke this node while its report is on the way.
+            if "was revoked" not in error.details:
+                raise
 
 
 @asynccontextmanager

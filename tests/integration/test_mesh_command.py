@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from orchestra.base.errors import Forbidden, Unavailable
+from orchestra.base.errors import Forbidden, NotFound, Unavailable
 from orchestra.objects.kinds import NODE
 from orchestra.objects.network.sites import SITE_LABEL
 from tests.integration.access.secure_master import secure_master, typed
@@ -96,7 +96,9 @@ async def test_the_mesh_outlives_its_leader_and_loses_a_revoked_masters_machine(
         async with running([own, other], members[0].api_address):
             await until(lambda: {own.name, other.name} <= set(vm.member_names))
             for name in (own.name, other.name):
-                assert (await client.get(NODE, "", name)).metadata.labels[SITE_LABEL] == name
+                # A node joins the mesh before its Node object is created.
+                node = await until(lambda name=name: client.get(NODE, "", name), retry_on=NotFound)
+                assert node.metadata.labels[SITE_LABEL] == name
             for each in members:
                 async with patient_client(each.api_address) as direct:
                     assert len((await direct.mesh_status()).members) == 6
