@@ -200,13 +200,13 @@ async def test_a_machine_that_is_shut_down_gives_its_pods_away_without_a_failed_
 
 
 @needs_root
-async def test_a_lost_agents_pods_are_replaced_and_it_gives_up_the_old_ones_when_it_returns() -> None:
+async def test_a_lost_agents_pods_have_temporary_replicas_until_it_returns() -> None:
     async with cluster_of(2, master_flags=(), keep=False) as (cluster, client):
         await apply(client, "replicaset.yaml")
         before = await ready(client, "sleepers", 3)
         victim = before[0].spec.nodeName
         lost = {pod.metadata.uid for pod in before if pod.spec.nodeName == victim}
-        # Its pods go on running, and must be given up when it comes back; its spawner cannot say so.
+        # Its pods keep running, but its spawner cannot say so.
         spawner = spawner_of(cluster.agents[victim])
         os.kill(spawner, signal.SIGSTOP)
         cluster.kill(cluster.agents[victim])
@@ -222,8 +222,12 @@ async def test_a_lost_agents_pods_are_replaced_and_it_gives_up_the_old_ones_when
         await cluster.restart(cluster.agents[victim])
         await wait_for_nodes(client, cluster, quiet)
 
+        originals = {pod.metadata.uid for pod in before}
+        await until_objects(
+            client, POD, "default", lambda pods: {pod.metadata.uid for pod in pods.values()} == originals
+        )
         after = await ready(client, "sleepers", 3)
-        assert not lost & {pod.metadata.uid for pod in after}
+        assert not any(each.restartCount for pod in after for each in pod.status.containerStatuses)
 
 
 @needs_root
