@@ -8,6 +8,7 @@ because their containers are children of a separate process, the "spawner", whic
 
 import asyncio
 import contextlib
+import time
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final
 
@@ -16,6 +17,7 @@ from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
 from orchestra.objects.pods.critical import is_critical
 from orchestra.objects.pods.fencing import needs_long_lease
+from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.daemon.local_store import NodeStateStore
 from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
 from orchestra_agent.masters.session.master_session import MasterSession
@@ -42,6 +44,17 @@ _MIRRORS_SECONDS: Final = 20.0
 
 def _needs_long_lease(worker: "PodWorker") -> bool:
     return needs_long_lease(worker.pod)
+
+
+def _unready_report(worker: "PodWorker") -> wire.PodReport:
+    """Returns a report that takes the pod out of its Services."""
+    report = worker.pod_report()
+    for condition in report.status.conditions:
+        if condition.type == "Ready" and condition.status == "True":
+            condition.status = "False"
+            condition.reason = "AgentStopping"
+            condition.lastTransitionTime.seconds = int(time.time())
+    return report
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +93,8 @@ class AgentShutdown:
             has_long_lease = any(map(_needs_long_lease, self.registry))
             if has_long_lease:
                 self.close()
+                for worker in filter(_needs_long_lease, self.registry):
+                    self.session.outbox.report(_unready_report(worker))
                 await self.registry.stop_all(self.settings.exit_grace_seconds, _needs_long_lease)
                 await self.give_up_long_lease()
             is_returned = has_long_lease and not any(map(_needs_long_lease, self.registry))

@@ -129,8 +129,16 @@ def test_the_terms_are_recorded_only_while_the_agent_enforces_them(cluster):
     cluster.start_agent("pi1", "--stop-pods")
     wait_for_terms(cluster)
     assert processes(cluster) == before
-    # An agent that stops its pods returns the lease, so nothing waits for its expiry.
+    # The finalizer keeps the last status, which shows that the pod left its Services before the goodbye.
+    patch = ("patch", "pod", "set-0", "--type=merge", "-p")
+    cluster.cli(*patch, '{"metadata": {"finalizers": ["example.com/keep"]}}')
     cluster.stop("pi1")
+    until(
+        lambda: [each.get("reason") for each in cluster.read("pod", "set-0")["status"]["conditions"]],
+        lambda reasons: "AgentStopping" in reasons,
+    )
+    cluster.cli(*patch, '{"metadata": {"finalizers": null}}')
+    # An agent that stops its pods returns the lease, so nothing waits for its expiry.
     until(lambda: dict(ready(cluster)), lambda found: found["set"] != "pi1")
 
 
