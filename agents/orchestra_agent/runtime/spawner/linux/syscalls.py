@@ -35,6 +35,8 @@ MS_STRICTATIME = 0x1000000
 MS_NOSUID_NODEV_NOEXEC = MS_NOSUID | MS_NODEV | MS_NOEXEC
 MNT_DETACH = 0x2
 
+_MCL_CURRENT = 1
+_MCL_ONFAULT = 4
 _PR_SET_PDEATHSIG = 1
 _PR_SET_DUMPABLE = 4
 _PR_SET_KEEPCAPS = 8
@@ -109,6 +111,11 @@ def is_host_root() -> bool:
 def advise(start: int, length: int, advice: int) -> None:
     """Calls madvise(2). Errors are ignored, because advice is optional."""
     _libc.madvise(ctypes.c_void_p(start), ctypes.c_size_t(length), advice)
+
+
+def lock_used_pages() -> None:
+    """Keeps the pages that this process uses in memory, if its privileges and limits allow that."""
+    _libc.mlockall(_MCL_CURRENT | _MCL_ONFAULT)
 
 
 def resident_pages(start: int, length: int) -> bytes:

@@ -81,6 +81,9 @@ def _watch(pipe: int, deadlines: list[tuple[int, int]]) -> None:
     close_all([fd for fd in open_descriptors() if fd != pipe])
     poller = select.poll()
     poller.register(pipe, select.POLLIN)
+    # A dry run loads the code that a hung disk could not supply later.
+    syscalls.lock_used_pages()
+    _signal_container(deadlines[0][0], 0)
     unfinished = b""
     while True:
         if poller.poll(_CHECK_S * 1000):
@@ -92,5 +95,9 @@ def _watch(pipe: int, deadlines: list[tuple[int, int]]) -> None:
             continue
         for tag, until_ns in deadlines:
             if remaining_s(until_ns) < -_DELAY_S:
-                for pid in process_tags.members(tag):
-                    process_tags.kill(pid, tag)
+                _signal_container(tag, signal.SIGKILL)
+
+
+def _signal_container(tag: int, signal_number: int) -> None:
+    for pid in process_tags.members(tag):
+        process_tags.kill(pid, tag, signal_number)
