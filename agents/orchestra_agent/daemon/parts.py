@@ -269,6 +269,7 @@ class AgentParts:
                 settings,
                 self.context.volumes,
                 running_pod=self.registry.running_pod,
+                is_fenced=self.registry.is_fenced,
                 kill_pod=self.registry.kill,
                 has_cgroups=lambda: bool(runtime.cgroups.version),
                 save_volume=self.known_volumes.save,

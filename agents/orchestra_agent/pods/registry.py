@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 from orchestra.aio.mailbox import MailboxClosed
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.objects.pods.fencing import is_fenced
 from orchestra.objects.pods.static_pods import is_static
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
@@ -195,6 +196,10 @@ class PodRegistry:
     def running_pod(self, uid: str) -> core.Pod | None:
         """Returns the pod with this uid, or None if `is_ending` is true of it."""
         return None if self.is_ending(uid) else self._active[uid].pod
+
+    def is_fenced(self, uid: str) -> bool:
+        """Whether the pod with this uid may still have processes, and must not run beside its replacement."""
+        return uid in self._workers and is_fenced(self._workers[uid].pod)
 
     async def kill(self, uid: str, reason: str, message: str) -> None:
         """Fails a pod without a grace period. The reason and the message go into its status."""

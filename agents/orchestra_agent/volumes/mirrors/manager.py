@@ -11,7 +11,6 @@ from typing import Final
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.log import get_logger
 from orchestra.objects import volumes
-from orchestra.objects.pods.fencing import is_fenced
 from orchestra.objects.volumes.mirror_readiness import record_of
 from orchestra.objects.volumes.mirrors import VOLUME_LOST, uses_mirror
 from orchestra.pb import storage
@@ -177,15 +176,13 @@ class MirrorManager:
             # The volume is being converted, and its pods still use a plain folder.
             return False
         users = self._catalog.users(volume)
-        doomed = set() if only_fenced else set(users)
-        for uid in users:
-            pod = self._agent.running_pod(uid)
-            if pod is not None and (is_fenced(pod) or not only_fenced):
+        doomed = {uid for uid in users if not only_fenced or self._agent.is_fenced(uid)}
+        for uid in doomed:
+            if (pod := self._agent.running_pod(uid)) is not None:
                 log.warning(
                     "stopping a pod", pod=f"{pod.metadata.namespace}/{pod.metadata.name}", why=message
                 )
                 await self._agent.kill_pod(uid, VOLUME_LOST, message)
-                doomed.add(uid)
         if not doomed:
             return True
         return self._agent.has_cgroups() and await in_daemon_thread(lambda: kill_processes(doomed))

@@ -26,6 +26,8 @@ class MirrorDependencies:
     catalog: VolumeCatalog
     # Returns the pod with this uid, or None if it is gone or has been told to stop.
     running_pod: Callable[[str], core.Pod | None]
+    # Whether the pod with this uid is fenced, even if it has been told to stop.
+    is_fenced: Callable[[str], bool]
     # Kills the pod with this uid at once. It takes the reason and the message for the pod's status.
     kill_pod: Callable[[str, str, str], Awaitable[None]]
     # Whether each pod's processes are in a cgroup of that pod.
