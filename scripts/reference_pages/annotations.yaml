@@ -505,6 +505,13 @@ sections:
         The node autoscaler is removing the node. The value is `STAGE since TIME`, with the current step of
         the removal and the time at which that step began.
       see: how-to/nodes-by-demand.md
+    orchestra.dev/shared-writer:
+      where: Pod
+      by: the leader
+      means: >-
+        The pod started as one of several replicas that write to a shared volume. Even as the last replica, it
+        is replaced five minutes after the loss of its node, without a lease.
+      see: concepts/node-failures.md
     orchestra.dev/site-lease:
       where: Node
       by: the leader

@@ -23,7 +23,13 @@ from orchestra.control.controllers.framework.writes import (
     unless_gone,
 )
 from orchestra.control.controllers.node.health import NodeHealth
-from orchestra.control.controllers.node.plans.lifecycle import AgentState, Eviction, NodeObserved, NodePlan
+from orchestra.control.controllers.node.plans.lifecycle import (
+    AgentState,
+    Eviction,
+    NodeObserved,
+    NodePlan,
+    needs_lost_mark,
+)
 from orchestra.control.controllers.node.unreachable_nodes import CutOffNodes
 from orchestra.control.controllers.node.webhook_pods import irreplaceable_pod_uids
 from orchestra.control.controllers.plans.pods import condition
@@ -120,13 +126,14 @@ class EvictionsReconciler:
 
         `writes` makes the write. The node lifecycle controller also calls this, and passes its own instance.
         """
+        if observed.agent is not AgentState.LOST:
+            return
         node = pod.spec.nodeName
         is_held = observed.held_until_ns is not None
 
         def change(live: core.Pod) -> bool:
             ready = condition(live, "Ready")
-            was_ready = ready is not None and ready.status == "True"
-            if not (was_ready or is_held or is_replaceable):
+            if not (is_held or is_replaceable or needs_lost_mark(live, observed.policies[pod.metadata.uid])):
                 return False
             agent_state, _ = self._health.agent_state(node, self._clock.monotonic_ns())
             if agent_state is not AgentState.LOST:

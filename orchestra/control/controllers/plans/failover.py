@@ -30,6 +30,8 @@ from orchestra.pb import core, storage
 
 # The types of inline volumes whose data other nodes can reach.
 _NETWORK_SOURCES = ("nfs", "csi")
+# "true" on a pod that started as one of several writers. Its application can share the volumes.
+SHARED_WRITER = "orchestra.dev/shared-writer"
 
 
 class Storage(Enum):
@@ -164,7 +166,10 @@ def binding_annotations(
     if AT_MOST_ONE in annotations or LONG_LEASE in annotations or Storage.LOCAL in kinds:
         return {}
     is_writer = Storage.EXCLUSIVE in kinds or (kinds <= {Storage.SHARED} and _is_only_writer(pod, owner))
-    return {LONG_LEASE: "true"} if is_writer and not _outlasts_long_lease(pod) else {}
+    if is_writer:
+        return {} if _outlasts_long_lease(pod) else {LONG_LEASE: "true"}
+    is_one_of_several = owner is not None and kinds <= {Storage.SHARED} and _writes_to_network(pod)
+    return {SHARED_WRITER: "true"} if is_one_of_several else {}
 
 
 def _outlasts_long_lease(pod: core.Pod) -> bool:
@@ -225,7 +230,10 @@ def _default_policy(pod: core.Pod, claims: Sequence[ClaimUse], owner: ReplicaOwn
         return FailoverPolicy(evict_after_ns=max(each.failover_ns for each in claims))
     if Storage.MIRRORED in kinds:
         return FailoverPolicy(VOLUME_FAILOVER)
-    if _is_only_writer(pod, owner) or SERVICE_LABEL in pod.metadata.labels:
+    if _is_only_writer(pod, owner):
+        can_share = pod.metadata.annotations.get(SHARED_WRITER) == "true"
+        return FailoverPolicy(needs_proof=not can_share, delays_successor=can_share)
+    if SERVICE_LABEL in pod.metadata.labels:
         return FailoverPolicy(delays_successor=True)
     if owner is None:
         controller = controller_of(pod.metadata)
@@ -246,8 +254,10 @@ def written_volumes(pod: core.Pod) -> list[core.VolumeSource]:
 
 
 def _is_only_writer(pod: core.Pod, owner: ReplicaOwner | None) -> bool:
-    if owner is None or owner.replicas > 1:
-        return False
+    return owner is not None and owner.replicas <= 1 and _writes_to_network(pod)
+
+
+def _writes_to_network(pod: core.Pod) -> bool:
     return any(
         field.name in ("persistentVolumeClaim", *_NETWORK_SOURCES) and not source.readOnly
         for volume in written_volumes(pod)

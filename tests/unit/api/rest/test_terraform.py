@@ -27,6 +27,7 @@ def test_the_list_has_the_annotations_that_controllers_and_admission_write():
     hidden = {(kind, key) for kind, keys in ADDED_ANNOTATIONS.items() for key in keys}
     # Only the pods of controllers get these, and Terraform does not manage such pods.
     assert written - hidden == {
+        ("Pod", "orchestra.dev/shared-writer"),
         ("Pod", "orchestra.dev/stands-in-for"),
         ("Pod", "orchestra.dev/stopped-by-job"),
     }

@@ -84,6 +84,18 @@ def test_the_only_writer_of_a_shared_volume_gets_no_temporary_replica(
     assert (policy_of(made, [SHARED], ReplicaOwner(replicas)) == STATELESS) == gets_replica
 
 
+@pytest.mark.parametrize(("replicas_at_binding", "needs_proof"), [(None, True), (1, True), (2, False)])
+def test_the_last_writer_is_replaced_without_proof_only_if_it_has_shared_its_volume(
+    replicas_at_binding, needs_proof
+):
+    made = pod()
+    made.spec.volumes.add(name="data", volumeSource={"nfs": {"path": "/"}})
+    if replicas_at_binding:
+        made.metadata.annotations.update(binding_annotations(made, [], ReplicaOwner(replicas_at_binding)))
+    expected = FailoverPolicy(needs_proof=needs_proof, delays_successor=not needs_proof)
+    assert policy_of(made, [], ReplicaOwner(1)) == expected
+
+
 async def test_the_binding_corrects_the_fencing_of_a_pod_whose_claim_came_late(world):
     made = csi_objects.pod("db-0", "")
     del made.spec.tolerations[:]

@@ -27,8 +27,8 @@ from orchestra.control.controllers.plans.pods import is_deleting, is_finished, i
 from orchestra.objects.nodes.disk_failure import disk_failure
 from orchestra.objects.nodes.out_of_service import is_out_of_service
 from orchestra.objects.pods.admission import default_tolerations
-from orchestra.objects.pods.fencing import LEASE_MS, needs_lease, needs_long_lease, safe_after_ns
-from orchestra.objects.pods.readiness import SITE_CUT_OFF, is_marked_cut_off
+from orchestra.objects.pods.fencing import LEASE_MS, is_fenced, needs_lease, needs_long_lease, safe_after_ns
+from orchestra.objects.pods.readiness import SITE_CUT_OFF, is_marked_cut_off, is_marked_node_lost
 from orchestra.objects.temporary_replicas import VOLUME_FAILOVER, why_replaceable
 from orchestra.objects.times import format_duration, time_from_ns
 from orchestra.pb import core
@@ -308,7 +308,16 @@ def _unready(observed: NodeObserved, now_ns: int) -> tuple[core.Pod, ...]:
         return ()
     if observed.held_until_ns is not None:
         return tuple(pod for pod in observed.pods if not is_finished(pod) and not is_marked_cut_off(pod))
-    return tuple(filter(is_ready, observed.pods))
+    return tuple(pod for pod in observed.pods if needs_lost_mark(pod, observed.policies[pod.metadata.uid]))
+
+
+def needs_lost_mark(pod: core.Pod, policy: FailoverPolicy) -> bool:
+    """Whether the Ready condition of a lost node's pod has yet to name that loss."""
+    if is_ready(pod):
+        return True
+    # The mark also tells a ReplicaSet that a terminating pod may still be running.
+    holds_back_successor = policy.needs_proof or policy.delays_successor
+    return holds_back_successor and not (is_fenced(pod) or is_marked_node_lost(pod))
 
 
 def _grace_ends_ns(observed: NodeObserved) -> int:

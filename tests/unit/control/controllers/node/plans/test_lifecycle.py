@@ -119,6 +119,16 @@ def test_taints(agent: AgentState, before: core.Node, expected: list[tuple[str, 
     assert (None if taints is None else [(t.key, t.effect) for t in taints]) == expected
 
 
+@pytest.mark.parametrize("policy", [FailoverPolicy(needs_proof=True), FailoverPolicy(delays_successor=True)])
+def test_an_unready_pod_is_marked_once_if_its_successor_must_wait(policy: FailoverPolicy) -> None:
+    unready = pod()
+    unready.status.conditions[0].status = "False"
+    assert not planned(observe(AgentState.LOST, unready, policy=FailoverPolicy())).unready
+    assert planned(observe(AgentState.LOST, unready, policy=policy)).unready == (unready,)
+    unready.status.conditions[0].reason = "NodeNotReady"
+    assert not planned(observe(AgentState.LOST, unready, policy=policy)).unready
+
+
 def test_pods_of_a_lost_node_become_unready_at_once_and_are_evicted_after_the_grace() -> None:
     plan = planned(observe(AgentState.LOST, pod()))
     assert [p.metadata.name for p in plan.unready] == ["p"]
