@@ -4,6 +4,7 @@ import asyncio
 import base64
 import fnmatch
 import json
+import os
 import re
 import subprocess
 from pathlib import Path
@@ -77,6 +78,7 @@ def machine() -> list[str]:
         Path("/proc/sys/kernel/random/boot_id").read_text(),
         Path("/proc/self/limits").read_text(),
         Path("/proc/self/oom_score_adj").read_text(),
+        str(os.getpriority(os.PRIO_PROCESS, 0)),
         *re.findall(r"^(?:Umask|CapBnd|NoNewPrivs|Seccomp|Cpus_allowed):.*", status, re.MULTILINE),
     ]
 
