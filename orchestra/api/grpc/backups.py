@@ -258,7 +258,7 @@ class BackupsService:
                 if isinstance(output, bytes):
                     yield pb.ResticOutput(data=output)
                 else:
-                    yield pb.ResticOutput(size=output.size)
+                    yield pb.ResticOutput(size=output.size, result=output)
 
     def _require_hub(self) -> "AgentHub":
         if (hub := self._agents.hub) is None:

@@ -21,9 +21,8 @@ from orchestra.master.backups import plan
 from orchestra.master.backups.contents import Contents, contents_of
 from orchestra.master.backups.destinations import BackupDestination, open_destination
 from orchestra.master.backups.job import BackupJob, BackupOutcome, Traffic
+from orchestra.master.backups.stored_file import read_back, store_file
 from orchestra.master.backups.trial_restore import restore_on_trial
-from orchestra.store.persistence.errors import AnnexDamaged, Damaged, WrongIdentity
-from orchestra.store.replication.backups.backup import check_backup
 
 if TYPE_CHECKING:
     from orchestra.master.backups.restic.saving import ResticBackup
@@ -47,15 +46,14 @@ async def run_job(job: BackupJob) -> BackupOutcome:
         stored = plan.backups_among(await destination.sizes())
         # `job.file` is the new backup, and `job.backup` is its metadata. `job.due` is the Unix time for which
         # it was scheduled. If an interrupted attempt has already stored a backup for that time, upload
-        # nothing: `_read_back` then overwrites `job.file` with the stored backup, which is tested instead.
+        # nothing: `read_back` then overwrites `job.file` with the stored backup, which is tested instead.
         backup = plan.stored_for(due=job.due, new=job.backup, stored=stored)
         if backup is None:
             # The file is stored last, so that a backup is listed only once all its data is in place.
             if restic is not None:
                 await restic.save()
-            backup = replace(job.backup, size=job.file.stat().st_size)
-            await destination.put(backup.name, job.file)
-        await _read_back(destination, backup.name, job.file)
+            backup = replace(job.backup, size=await store_file(destination, job))
+        await read_back(destination, backup.name, job)
         # The test restore returns the objects, such as Secrets, that the master's key file does not decrypt.
         undecryptable = await restore_on_trial(job.file, job.key_file, job.file.with_name("restored"))
         contents = contents_of(job.file)
@@ -103,19 +101,6 @@ def _left_out(contents: Contents) -> str:
     # `known` counts the images or volumes that the cluster has, and `held` those whose data is in the backup.
     left_out = (f"{count.known} {what}" for what, count in counts.items() if count.known and not count.held)
     return " and ".join(left_out)
-
-
-async def _read_back(destination: BackupDestination, name: str, file: Path) -> None:
-    """Downloads a stored backup to `file`, and verifies its checksums. Raises: OrchestraError."""
-    await destination.get(name, file)
-    try:
-        check_backup(file)
-    # AnnexDamaged is about the archive of images and volumes at the end of the file. WrongIdentity is raised
-    # for an unexpected format version, cluster id or Raft member id.
-    except (AnnexDamaged, Damaged, WrongIdentity) as error:
-        # If the file stayed, it would count among the backups that are kept, and a restore would pick it.
-        await destination.delete(name)
-        raise OrchestraError(f"{name} was damaged when it was read back, and is deleted") from error
 
 
 def _exit_with_master() -> None:

@@ -34,6 +34,9 @@ class SnapshotReference(NamedTuple):
     snapshot: str
     # The total size of the volume's files, in bytes.
     size: int
+    # As in `CopyResult`.
+    inconsistency: str = ""
+    unreadable: str = ""
 
 
 class VolumeInBackup(NamedTuple):
@@ -78,7 +81,13 @@ def decode_reference(content: bytes) -> SnapshotReference:
     """Parses the content of a reference's item. Raises: OrchestraError."""
     try:
         fields = json.loads(content)
-        reference = SnapshotReference(fields["repository"], fields["snapshot"], fields["size"])
+        reference = SnapshotReference(
+            fields["repository"],
+            fields["snapshot"],
+            fields["size"],
+            str(fields.get("inconsistency", "")),
+            str(fields.get("unreadable", "")),
+        )
         is_valid = (
             _REPOSITORY.fullmatch(reference.repository)
             and re.fullmatch("[0-9a-f]{64}", reference.snapshot)

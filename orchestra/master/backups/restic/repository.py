@@ -8,7 +8,7 @@ credentials and the user's password. A node gets a random password, whose key fi
 import asyncio
 import contextlib
 import secrets
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -22,7 +22,8 @@ from orchestra.base.restic.running import Restic, ResticFailed
 from orchestra.master.backups.destinations import BackupDestination
 from orchestra.master.backups.job import Traffic
 from orchestra.master.backups.restic.gateway import Access, Gateway
-from orchestra.pb.restic_v1_pb2 import ResticTask, RestRequest, RestResponse
+from orchestra.pb.copies_v1_pb2 import CopyResult
+from orchestra.pb.restic_v1_pb2 import Progress, ResticTask, RestRequest, RestResponse
 
 if TYPE_CHECKING:
     from orchestra.client import Client
@@ -33,6 +34,8 @@ _CHUNK_BYTES: Final = 256 << 10
 _REQUEST_BYTES_MAX: Final = FILE_BYTES_MAX + 4096
 # restic's words when a lock keeps it from running.
 _LOCKED: Final = "repository is already locked"
+
+OnProgress = Callable[[Progress], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,15 +91,17 @@ class Repository:
         """Runs a restic command that only reads, and returns its output. It ignores all locks."""
         return await self._run(self._gateway(Access.READ), arguments)
 
-    async def back_up_on_node(self, client: "Client", volume: str, task: ResticTask) -> tuple[str, int]:
-        """Has the node of a PersistentVolume add a snapshot. Returns its ID, and the size of its files."""
+    async def back_up_on_node(
+        self, client: "Client", volume: str, task: ResticTask, on_progress: OnProgress | None = None
+    ) -> tuple[str, CopyResult]:
+        """Has the node of a PersistentVolume add a snapshot. Returns its ID, and the node's result."""
         if await self.destination.sizes_below(f"{self.path}/locks"):
             await self._remove_stale_locks()
         gateway = self._gateway(Access.APPEND, await self._key_for_node(task))
-        size = await self._serve_node(gateway, client, volume, "", task)
+        result = await self._serve_node(gateway, client, volume, "", task, on_progress)
         if not gateway.new_snapshot:
             raise OrchestraError("the node's restic has written no snapshot")
-        return gateway.new_snapshot, size
+        return gateway.new_snapshot, result
 
     async def restore_on_node(self, client: "Client", volume: str, into: str, snapshot: str) -> None:
         """Fills the empty snapshot `into` of a PersistentVolume with the restic snapshot of this ID."""
@@ -142,9 +147,16 @@ class Repository:
                 has_ended = True
 
     async def _serve_node(
-        self, gateway: Gateway, client: "Client", volume: str, into: str, task: ResticTask
-    ) -> int:
-        """Answers the requests of restic on a node until it ends. Returns the size that the node reports."""
+        self,
+        gateway: Gateway,
+        client: "Client",
+        volume: str,
+        into: str,
+        task: ResticTask,
+        on_progress: OnProgress | None = None,
+    ) -> CopyResult:
+        """Answers the requests of restic on a node until it ends."""
+        task.wants_progress = on_progress is not None
         # The task, and then each response. The node sends a request only when it has read the last message.
         messages: asyncio.Queue[bytes] = asyncio.Queue(1)
         messages.put_nowait(task.SerializeToString())
@@ -162,7 +174,7 @@ class Repository:
         async with _releasing_locks(gateway), contextlib.aclosing(outputs):
             async for output in outputs:
                 if output.HasField("size"):
-                    return output.size
+                    return output.result
                 self.traffic.from_nodes += len(output.data)
                 received += output.data
                 request = take_request(received)
@@ -170,6 +182,10 @@ class Repository:
                     continue
                 if messages.full():
                     raise BadRequest("the node has not waited for a response")
+                if on_progress and request.HasField("progress"):
+                    on_progress(request.progress)
+                    messages.put_nowait(b"")
+                    continue
                 messages.put_nowait((await gateway.handle(request)).SerializeToString())
         raise OrchestraError("the node has sent no result")
 

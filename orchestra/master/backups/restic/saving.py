@@ -10,7 +10,7 @@ from collections.abc import Collection
 from contextlib import closing
 from typing import Final
 
-from orchestra.base.errors import ApiError, OrchestraError
+from orchestra.base.errors import OrchestraError
 from orchestra.base.restic.locating import require_restic
 from orchestra.client import Client
 from orchestra.master.backups import plan
@@ -19,19 +19,13 @@ from orchestra.master.backups.destinations import BackupDestination
 from orchestra.master.backups.job import BackupJob, ResticJob, Traffic
 from orchestra.master.backups.restic import layout
 from orchestra.master.backups.restic.repository import Repository
-from orchestra.objects.kinds import PERSISTENT_VOLUME
-from orchestra.objects.volumes.backups import SavedVolume, backup_entry_for
+from orchestra.master.backups.restic.sources import save_source
+from orchestra.objects.volumes.inventory import INVENTORY_KINDS, DataSource, data_sources
 from orchestra.pb import trust_v1_pb2 as trust
-from orchestra.pb.restic_v1_pb2 import ResticTask
 from orchestra.security.access.keyring.key_file import encode_keys, load_keys
 from orchestra.security.access.keyring.trust import export_keyring
 from orchestra.store.persistence.backup_archive import AnnexWriter
 
-# The pauses before the further attempts for a volume whose node is reconnecting after a change of leader, or
-# is copying the volume for another purpose.
-_RETRY_SECONDS: Final = (1, 2, 4, 8, 15)
-# The words of a node's error in the second case.
-_BUSY: Final = "another copy uses"
 # The limit for one volume, so that a node that hangs leaves time for the others. restic builds on the data
 # that an interrupted backup has uploaded, so a volume that needs longer is completed by later backups.
 _VOLUME_HOURS: Final = 8
@@ -84,40 +78,31 @@ class ResticBackup:
 
     async def _save_volumes(self, annex: AnnexWriter) -> None:
         async with Client(self._settings.server, credentials=self._settings.credentials) as client:
-            for volume in (await client.list(PERSISTENT_VOLUME)).items:
-                # This is None if Orchestra does not store the volume's data, or is about to erase it.
-                saved = backup_entry_for(volume)
-                if saved is None:
+            objects = {kind.resource: (await client.list(kind)).items for kind in INVENTORY_KINDS}
+            for source in data_sources(objects):
+                if source.left_out:
                     continue
-                item = layout.reference_item(saved)
+                item = layout.reference_item(source.saved)
                 try:
                     async with asyncio.timeout(_VOLUME_HOURS * 3600):
-                        reference = await self._save_volume(client, saved)
+                        reference = await self._save_volume(client, source)
                 except (OrchestraError, OSError) as error:
                     # Only the TimeoutError has no message.
                     annex.write(item, b"", problem=str(error) or f"it took more than {_VOLUME_HOURS} h")
                 else:
                     annex.write(item, layout.encode_reference(reference))
 
-    async def _save_volume(self, client: Client, saved: SavedVolume) -> layout.SnapshotReference:
+    async def _save_volume(self, client: Client, source: DataSource) -> layout.SnapshotReference:
         backup = self._job.backup
-        repository = self._repository(layout.volume_repository(backup.series, saved))
+        repository = self._repository(layout.volume_repository(backup.series, source.saved))
         await repository.create_if_missing()
-        # The host is not the node's name, so that `restic snapshots` groups by claim.
-        task = ResticTask(host=f"{saved.claim}.{saved.namespace}", tag=backup.name, time=backup.taken)
-        pauses = list(_RETRY_SECONDS)
-        while True:
-            try:
-                snapshot, size = await repository.back_up_on_node(client, saved.volume, task)
-                break
-            except ApiError as error:
-                if not pauses or not (error.not_done or _BUSY in error.message):
-                    raise
-            await asyncio.sleep(pauses.pop(0))
+        snapshot, result = await save_source(repository, client, source, backup)
         # This verifies that the repository has every part of every snapshot. The gateway has read back the
         # content of each new file.
         await repository.read(["check", "--quiet", "--with-cache"])
-        return layout.SnapshotReference(repository.path, snapshot, size)
+        return layout.SnapshotReference(
+            repository.path, snapshot, result.size, result.inconsistency, result.unreadable
+        )
 
     async def prune(self, kept: Collection[plan.Backup]) -> None:
         """Deletes the data that only expired backups, or attempts that have failed, refer to.
