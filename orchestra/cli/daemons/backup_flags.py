@@ -43,7 +43,7 @@ CHOICE_FLAGS = (
 )
 PASSWORD_FLAG = Flag(
     "password-file",
-    "A file with the password of the masters' --backup-password-file. It opens keys and volumes.",
+    "A file with the password of the masters' --backup-password-file. It opens the whole backup.",
 )
 FLAGS = (
     Flag("backup-to", "Where scheduled backups go: a folder, or s3://BUCKET/FOLDER (default: no backups)."),

@@ -16,7 +16,7 @@ from orchestra.base.errors import NotSupported, OrchestraError
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
 from orchestra.images.registry.backups import restore_pieces
-from orchestra.master.backups.contents import Contents, contents_of
+from orchestra.master.backups.contents import Contents
 from orchestra.store.persistence.backup_archive import Annex, AnnexWriter
 from orchestra.store.persistence.disk import SystemDisk
 
@@ -56,12 +56,11 @@ def _pluralize(count: int, noun: str) -> str:
     return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
 
 
-def print_contents(session: Session, file: Path) -> Contents:
+def print_contents(session: Session, contents: Contents) -> Contents:
     """Prints how many custom resources, images and volumes a backup holds, and returns these numbers.
 
     It warns of each item that could not be saved. With -o or --no-headers it prints only those warnings.
     """
-    contents = contents_of(file)
     for problem in contents.problems:
         session.warn(f"Warning: the backup lacks {problem}")
     # Not every command that calls this function has these two flags.

@@ -120,8 +120,8 @@ async def backup_to_restore(session: Session, saved: SavedFleet) -> AsyncIterato
         yield None
         return
     from orchestra.cli.verbs.backup_contents import print_contents, warn_about_sites
-    from orchestra.cli.verbs.restic_backups import check_restic, key_file_of
-    from orchestra.cli.verbs.stored_backups import local_backup
+    from orchestra.cli.verbs.restic_backups import check_restic, key_file_of, local_backup
+    from orchestra.master.backups.contents import contents_of
     from orchestra.security.access.backup_keys import restored_keys
     from orchestra.store.replication.backups.backup import check_backup, store_in_backup
 
@@ -138,7 +138,7 @@ async def backup_to_restore(session: Session, saved: SavedFleet) -> AsyncIterato
                 )
             assert key_file is not None
             # This prints a summary of the backup. `held` counts the PersistentVolumes whose data it includes.
-            contents = print_contents(session, file)
+            contents = print_contents(session, contents_of(file))
             warn_about_sites(session, contents)
             restore_from_here = None
             if contents.has_restic_volumes:

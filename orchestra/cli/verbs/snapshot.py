@@ -17,7 +17,7 @@ from orchestra.cli.flags import NO_HEADERS, Flag
 from orchestra.cli.verbs import snapshot_commands
 
 _OUTPUT = Flag("output", "The output format: json or yaml.", "o")
-_KEY_FILE = Flag("key-file", "The file with the keys that decrypt the backup's Secrets (default: FILE.keys).")
+_KEY_FILE = Flag("key-file", "The file with the cluster's keys, which open the backup (default: FILE.keys).")
 # The flags of the commands that restore into a running cluster.
 _RESTORE_DATA_FLAGS = (
     *CHOICE_FLAGS,
@@ -176,7 +176,7 @@ COMMANDS = (
                 "snapshot status",
                 "Verify a backup, and print its size and the store's revision at the time of the backup.",
                 "FILE|FOLDER|s3://...",
-                (*CHOICE_FLAGS, *S3_FLAGS, NO_HEADERS, _OUTPUT),
+                (*CHOICE_FLAGS, PASSWORD_FLAG, _KEY_FILE, *S3_FLAGS, NO_HEADERS, _OUTPUT),
                 "orchestra snapshot status backup.snapshot -o json",
                 snapshot_commands.status,
             ),

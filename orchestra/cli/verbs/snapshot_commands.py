@@ -1,16 +1,4 @@
-"""Implements the subcommands of `orchestra snapshot`, whose flags and help texts are in `snapshot.py`.
-
-A backup file begins with a snapshot of the Raft-replicated key-value store of the masters (control plane
-servers). A second part, the "annex", has the images of Orchestra's built-in registry and the data of
-persistent volumes. The "keyring" has the keys of the cluster's certificate authority and of encrypted
-Secrets, and is saved in a separate key file. An "open" cluster has neither TLS nor encryption, and its
-keyring is empty, with version 0.
-
-A `Session` is one run of a command: its arguments, its flags (`options`), its output and its API client.
-`local_backup` yields a local file with the backup that the command's argument names. It downloads a backup
-from S3, and takes the newest backup of a folder. A `Bootstrap` has the IDs and the members with which a new
-data directory is initialized.
-"""
+"""Implements the subcommands of `orchestra snapshot`, whose flags and help texts are in `snapshot.py`."""
 
 import asyncio
 import shlex
@@ -27,9 +15,9 @@ from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.stored_backups import (
     access_flags,
-    local_backup,
     print_backups,
     refuse_keys_among_backups,
+    stored_backup,
 )
 from orchestra.pb.trust_v1_pb2 import Keyring
 
@@ -61,10 +49,19 @@ def _print_summary(
     session: Session, file: Path, info: "BackupInfo", extra_fields: dict[str, object] | None = None
 ) -> "Contents":
     """Prints a summary of a backup, and returns its contents. JSON and YAML also get the `extra_fields`."""
+    from orchestra.master.backups.contents import contents_of
+
+    contents = contents_of(file)
+    _print_figures(session, info, contents, extra_fields or {})
+    return contents
+
+
+def _print_figures(
+    session: Session, info: "BackupInfo", contents: "Contents", extra_fields: dict[str, object]
+) -> None:
     from orchestra.cli.verbs.backup_contents import print_contents
 
-    # This prints how many custom objects, images and volumes the backup holds, unless --output is given.
-    contents = print_contents(session, file)
+    print_contents(session, contents)
     output_format = _output_format(session)
     if output_format:
         from orchestra.cli.printing.structured import FORMATTERS
@@ -81,15 +78,14 @@ def _print_summary(
             "images": contents.images._asdict(),
             "volumes": contents.volumes._asdict(),
             "customResources": contents.custom,
-            **(extra_fields or {}),
+            **extra_fields,
         }
         session.write(FORMATTERS[output_format](fields))
-        return contents
+        return
     from orchestra.cli.printing.tables import plain_table
 
     row = [info.hash, str(info.revision), str(info.keys), size_text(info.bytes)]
     session.write(plain_table(_COLUMNS, [row], headers=not session.options.no_headers))
-    return contents
 
 
 async def save(session: Session) -> int:
@@ -242,10 +238,17 @@ async def list_scheduled(session: Session) -> int:
 async def status(session: Session) -> int:
     """Checks a backup, and prints what it holds."""
     _output_format(session)
+    from orchestra.cli.verbs.restic_backups import decrypted, is_locked
+    from orchestra.master.backups.stored_file import checked_summary
     from orchestra.store.replication.backups.backup import check_backup
 
-    async with local_backup(session) as backup:
-        _print_summary(session, backup.file, check_backup(backup.file))
+    async with stored_backup(session) as stored:
+        if is_locked(session, stored):
+            _print_figures(session, *checked_summary(stored.file), {"locked": True})
+            session.hint("It is encrypted. To verify that you can open it, set --password-file or --key-file")
+            return 0
+        async with decrypted(session, stored) as backup:
+            _print_summary(session, backup.file, check_backup(backup.file))
     return 0
 
 
@@ -260,7 +263,7 @@ async def restore(session: Session) -> int:
     if not options.data_dir:
         raise UsageError("--data-dir is required: a new directory for the restored master")
     from orchestra.cli.verbs.backup_contents import restore_images, warn_about_sites
-    from orchestra.cli.verbs.restic_backups import key_file_of
+    from orchestra.cli.verbs.restic_backups import key_file_of, local_backup
     from orchestra.store.replication.backups.backup import check_backup
 
     # If several masters are restored, a folder is refused: each might find a different newest backup in it.
@@ -296,6 +299,7 @@ async def restore(session: Session) -> int:
 
 async def restore_volume_data(session: Session) -> int:
     """Restores volume data from a backup. The arguments are the backup and any PersistentVolumeClaims."""
+    from orchestra.cli.verbs.restic_backups import local_backup
     from orchestra.cli.verbs.volume_backups import restore_volumes
 
     backup_location = session.arguments[0] if session.arguments else ""
@@ -306,6 +310,7 @@ async def restore_volume_data(session: Session) -> int:
 async def restore_one_namespace(session: Session) -> int:
     """Restores a namespace with its data. The arguments are the backup and the namespace."""
     from orchestra.cli.verbs.namespace_backups import restore_namespace
+    from orchestra.cli.verbs.restic_backups import local_backup
 
     if len(session.arguments) != 2:
         raise UsageError("exactly two arguments are required: the backup or its folder, and a NAMESPACE")

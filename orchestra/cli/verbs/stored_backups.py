@@ -1,14 +1,4 @@
-"""Lists and downloads scheduled backups, for the commands that inspect them or restore a cluster from them.
-
-With --backup-to, the masters (control plane servers) regularly write backups to a "location": a folder, or a
-folder in an S3-compatible bucket. A backup's file is named
-orchestra-SERIES-TIME.snapshot, where SERIES identifies the cluster and ".snapshot" is the constant SUFFIX.
-`backups_among` takes a map from file names to sizes, and returns the backups among those files, oldest first.
-A backup's `taken` is its TIME, in Unix seconds.
-
-A `Session` has one command's arguments, its parsed flags (`options`) and its output. `location_of` parses the
-text of a location, and takes the settings for S3 from those flags.
-"""
+"""Lists and downloads scheduled backups, for the commands that inspect them or restore from them."""
 
 import contextlib
 import os
@@ -49,7 +39,9 @@ class LocalBackup(NamedTuple):
     @property
     def address(self) -> str:
         """The path or URL that names exactly this backup."""
-        return str(self.file) if self.is_named_file else f"{self.location}/{self.file.name}"
+        if isinstance(self.location, Path):
+            return str(self.location / self.file.name)
+        return f"{self.location}/{self.file.name}"
 
 
 def access_flags(session: Session) -> list[str]:
@@ -109,10 +101,10 @@ async def print_backups(session: Session, output_format: str) -> None:
 
 
 @contextlib.asynccontextmanager
-async def local_backup(
+async def stored_backup(
     session: Session, *, must_be_named: bool = False, text: str = ""
 ) -> AsyncIterator[LocalBackup]:
-    """Yields the backup that the user has specified.
+    """Yields the backup that the user has specified, which may be encrypted.
 
     `text` is a path or an s3:// URL, by default the command's argument. A backup in S3 is downloaded, and
     deleted again after the block. A folder stands for its newest backup, or for the one that --at and

@@ -110,6 +110,8 @@ def _is_restored(kind: Kind, obj: SavedObject) -> bool:
         or (controllers and kind in _RECREATED)
     ):
         return False
+    if kind in (kinds.SERVICE, kinds.ENDPOINTS, kinds.ENDPOINT_SLICE):
+        return (metadata.namespace, metadata.name) != ("default", "kubernetes")
     if isinstance(obj, core.Pod):
         return obj.status.phase not in FINISHED and "kubernetes.io/config.mirror" not in metadata.annotations
     if isinstance(obj, batch.Job):

@@ -1,26 +1,109 @@
-"""Writes a scheduled backup's file to the destination, and reads it back."""
+"""Writes a scheduled backup's file to the destination, and reads it back.
+
+With --backup-password-file it is encrypted, except for what listings and retention need: the references to
+restic's repositories, and a `Summary`.
+"""
+
+import json
+from collections.abc import Sequence
+from contextlib import closing
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
+from orchestra.master.backups import encryption
+from orchestra.master.backups.contents import Contents, Count, contents_of
+from orchestra.master.backups.credentials import load_password
 from orchestra.master.backups.destinations import BackupDestination
 from orchestra.master.backups.job import BackupJob
+from orchestra.security.access.keyring.key_file import load_keys
+from orchestra.store.persistence.backup_archive import Annex
+from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.errors import AnnexDamaged, Damaged, WrongIdentity
-from orchestra.store.replication.backups.backup import check_backup
+from orchestra.store.replication.backups.backup import BackupInfo, check_backup
+
+# The names of all items of `restic/layout.py` begin with this.
+_PUBLIC_PREFIX: Final = "restic"
+_SUMMARY_ITEM: Final = "summary"
+
+
+class Summary(NamedTuple):
+    """What `snapshot status` prints without a key. It names no custom kinds."""
+
+    info: BackupInfo
+    contents: Contents
 
 
 async def store_file(destination: BackupDestination, job: BackupJob) -> int:
-    """Stores `job.file`, and returns its size in the destination. Raises: OrchestraError."""
+    """Stores `job.file`, and returns its size in the destination. Raises: OrchestraError.
+
+    `job.file` may be encrypted afterwards, until `read_back` replaces it.
+    """
+    if job.restic is not None:
+        password, secret_keys = _password_and_keys(job)
+        encryption.encrypt_in_place(job.file, password, secret_keys, _public_items(job.file))
     await destination.put(job.backup.name, job.file)
     return job.file.stat().st_size
 
 
 async def read_back(destination: BackupDestination, name: str, job: BackupJob) -> None:
-    """Downloads a stored backup to `job.file`, and verifies its checksums. Raises: OrchestraError."""
+    """Downloads a stored backup to `job.file`, decrypts it, and verifies it. Raises: OrchestraError."""
     await destination.get(name, job.file)
     try:
+        if encryption.is_encrypted(job.file):
+            key = encryption.file_key(job.file, *_password_and_keys(job))
+            if key is None:
+                raise OrchestraError(f"{name} has another password than this master: move that file away")
+            encryption.decrypt(job.file, key, job.file)
         check_backup(job.file)
-    # AnnexDamaged is about the archive of images and volumes at the end of the file. WrongIdentity is raised
-    # for an unexpected format version, cluster id or Raft member id.
     except (AnnexDamaged, Damaged, WrongIdentity) as error:
         # If the file stayed, it would count among the backups that are kept, and a restore would pick it.
         await destination.delete(name)
         raise OrchestraError(f"{name} was damaged when it was read back, and is deleted") from error
+
+
+def _password_and_keys(job: BackupJob) -> tuple[str, Sequence[bytes]]:
+    keys = load_keys(job.key_file)
+    secret_keys = list(keys.keyring.secret_keys) if keys else []
+    try:
+        return load_password(job.restic.password_file) if job.restic else "", secret_keys
+    except OrchestraError:
+        if not secret_keys:
+            raise
+        # The store is still worth saving. The backup reports this error as the reason why it lacks the keys.
+        return "", secret_keys
+
+
+def _public_items(file: Path) -> list[tuple[str, bytes, str]]:
+    summary = encode_summary(Summary(check_backup(file), contents_of(file)))
+    with closing(Annex(SystemDisk(), file)) as annex:
+        items = [(each.name, annex.read(each.name), each.problem) for each in annex.items(_PUBLIC_PREFIX)]
+    return [*items, (_SUMMARY_ITEM, summary, "")]
+
+
+def checked_summary(file: Path) -> Summary:
+    """Verifies an encrypted backup without a key. Raises: OrchestraError, OSError."""
+    encryption.check_without_key(file)
+    with closing(Annex(SystemDisk(), file)) as annex:
+        info, contents = decode_summary(annex.read(_SUMMARY_ITEM))
+    return Summary(replace(info, bytes=file.stat().st_size), contents)
+
+
+def encode_summary(summary: Summary) -> bytes:
+    """Returns the content of the summary's item."""
+    info, contents = summary
+    counts = {"images": contents.images, "volumes": contents.volumes}
+    return json.dumps({"store": asdict(info), **counts, "problems": contents.problems}).encode()
+
+
+def decode_summary(content: bytes) -> Summary:
+    """Parses the summary's item. Raises: OrchestraError."""
+    try:
+        fields = json.loads(content)
+        images, volumes = (Count(*map(int, fields[name])) for name in ("images", "volumes"))
+        problems = [str(each) for each in fields["problems"]]
+        info = BackupInfo(**fields["store"])
+    except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
+        raise OrchestraError("the backup's summary is damaged: set --password-file or --key-file") from None
+    return Summary(info, Contents(images=images, volumes=volumes, problems=problems, custom={}))

@@ -12,6 +12,8 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 KEY_BYTES: Final = 32
 _NONCE_BYTES: Final = 12
+# What `seal` adds to the data: the nonce and the tag.
+OVERHEAD_BYTES: Final = _NONCE_BYTES + 16
 
 
 def seal(key: bytes, data: bytes, location: bytes) -> bytes:

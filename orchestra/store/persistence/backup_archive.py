@@ -25,6 +25,7 @@ from orchestra.store.persistence.errors import AnnexDamaged, StorageError
 from orchestra.store.persistence.snapshots import disk_failure
 
 CHUNK_BYTES: Final = 1 << 20
+_SMALL_ITEM_BYTES: Final = 16 << 20
 # The archive's comment: the format version (1), the offset at which the snapshot ends, and the CRC-32.
 _COMMENT: Final = b"orchestra annex 1 after byte %020d, list %08x"
 _COMMENT_PATTERN: Final = re.compile(rb"orchestra annex 1 after byte (\d{20}), list [0-9a-f]{8}")
@@ -150,6 +151,13 @@ class Annex:
         with self._translate_errors(name), self._archive.open(name) as reader:
             while chunk := reader.read(CHUNK_BYTES):
                 yield chunk
+
+    def read(self, name: str) -> bytes:
+        """Returns a small item, or b"" if there is none. It reads at most _SMALL_ITEM_BYTES."""
+        if self._archive is None or name not in self._archive.NameToInfo:
+            return b""
+        with self._translate_errors(name), self._archive.open(name) as reader:
+            return reader.read(_SMALL_ITEM_BYTES)
 
     def check(self) -> None:
         """Reads all items, and compares their checksums."""

@@ -6,6 +6,7 @@ from orchestra.base.errors import BadRequest, OrchestraError, UsageError
 from orchestra.cli.verbs.stored_backups import parse_moment
 from orchestra.master.backups.restic.layout import SnapshotReference, decode_reference, encode_reference
 from orchestra.master.backups.restic.repository import take_request
+from orchestra.master.backups.stored_file import decode_summary
 from orchestra.pb.restic_v1_pb2 import RestRequest
 
 _REQUEST = RestRequest(
@@ -17,6 +18,8 @@ SEEDS = [
     b"2026-03-01T02:30:00Z",
     b"2026-03-01",
     b"1h30m",
+    b'{"images": [1, 1, 9], "volumes": [0, 1, 0], "problems": ["a"], "store": {"revision": 1, "keys": 1, '
+    b'"bytes": 1, "index": 1, "term": 1, "hash": "a", "cluster_id": "b", "member_id": "c"}}',
 ]
 
 
@@ -27,5 +30,7 @@ def restic_messages(data):
         assert is_complete == (len(received) < len(data))
     with suppress(OrchestraError):
         assert not {"", ".", ".."} & set(decode_reference(data).repository.split("/"))
+    with suppress(OrchestraError):
+        decode_summary(data)
     with suppress(UsageError):
         parse_moment(data.decode(errors="replace"), now=2e9)
