@@ -47,7 +47,7 @@ DEBIAN = {
     "edge": {"haproxy": "haproxy", "knotd": "knot"},
     "browser": {"chromium-headless-shell": "chromium-headless-shell"},
     # By its path, because the newer restic of PINNED comes first on PATH. Backups are tested with both.
-    "backups": {"/usr/bin/restic": "restic"},
+    "backups": {"/usr/bin/restic": "restic", "mkfs.xfs": "xfsprogs", "mkfs.btrfs": "btrfs-progs"},
     "soak-tools": {"git": "git", "gnuplot": "gnuplot-nox"},
     "terminal": {"tmux": "tmux"},
     "systemd": {"systemd-analyze": "systemd"},

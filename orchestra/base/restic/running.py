@@ -6,13 +6,14 @@ The callers are the node agent's copier process, and `orchestra.master.backups.r
 import contextlib
 import json
 import os
+import shutil
 import subprocess
 import threading
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import IO, Final
+from typing import Final, TypeVar
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
@@ -25,10 +26,22 @@ _OUTPUT_BYTES_MAX: Final = 64 << 20
 # An error message has the last lines of restic's standard error, each cut to this length.
 _ERROR_LINES: Final = 8
 _ERROR_LINE_BYTES: Final = 1000
+_LINE_BYTES_MAX: Final = 64 << 10
+_CHECK_SECONDS: Final = 0.1
+# All data passes through a few temporary files without a name. In memory they wear no SD card, and a full
+# disk can still be backed up.
+_MEMORY: Final = "/dev/shm"
+_MEMORY_BYTES_MIN: Final = 128 << 20
+
+_Result = TypeVar("_Result")
 
 
 class ResticFailed(OrchestraError):
     """restic has exited with an error. The message ends with restic's own."""
+
+    def __init__(self, message: str, exit_code: int = 0) -> None:
+        super().__init__(message)
+        self.exit_code = exit_code
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,49 +53,54 @@ class Restic:
     handle: Callable[[RestRequest], RestResponse]
     # The folder in which restic caches the repository's index and directory listings, or None for no cache.
     cache: Path | None = None
-    # restic's working directory, and the folder for its temporary files, in place of a /tmp in memory.
+    # The folder for restic's temporary files, if /dev/shm has no room.
     work_folder: Path | None = None
     # A file descriptor with a lock, which then lasts until restic has exited, even if this process is killed.
     lock: int | None = None
+    # restic's working directory, if it is not `work_folder`.
+    directory: Path | None = None
+    # Gets each line of the output and of the errors, from two threads. An exception ends the command.
+    on_line: Callable[[bytes], None] | None = None
+    # Is called ten times a second. An exception ends the command.
+    check: Callable[[], None] | None = None
 
-    def run(self, arguments: Sequence[str], password: str, stdin: bytes = b"") -> bytes:
-        """Runs a command, and returns its output. `stdin` must fit into a pipe's buffer.
+    def run(self, arguments: Sequence[str], password: str, stdin: bytes | Iterable[bytes] = b"") -> bytes:
+        """Runs a command, and returns its output unless `on_line` has got it.
 
-        If this process is killed, restic ends too: its next request fails, and so does printing that error.
-        Raises: ResticFailed, OSError, and the exceptions of `handle`.
+        If `stdin` raises, restic never sees the end of its input. If this process is killed, restic ends too:
+        its next request fails, and so does printing that error.
+        Raises: ResticFailed, OSError, and the exceptions of `stdin` and of the callbacks.
         """
         failures: list[BaseException] = []
         one_at_a_time = threading.Lock()
+        has_exited = threading.Event()
+
+        def guarded(action: Callable[[], _Result]) -> _Result | None:
+            try:
+                return None if failures else action()
+            except Exception as error:  # noqa: BLE001 - `run` raises it again, in the caller's thread
+                # restic would retry a request for up to 15 minutes, and then report only an HTTP status.
+                failures.append(error)
+                process.kill()
+                return None
 
         def answer(request: RestRequest) -> RestResponse | None:
             with one_at_a_time:
-                try:
-                    return None if failures else self.handle(request)
-                except Exception as error:  # noqa: BLE001 - `run` raises it again, in the caller's thread
-                    # restic would retry for up to 15 minutes, and then report only an HTTP status.
-                    failures.append(error)
-                    process.kill()
-                    return None
+                return guarded(lambda: self.handle(request))
 
-        with serving(answer) as address, ThreadPoolExecutor(1) as thread:
+        with serving(answer) as address:
             with one_at_a_time:
                 process = self._start(arguments, address, password)
-            with process:
-                assert process.stdin is not None
-                assert process.stdout is not None
-                assert process.stderr is not None
+            with process, ThreadPoolExecutor(3) as threads:
                 try:
-                    errors = thread.submit(_last_lines, process.stderr)
-                    # A restic that has exited already is reported by its exit code.
-                    with contextlib.suppress(BrokenPipeError), process.stdin:
-                        process.stdin.write(stdin)
-                    output = process.stdout.read(_OUTPUT_BYTES_MAX)
-                    if len(output) == _OUTPUT_BYTES_MAX:
-                        raise ResticFailed(f"restic {arguments[0]} has printed too much")
-                    message = errors.result()
+                    errors = threads.submit(guarded, lambda: self._read_errors(process))
+                    output = threads.submit(guarded, lambda: self._read_output(process))
+                    threads.submit(guarded, lambda: self._check_until(has_exited))
+                    _write_input(process, [stdin] if isinstance(stdin, bytes) else stdin)
                     code = process.wait()
                 finally:
                     process.kill()
+                    has_exited.set()
         # Wait for a request that restic has abandoned, so that `handle` is not called after this returns.
         with one_at_a_time:
             if failures:
@@ -91,8 +109,33 @@ class Restic:
         if code < 0:
             raise ResticFailed(f"restic {arguments[0]} was killed, perhaps for lack of memory")
         if code:
-            raise ResticFailed(f"restic {arguments[0]}: {message.replace(address, 'the repository')}")
+            message = (errors.result() or "").replace(address, "the repository")
+            raise ResticFailed(f"restic {arguments[0]}: {message}", code)
+        return output.result() or b""
+
+    def _check_until(self, has_exited: threading.Event) -> None:
+        while self.check and not has_exited.wait(_CHECK_SECONDS):
+            self.check()
+
+    def _read_output(self, process: "subprocess.Popen[bytes]") -> bytes:
+        assert process.stdout is not None
+        while self.on_line and (line := process.stdout.readline(_LINE_BYTES_MAX)):
+            self.on_line(line)
+        output = process.stdout.read(_OUTPUT_BYTES_MAX)
+        if len(output) == _OUTPUT_BYTES_MAX:
+            raise ResticFailed("restic has printed too much")
         return output
+
+    def _read_errors(self, process: "subprocess.Popen[bytes]") -> str:
+        """Reads restic's standard error to its end, and returns the last messages as one line."""
+        assert process.stderr is not None
+        lines: deque[str] = deque(maxlen=_ERROR_LINES)
+        while line := process.stderr.readline(_LINE_BYTES_MAX):
+            if self.on_line:
+                self.on_line(line)
+            if line.strip():
+                lines.append(_plain_message(line.decode(errors="replace").strip())[:_ERROR_LINE_BYTES])
+        return "; ".join(lines)
 
     def _start(self, arguments: Sequence[str], address: str, password: str) -> "subprocess.Popen[bytes]":
         # Secrets go into the environment, because other users can read a command line.
@@ -100,7 +143,11 @@ class Restic:
         environment.update(RESTIC_REPOSITORY=address, RESTIC_PASSWORD=password)
         # The smallest size, in MiB. A file is held in memory, and must pass a slow link within 5 minutes.
         environment["RESTIC_PACK_SIZE"] = "4"
-        if self.work_folder:
+        if self.on_line:
+            environment["RESTIC_PROGRESS_FPS"] = "1"
+        if os.access(_MEMORY, os.W_OK) and shutil.disk_usage(_MEMORY).free >= _MEMORY_BYTES_MIN:
+            environment["TMPDIR"] = _MEMORY
+        elif self.work_folder:
             environment["TMPDIR"] = str(self.work_folder)
         cache = (f"--cache-dir={self.cache}", "--cleanup-cache") if self.cache else ("--no-cache",)
         pipe = subprocess.PIPE
@@ -111,18 +158,23 @@ class Restic:
             stdout=pipe,
             stderr=pipe,
             env=environment,
-            cwd=self.work_folder,
+            cwd=self.directory or self.work_folder,
             pass_fds=() if self.lock is None else (self.lock,),
         )
 
 
-def _last_lines(stream: IO[bytes]) -> str:
-    """Reads restic's standard error to its end, and returns the last messages as one line."""
-    lines: deque[str] = deque(maxlen=_ERROR_LINES)
-    while line := stream.readline(_ERROR_LINE_BYTES):
-        if line.strip():
-            lines.append(_plain_message(line.decode(errors="replace").strip()))
-    return "; ".join(lines)
+def _write_input(process: "subprocess.Popen[bytes]", chunks: Iterable[bytes]) -> None:
+    """Closes restic's input only after the last chunk."""
+    assert process.stdin is not None
+    for chunk in chunks:
+        try:
+            process.stdin.write(chunk)
+            process.stdin.flush()
+        except BrokenPipeError:
+            # A restic that has exited already is reported by its exit code.
+            break
+    with contextlib.suppress(BrokenPipeError):
+        process.stdin.close()
 
 
 def _plain_message(line: str) -> str:

@@ -44,6 +44,10 @@ def restic_findings(
         consequence = "backups lack the volumes of this node"
     else:
         return
+    if "old-restic" in facts.programs:
+        remedy = "install restic 0.14 or newer from https://restic.net"
+        yield Finding(f"restic is too old, so {consequence}", remedy, is_fatal=False)
+        return
     command = next((line for name, line in _INSTALL_COMMANDS.items() if name in facts.programs), "")
     yield Finding(
         f"restic is not installed, so {consequence}",

@@ -41,7 +41,11 @@ for name in /usr/bin/python3 python3 python3.15 python3.14 python3.13 python3.12
 print("python %d.%d.%d " % sys.version_info[:3] + sys.executable)
 sys.exit(sys.version_info < (3, 11))' && break
 done
-for name in nft apt-get dnf apk wireguard-go wireguard restic; do has "$name" && say program "$name"; done
+for name in nft apt-get dnf apk wireguard-go wireguard; do has "$name" && say program "$name"; done
+has restic && case $(restic version 2>&1) in
+"restic 0."?.* | "restic 0.1"[0-3].*) say program old-restic ;;
+*) say program restic ;;
+esac
 
 # The network. "address" lists the addresses of the default route's device first, and "own" lists all.
 for family in -4 -6; do

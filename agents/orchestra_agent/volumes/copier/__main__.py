@@ -50,12 +50,14 @@ def main(volume_directory: str, lock: str, descriptor: str, command: str, *thres
         print(json.dumps(message), file=agent, flush=True)
 
     @contextlib.contextmanager
-    def pause() -> Iterator[None]:
+    def pause(seconds: float) -> Iterator[None]:
         """Freezes the containers that use the volume during the block, so that the copy is consistent."""
         send_to_agent(pause=True)
-        with paused(json.loads(agent.readline()), Path(lock)):
-            yield
-        send_to_agent(pause=False)
+        try:
+            with paused(json.loads(agent.readline()), Path(lock), seconds):
+                yield
+        finally:
+            send_to_agent(pause=False)
 
     # If the agent died before the prctl call, no SIGKILL will come. Sending this empty message then raises.
     send_to_agent()

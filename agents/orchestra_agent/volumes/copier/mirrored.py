@@ -22,6 +22,7 @@ from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.volumes.copier import tree
 from orchestra_agent.volumes.copier.frames import FrameStream
 from orchestra_agent.volumes.copier.home import VolumeHome
+from orchestra_agent.volumes.copier.live.policy import CopyPolicy
 from orchestra_agent.volumes.copier.receiver import receive_tree
 from orchestra_agent.volumes.copier.sender import send_tree
 from orchestra_agent.volumes.copier.transfer import transfer_locally
@@ -73,7 +74,9 @@ def _synchronize(home: VolumeHome, source: Path, target: Path) -> CopyResult:
         frames.send(end=receive_tree(frames, target, hashes, _VolumeSpace(target)))
 
     try:
-        return transfer_locally(lambda frames: send_tree(frames, source, home.hashes(source), None), receive)
+        return transfer_locally(
+            lambda frames: send_tree(frames, source, home.hashes(source), CopyPolicy()), receive
+        )
     except tree.NoSpaceForCopy:
         needed = needed_bytes(source) >> 20
         raise tree.NoSpaceForCopy(f"the volume is too small for about {needed} MiB of files") from None

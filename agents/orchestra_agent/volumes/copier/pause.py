@@ -28,38 +28,45 @@ from orchestra.base.errors import OrchestraError
 from orchestra_agent.runtime.spawner.linux import process_tags
 from orchestra_agent.volumes import freezer
 
-# The longest pause.
-PAUSE_S_MAX: Final = 15.0
 # How long each attempt waits for all processes to stop. A process cannot stop while it waits for the disk.
 # After a failed attempt, the others are resumed briefly, so that they do not stay paused all that time.
 _ATTEMPT_TIMEOUTS_S: Final = (0.1, 0.1, 0.5, 2.0, 5.0)
+_TOO_LONG: Final = (
+    "copying the last changes takes longer than the pods may pause: "
+    "raise the annotation orchestra.dev/max-pause"
+)
+
+
+class PauseFailed(OrchestraError):
+    """The containers ran during a part of the pause, or all of it."""
 
 
 @contextlib.contextmanager
-def paused(pids: Sequence[int], lock: Path, seconds: float = PAUSE_S_MAX) -> Iterator[None]:
+def paused(pids: Sequence[int], lock: Path, seconds: float) -> Iterator[None]:
     """Keeps containers stopped during a `with` block, but for no longer than `seconds`.
 
     `pids` has one process of each container. `lock` is the file that lets one pause at a time run on a node.
-    Raises: OrchestraError if the containers did not stay paused for the whole block.
+    The block always runs to its end. Raises: PauseFailed after it.
     """
-    if not pids:
+    if not pids or not seconds:
         yield
+        if pids:
+            raise PauseFailed(_TOO_LONG)
         return
     command = [sys.executable, "-P", "-m", __name__, str(lock), str(seconds), *map(str, pids)]
     pipe = subprocess.PIPE
     try:
         with subprocess.Popen(command, stdin=pipe, stdout=pipe, start_new_session=True) as process:
             assert process.stdout is not None
-            if not process.stdout.readline():
-                raise OrchestraError("the processes of the volume's pods do not pause")
+            has_paused = bool(process.stdout.readline())
             yield
     finally:
         # If the helper was killed, it has left containers frozen. The lock file lists them.
         freezer.thaw_abandoned(lock)
+    if not has_paused:
+        raise PauseFailed("the processes of the volume's pods do not pause")
     if process.returncode:
-        raise OrchestraError(
-            f"copying the last changes takes longer than the {seconds:g} s that pods may pause"
-        )
+        raise PauseFailed(_TOO_LONG)
 
 
 def _is_stopped(pid: int) -> bool:

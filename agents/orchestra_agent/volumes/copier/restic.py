@@ -1,135 +1,252 @@
-"""Backs up a PersistentVolume with restic, and restores it: the node's part of BACK_UP and RECOVER.
+"""Backs up a directory or a file with restic, and restores it: the node's part of BACK_UP and RECOVER.
 
-`verbs.py` calls this module in the copier, the node agent's child process. The node has no access to the
-backups' destination. restic's requests go over the command's stream to the process that has the volume's
-repository (see restic_v1.proto).
+The node has no access to the destination. restic's requests go over the command's stream (restic_v1.proto).
 
-restic needs files that do not change while it reads them, and may take hours. So it reads the *staging copy*,
-a point-in-time copy on the same disk, for which the pods are paused only briefly. The folder STAGING_FOLDER
-in the volume's directory (its *home*) has:
+restic reads the data in place while the pods run. Its snapshot is held back, and amended with what has
+changed meanwhile, so the repository only ever lists the crash-consistent one.
 
-    data            the staging copy. Later backups update it in place, so restic reads only changed files.
-    hashes          the cached block hashes of that copy
-    cache           restic's cache
-    restored/data   the files that RECOVER is writing
-
-That folder has a lock of its own, so that other commands can use the home while restic runs.
+The *work folder* has restic's cache and the files that are being restored. It has a lock of its own, so that
+other commands can use the volume while restic runs.
 """
 
 import contextlib
 import ctypes
 import fcntl
+import itertools
+import json
 import os
-import shutil
+import re
+import tempfile
+import threading
 import time
 from collections.abc import Callable, Iterator
+from dataclasses import replace
+from functools import partial
+from http import HTTPStatus
 from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.restic.locating import require_restic
-from orchestra.base.restic.running import Restic
-from orchestra.objects.volumes import DATA_FOLDER
-from orchestra.objects.volumes.copies import STAGING_FOLDER
+from orchestra.base.restic.running import Restic, ResticFailed
+from orchestra.base.system.disk_space import DiskBudget
 from orchestra.pb.copies_v1_pb2 import CopyResult
-from orchestra.pb.restic_v1_pb2 import ResticTask, RestRequest, RestResponse
+from orchestra.pb.restic_v1_pb2 import Progress, ResticTask, RestRequest, RestResponse
 from orchestra_agent.node.tree_removal import remove_tree
+from orchestra_agent.volumes.copier import tree
+from orchestra_agent.volumes.copier.amending.packs import MasterKey, Packs
+from orchestra_agent.volumes.copier.amending.sizes import restored_bytes
+from orchestra_agent.volumes.copier.amending.snapshot import AmendedSnapshot
+from orchestra_agent.volumes.copier.amending.staging import Staging
 from orchestra_agent.volumes.copier.frames import FrameStream
-from orchestra_agent.volumes.copier.home import VolumeHome
-from orchestra_agent.volumes.copier.receiver import receive_tree
-from orchestra_agent.volumes.copier.tree import NoSpaceForCopy, opened
+from orchestra_agent.volumes.copier.live.changes import ChangeTracker, times_show_all_writes, tracking
+from orchestra_agent.volumes.copier.live.policy import CopyPolicy
+from orchestra_agent.volumes.copier.live.rounds import catch_up
 
-# The staging copy is kept for the next backup only if this share of the disk is still free.
-_FREE_SHARE_MIN: Final = 0.2
+_CACHE_FOLDER: Final = "cache"
+_RESTORED_FOLDER: Final = "restored"
+# Without this much room for each file, restic runs without its cache.
+_CACHE_BYTES_PER_FILE: Final = 300
+# restic's exit code after it has written a snapshot without the files that it could not read.
+_INCOMPLETE: Final = 3
+_DOUBLE_STARS_MAX: Final = 5
 
-# Copies the volume's data as of one point in time. Its argument is the receiving side of that copy.
-CopyData = Callable[[Callable[[FrameStream], None]], CopyResult]
 
-
-def back_up(home: VolumeHome, path: Path, stream: FrameStream, copy_data: CopyData) -> CopyResult:
-    """Adds a snapshot to the repository of the volume at `path`. Raises: OrchestraError, OSError."""
-    staging = path / STAGING_FOLDER
-    copy = staging / DATA_FOLDER
+def back_up(
+    source: Path, work: Path, stream: FrameStream, budget: DiskBudget, policy: CopyPolicy
+) -> CopyResult:
+    """Adds a snapshot whose one entry is `source`. Raises: OrchestraError, OSError."""
     task = ResticTask.FromString(stream.receive_bytes())
-
-    def receive(frames: FrameStream) -> None:
-        copy.mkdir(mode=0o700, exist_ok=True)
-        frames.send(end=receive_tree(frames, copy, staging / "hashes", home.disk_budget))
-
-    with _restic_in(staging, home, stream) as restic:
-        try:
-            with home.locked():
-                result = copy_data(receive)
-            # restic takes a time only in the machine's time zone.
-            taken = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(task.time))
-            labels = f"--host={task.host}", f"--tag={task.tag}", f"--time={taken}"
-            restic.run(["backup", DATA_FOLDER, "--quiet", *labels], task.password)
-            _check_not_removed(staging, restic)
-        except NoSpaceForCopy as error:
-            remove_tree(staging)
-            raise OrchestraError(f"a backup first copies the volume on its node, and {error}") from error
-        finally:
-            disk = shutil.disk_usage(path.parent)
-            # A mirrored volume may have failed over to its other node while restic ran.
-            has_data = os.path.exists(path / DATA_FOLDER)
-            if not has_data or disk.free < disk.total * _FREE_SHARE_MIN:
-                remove_tree(staging)
+    source = source.resolve()
+    is_folder = source.is_dir()
+    root = source if is_folder else source.parent
+    if not is_folder:
+        policy = replace(policy, only=source.name, excludes=())
+    # restic must also let go of a mirrored volume that was unmounted, or it could not fail over.
+    check_source = partial(_check_not_replaced, root, root.stat())
+    link = _Link(stream, check_source)
+    with (
+        _restic_in(work, link) as restic,
+        tracking(root, policy) as tracker,
+        tempfile.TemporaryFile(dir=work) as staged,
+    ):
+        if budget.remaining()[0] < tracker.file_count() * _CACHE_BYTES_PER_FILE:
+            remove_tree(work / _CACHE_FOLDER)
+            restic = replace(restic, cache=None)
+        first_pass = _FirstPass(link, task, tracker)
+        original = first_pass.run(restic, source, policy)
+        top = os.fsencode(source.name) if is_folder else b""
+        open_packs = partial(_open_packs, restic, task, work)
+        snapshot = AmendedSnapshot(original.body, top, open_packs, Staging(staged.fileno(), budget))
+        result = catch_up(snapshot, tracker, policy)
+        if snapshot.is_changed:
+            snapshot.write()
+        else:
+            link.send(original)
+        first_pass.unlock()
+        result.size = tracker.total_bytes()
+        lacking = sorted(
+            path for path in first_pass.failed if tracker.has(path) and not snapshot.has_read(path)
+        )
+    if lacking or first_pass.other_errors:
+        names = [f"./{path.decode()[-200:]}" for path in lacking] + first_pass.other_errors
+        more = f" and {len(names) - 3} more files" if len(names) > 3 else ""
+        result.unreadable = f"{', '.join(names[:3])}{more} could not be read"
     return result
 
 
-def recover(home: VolumeHome, path: Path, stream: FrameStream, target: str) -> None:
-    """Restores a restic snapshot as the folder `target` of a volume. Raises: OrchestraError, OSError."""
-    staging = path / STAGING_FOLDER
-    restored = staging / "restored"
+@contextlib.contextmanager
+def recovered(work: Path, stream: FrameStream, budget: DiskBudget) -> Iterator[Path]:
+    """Restores a snapshot below `work`, and yields its one entry to be renamed. It raises like `back_up`."""
     task = ResticTask.FromString(stream.receive_bytes())
-    with _restic_in(staging, home, stream) as restic:
+    target = work / _RESTORED_FOLDER
+
+    def check_room() -> None:
+        with tree.errors_with_path(b""):
+            budget.check()
+
+    with _restic_in(work, _Link(stream, check_room)) as restic:
+        assert restic.lock is not None
         try:
-            # The restore needs the room, and the staging copy would soon be outdated.
-            remove_tree(staging / DATA_FOLDER)
-            remove_tree(restored)
-            # Older versions of restic lack this flag, and write the holes of sparse files as zeros.
-            has_sparse = b"--sparse" in restic.run(["restore", "--help"], task.password)
-            sparse = ["--sparse"] if has_sparse else []
-            restic.run(["restore", "--quiet", *sparse, f"--target={restored}", task.snapshot], task.password)
-            files = restored / DATA_FOLDER
-            if files.is_symlink() or not files.is_dir():
-                raise OrchestraError(f'the restic snapshot has no folder "{DATA_FOLDER}"')
+            # restic 0.14 lacks this flag, and writes the holes of sparse files as zeros.
+            has_holes = b"--sparse" in restic.run(["restore", "--help"], task.password)
+            free = budget.remaining()[0]
+            # restic allocates a whole file at once, so `check_room` alone would come too late.
+            if not 0 < task.size < free // 2:
+                needed = restored_bytes(_open_packs(restic, task, work), task.snapshot, has_holes=has_holes)
+                tree.require_bytes(needed, free)
+            sparse = ["--sparse"] if has_holes else []
+            restic.run(["restore", "--quiet", *sparse, f"--target={target}", task.snapshot], task.password)
+            entries = list(target.iterdir())
+            if len(entries) != 1 or entries[0].is_symlink():
+                raise OrchestraError("the restic snapshot does not consist of one folder or file")
             # restic does not sync the files that it writes.
             if ctypes.CDLL(None, use_errno=True).syncfs(restic.lock):
                 raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-            with home.locked():
-                _check_not_removed(staging, restic)
-                home.drop_draft()
-                files.rename(home.draft)
-                home.commit_draft(target)
+            _check_not_replaced(work, os.fstat(restic.lock))
+            yield entries[0]
         finally:
-            remove_tree(staging)
+            remove_tree(work)
 
 
-def _check_not_removed(staging: Path, restic: Restic) -> None:
-    """Fails if another command has removed the staging folder. restic may not have noticed that."""
-    assert restic.lock is not None
-    if not staging.exists() or not os.path.samestat(staging.stat(), os.fstat(restic.lock)):
-        raise OrchestraError("the volume's files were removed from the node while restic ran: try again")
+class _Link:
+    """The connection to the repository. `check` raises when the command must stop."""
+
+    def __init__(self, stream: FrameStream, check: Callable[[], None]) -> None:
+        self._stream = stream
+        self.check = check
+        self._lock = threading.Lock()
+
+    def send(self, request: RestRequest) -> RestResponse:
+        self.check()
+        with self._lock:
+            self._stream.send_bytes(request.SerializeToString())
+            return RestResponse.FromString(self._stream.receive_bytes())
+
+
+class _FirstPass:
+    """Runs `restic backup` on the live files. It holds back the snapshot, and the lock's removal."""
+
+    def __init__(self, link: _Link, task: ResticTask, tracker: ChangeTracker) -> None:
+        self._link = link
+        self._task = task
+        self._tracker = tracker
+        self._total_bytes = tracker.total_bytes()
+        self._snapshot: RestRequest | None = None
+        self._unlocks: list[RestRequest] = []
+        # The paths that restic could not read, most often because they were removed meanwhile.
+        self.failed: set[bytes] = set()
+        # Such paths that are not UTF-8, and that restic therefore reports inexactly.
+        self.other_errors: list[str] = []
+
+    def run(self, restic: Restic, source: Path, policy: CopyPolicy) -> RestRequest:
+        """Returns the request that would write the snapshot."""
+        task = self._task
+        # restic takes a time only in the machine's time zone.
+        taken = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(task.time))
+        arguments = ["backup", f"./{source.name}", "--json", f"--host={task.host}", f"--tag={task.tag}"]
+        arguments += [f"--time={taken}", *_exclude_flags(source, policy)]
+        if not times_show_all_writes(source):
+            arguments.append("--force")
+        on_line = partial(self._read_message, source.parent)
+        restic = replace(restic, handle=self._handle, directory=source.parent, on_line=on_line)
+        try:
+            restic.run(arguments, task.password)
+        except ResticFailed as error:
+            if error.exit_code != _INCOMPLETE:
+                raise
+        if self._snapshot is None:
+            raise OrchestraError("restic has written no snapshot")
+        return self._snapshot
+
+    def unlock(self) -> None:
+        for request in self._unlocks:
+            self._link.send(request)
+
+    def _handle(self, request: RestRequest) -> RestResponse:
+        if request.method == "POST" and request.path.startswith("/snapshots/"):
+            self._snapshot = request
+        elif request.method == "DELETE" and self._snapshot is not None:
+            self._unlocks.append(request)
+        else:
+            return self._link.send(request)
+        return RestResponse(status=HTTPStatus.OK)
+
+    def _read_message(self, directory: Path, line: bytes) -> None:
+        try:
+            message = json.loads(line)
+            message_type = message["message_type"]
+        except (ValueError, KeyError, TypeError):
+            # Warnings are plain text.
+            return
+        if message_type == "status" and self._task.wants_progress:
+            done = message.get("bytes_done", 0)
+            progress = Progress(done_bytes=done, total_bytes=max(done, self._total_bytes))
+            self._link.send(RestRequest(progress=progress))
+        elif message_type == "error" and message.get("during") == "archival":
+            item = message.get("item", "")
+            path = os.path.relpath(directory / item, self._tracker.root)
+            if "\N{REPLACEMENT CHARACTER}" in path or path.split("/")[0] in (".", ".."):
+                self.other_errors.append(item[-200:] or "a file")
+            elif self._tracker.has(path.encode()):
+                self.failed.add(path.encode())
+
+
+def _exclude_flags(source: Path, policy: CopyPolicy) -> list[str]:
+    root = re.sub(r"[\\\[*?]", r"[\\\g<0>]", str(source))
+    flags = []
+    for pattern in policy.patterns:
+        if pattern.count("**") > _DOUBLE_STARS_MAX:
+            raise OrchestraError(f'the exclusion "{"/".join(pattern)}" has too many "**"')
+        # Of several `**`, restic lets only the first match no directory.
+        for parts in itertools.product(*([part, ""] if part == "**" else [part] for part in pattern)):
+            escaped = re.sub(r"[\\\[]", r"[\\\g<0>]", "/".join(filter(None, parts)))
+            flags.append(f"--exclude={root}/{escaped}")
+    return flags
+
+
+def _open_packs(restic: Restic, task: ResticTask, work: Path) -> Packs:
+    key = MasterKey(restic.run(["cat", "masterkey", "--no-lock", "--quiet"], task.password))
+    return Packs(restic.handle, key, work / _CACHE_FOLDER)
+
+
+def _check_not_replaced(path: Path, status: os.stat_result) -> None:
+    if not path.exists() or not os.path.samestat(path.stat(), status):
+        raise OrchestraError("the files were moved, replaced or removed while restic ran: try again")
 
 
 @contextlib.contextmanager
-def _restic_in(staging: Path, home: VolumeHome, stream: FrameStream) -> Iterator[Restic]:
-    """Creates and locks the staging folder, and yields a restic that works there, and talks over `stream`."""
+def _restic_in(work: Path, link: _Link) -> Iterator[Restic]:
+    """Creates and locks the work folder, and yields a restic that works there."""
     program = require_restic("it")
-
-    def forward(request: RestRequest) -> RestResponse:
-        stream.send_bytes(request.SerializeToString())
-        response = RestResponse.FromString(stream.receive_bytes())
-        if request.method == "GET":
-            # restic writes what it downloads to the disk: as restored files, or into its cache.
-            home.disk_budget.check(len(response.body))
-        return response
-
-    staging.mkdir(mode=0o700, exist_ok=True)
-    with opened(staging, os.O_RDONLY | os.O_DIRECTORY) as lock:
+    work.mkdir(mode=0o700, exist_ok=True)
+    with tree.opened(work, os.O_RDONLY | os.O_DIRECTORY) as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise OrchestraError("another copy uses the volume, for a backup or a restore") from None
-        yield Restic(program, forward, cache=staging / "cache", work_folder=staging, lock=lock)
+        # 0.6.0 kept a full copy of the volume here.
+        remove_tree(work / "data")
+        (work / "hashes").unlink(missing_ok=True)
+        remove_tree(work / _RESTORED_FOLDER)
+        yield Restic(program, link.send, work / _CACHE_FOLDER, work, lock, check=link.check)

@@ -14,13 +14,14 @@ import hashlib
 import os
 import stat
 import struct
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from google.protobuf.message import DecodeError
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.system.disk_space import format_mebibytes
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.volumes.copies import NO_ROOM
 from orchestra.pb.trees_v1_pb2 import Attribute, Entry, KnownHashes
@@ -30,6 +31,7 @@ BLOCK_BYTES: Final = 64 << 10
 DEPTH_MAX: Final = 2048
 # One item of `Entry.hashes`: a block's offset, and the first 16 bytes of its SHA-256.
 BLOCK_HASH: Final = struct.Struct(">Q16s")
+NO_SPACE_MESSAGE: Final = "it needs {}, and its disk can spare {} before pods are evicted"
 _ZEROS: Final = bytes(BLOCK_BYTES)
 # The SELinux label is not copied, because each node's own policy sets it.
 _SELINUX_ATTRIBUTE: Final = "security.selinux"
@@ -48,6 +50,12 @@ class NoSpaceForCopy(OrchestraError):
     def __init__(self, why: str) -> None:
         # Only the message reaches the control plane, which recognizes this error by the phrase NO_ROOM.
         super().__init__(f"{NO_ROOM}: {why}")
+
+
+def require_bytes(needed: int, free: int) -> None:
+    """Raises NoSpaceForCopy if `needed` is more than `free`."""
+    if needed > free:
+        raise NoSpaceForCopy(NO_SPACE_MESSAGE.format(format_mebibytes(needed), format_mebibytes(free)))
 
 
 class TreeItem(NamedTuple):
@@ -76,6 +84,33 @@ def opened(path: str | bytes | Path, flags: int, dir_fd: int | None = None) -> I
         os.close(fd)
 
 
+@contextlib.contextmanager
+def opened_below(root_fd: int, path: bytes, flags: int = 0) -> Iterator[int | None]:
+    """Opens a path with O_PATH, without following any symbolic link. Yields None if it does not exist."""
+    names = (path or b".").split(b"/")
+    if len(names) > DEPTH_MAX:
+        raise OrchestraError(f"directories are nested more than {DEPTH_MAX} deep")
+    fd = os.dup(root_fd)
+    try:
+        for name in names:
+            try:
+                child = os.open(name, os.O_PATH | os.O_NOFOLLOW | flags, dir_fd=fd)
+            except (FileNotFoundError, NotADirectoryError):
+                yield None
+                return
+            os.close(fd)
+            fd = child
+        yield fd
+    finally:
+        os.close(fd)
+
+
+def opened_for_reading(item: TreeItem) -> contextlib.AbstractContextManager[int]:
+    # Only root and the file's owner may use O_NOATIME.
+    no_atime = os.O_NOATIME if os.geteuid() in (0, item.status.st_uid) else 0
+    return opened(item.handle, os.O_RDONLY | no_atime)
+
+
 def handle_of(fd: int) -> str:
     """Returns a path that refers to an open file itself, even if that is a symbolic link."""
     return f"/proc/self/fd/{fd}"
@@ -98,9 +133,8 @@ def errors_with_path(path: bytes) -> Iterator[None]:
         raise OrchestraError(f"./{path.decode(errors='replace')[-300:]}: {error.strerror}") from error
 
 
-def walk(root: Path) -> Iterator[TreeItem]:
+def walk(root: Path, is_excluded: Callable[[bytes], bool] | None = None) -> Iterator[TreeItem]:
     """Yields everything in a tree, sorted by name, each directory before its content."""
-    # The first path of each file that has several hard links, by device and inode.
     linked: dict[tuple[int, int], bytes] = {}
     # A stack with one level for each component of the current path, starting at the root. A level has a file
     # descriptor, a path and, for a directory, the names in it that have not been visited yet.
@@ -109,10 +143,12 @@ def walk(root: Path) -> Iterator[TreeItem]:
         while levels:
             fd, path, names = levels[-1]
             with errors_with_path(path):
-                item = _make_item(fd, path, linked)
+                item = make_item(fd, path, linked)
                 yield item
                 if stat.S_ISDIR(item.status.st_mode):
                     names += sorted(os.listdir(item.handle.encode()), reverse=True)
+                    if is_excluded:
+                        names[:] = [name for name in names if not is_excluded(os.path.join(path, name))]
             _open_next(levels)
     finally:
         for fd, _, _ in levels:
@@ -136,7 +172,8 @@ def _open_next(levels: list[tuple[int, bytes, list[bytes]]]) -> None:
             return
 
 
-def _make_item(fd: int, path: bytes, linked: dict[tuple[int, int], bytes]) -> TreeItem:
+def make_item(fd: int, path: bytes, linked: dict[tuple[int, int], bytes]) -> TreeItem:
+    """`linked` has the first path of each file with several hard links, by device and inode."""
     status = os.fstat(fd)
     first = path
     if status.st_nlink > 1 and not stat.S_ISDIR(status.st_mode):
@@ -197,13 +234,17 @@ def attributes_of(handle: str) -> list[Attribute]:
         return []
 
 
-def blocks(item: TreeItem) -> Iterator[tuple[int, bytes, bytes]]:
+def block_hash(data: bytes) -> bytes:
+    return hashlib.sha256(data).digest()[:16]
+
+
+def blocks(
+    item: TreeItem, hash_of: Callable[[bytes], bytes] = block_hash
+) -> Iterator[tuple[int, bytes, bytes]]:
     """Yields the offset, hash and data of each block of a file that is not all zeros. Holes are not read."""
-    # Only root and the file's owner may use O_NOATIME.
-    no_atime = os.O_NOATIME if os.geteuid() in (0, item.status.st_uid) else 0
     offset = 0
     size = item.entry.size
-    with opened(item.handle, os.O_RDONLY | no_atime) as fd:
+    with opened_for_reading(item) as fd:
         while offset < size:
             offset = _next_data(fd, offset, size)
             if offset >= size:
@@ -212,7 +253,7 @@ def blocks(item: TreeItem) -> Iterator[tuple[int, bytes, bytes]]:
             # A file that shrinks meanwhile is padded with zeros to the size in its entry.
             data = os.pread(fd, length, offset).ljust(length, b"\0")
             if not _ZEROS.startswith(data):
-                yield offset, hashlib.sha256(data).digest()[:16], data
+                yield offset, hash_of(data), data
             offset += BLOCK_BYTES
 
 

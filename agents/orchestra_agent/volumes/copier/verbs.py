@@ -35,13 +35,15 @@ from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.volumes import DATA_FOLDER
+from orchestra.objects.volumes.copies import STAGING_FOLDER
 from orchestra.objects.volumes.mirrors import MIRRORED_DATA_FOLDER
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 from orchestra_agent.volumes.copier import mirrored
 from orchestra_agent.volumes.copier.frames import FrameStream
 from orchestra_agent.volumes.copier.home import VolumeHome
+from orchestra_agent.volumes.copier.live.policy import DEFAULT_MAX_PAUSE_SECONDS, CopyPolicy, Pause
 from orchestra_agent.volumes.copier.receiver import receive_tree
-from orchestra_agent.volumes.copier.sender import Pause, send_tree
+from orchestra_agent.volumes.copier.sender import send_tree
 from orchestra_agent.volumes.copier.transfer import transfer_locally
 from orchestra_agent.volumes.copier.tree import NoSpaceForCopy
 
@@ -63,13 +65,7 @@ def run_command(
         raise OrchestraError(f"{path} is missing")
     home = VolumeHome(path, thresholds)
     if command.verb in (CopyCommand.BACK_UP, CopyCommand.RECOVER):
-        from orchestra_agent.volumes.copier import restic
-
-        if command.verb == CopyCommand.BACK_UP:
-            send = partial(_send, command, home, pause=pause)
-            return restic.back_up(home, path, frames, partial(transfer_locally, send))
-        restic.recover(home, path, frames, command.target)
-        return CopyResult()
+        return _run_restic(command, home, path / STAGING_FOLDER, frames, pause)
     with home.locked():
         match command.verb:
             case CopyCommand.SEND:
@@ -109,14 +105,42 @@ def run_command(
     return CopyResult()
 
 
+def copy_policy(command: CopyCommand, pause: Pause | None) -> CopyPolicy:
+    has_limit = command.HasField("max_pause_seconds")
+    return CopyPolicy(
+        pause,
+        command.max_pause_seconds if has_limit else DEFAULT_MAX_PAUSE_SECONDS,
+        # A doubtful backup is better than none, but a doubtful replica would replace a good one.
+        allows_inconsistency=command.verb in (CopyCommand.BACK_UP, CopyCommand.EXPORT),
+        excludes=list(command.excludes),
+    )
+
+
+def _run_restic(
+    command: CopyCommand, home: VolumeHome, work: Path, frames: FrameStream, pause: Pause
+) -> CopyResult:
+    from orchestra_agent.volumes.copier import restic
+
+    if command.verb == CopyCommand.BACK_UP:
+        source = home.existing(command.source)
+        return restic.back_up(source, work, frames, home.disk_budget, copy_policy(command, pause))
+    with restic.recovered(work, frames, home.disk_budget) as files, home.locked():
+        if not files.is_dir():
+            raise OrchestraError("the restic snapshot has a file instead of a folder")
+        home.drop_draft()
+        files.rename(home.draft)
+        home.commit_draft(command.target)
+    return CopyResult()
+
+
 def _send(command: CopyCommand, home: VolumeHome, frames: FrameStream, pause: Pause) -> CopyResult:
     source = home.existing(command.source)
-    # Pods write only to the data folder, so the other folders need no pause.
-    if command.source != DATA_FOLDER:
-        pause = contextlib.nullcontext
-    # With an empty `command.target`, the transfer only fills the receiver's draft, so that a later transfer
-    # has less to send. That draft need not be consistent, so the pods are not paused.
-    return send_tree(frames, source, home.hashes(source), pause if command.target else None)
+    # Pods write only to the data folder. Without a target, the transfer only fills the receiver's draft, so
+    # that a later one has less to send.
+    needs_pause = command.source == DATA_FOLDER and command.target
+    return send_tree(
+        frames, source, home.hashes(source), copy_policy(command, pause if needs_pause else None)
+    )
 
 
 def _receive(command: CopyCommand, home: VolumeHome, frames: FrameStream) -> None:

@@ -23,11 +23,13 @@ from orchestra_agent.runtime.spawner.control_groups import cgroupfs
 from orchestra_agent.runtime.spawner.control_groups.cgroups import Cgroups, node_group
 from orchestra_agent.runtime.spawner.linux import process_tags, syscalls
 from orchestra_agent.volumes import freezer
-from orchestra_agent.volumes.copier import sender, tree
+from orchestra_agent.volumes.copier import tree
 from orchestra_agent.volumes.copier.frames import FrameStream
+from orchestra_agent.volumes.copier.live.changes import SETTLED_NS
 from orchestra_agent.volumes.copier.pause import paused
 from orchestra_agent.volumes.copier.tree import BLOCK_BYTES
 from orchestra_agent.volumes.copier.verbs import run_command
+from tests.integration.agents.volumes.trees import change, facts
 from tests.needs import needs_root
 
 FILE, LINK = stat.S_IFREG | 0o644, stat.S_IFLNK | 0o777
@@ -51,26 +53,6 @@ def run(home, verb, *frames, pause=contextlib.nullcontext, thresholds=(), **fiel
 
 def copy(home, target="", **more):
     return run(home, "COPY", source="data", target=target, **more)
-
-
-def facts(root):
-    """Read without the copier's own code."""
-    found, first = {}, {}
-    below = [Path(at, name) for at, folders, files in os.walk(root) for name in folders + files]
-    for path in sorted([root, *below]):
-        s, name = path.lstat(), path.relative_to(root)
-        content = path.read_bytes() if stat.S_ISREG(s.st_mode) else path.is_symlink() and path.readlink()
-        attributes = path.is_symlink() or {key: os.getxattr(path, key) for key in os.listxattr(path)}
-        found[name] = (
-            s.st_mode,
-            s.st_uid,
-            s.st_gid,
-            s.st_mtime_ns,
-            content,
-            attributes,
-            first.setdefault(s.st_ino, name),
-        )
-    return found
 
 
 def test_a_copy_keeps_owners_modes_times_links_and_attributes(home):
@@ -147,34 +129,11 @@ def test_only_changed_blocks_travel_and_holes_stay(home):
     assert status.st_blocks * 512 < 4 * BLOCK_BYTES
 
 
-def change(data, rng):
-    def pick():
-        return data.joinpath(*rng.choices("abc", k=rng.randint(1, 2)))
-
-    def write(path):
-        with open(os.open(path, os.O_WRONLY | os.O_CREAT), "wb") as file:
-            file.seek(rng.randrange(3 * BLOCK_BYTES))
-            file.write(rng.choice((rng.randbytes(9), bytes(2 * BLOCK_BYTES))))
-
-    changes = (
-        *(write, write, Path.mkdir, Path.unlink, remove_tree),
-        lambda path: path.symlink_to(rng.choice("abc")),
-        lambda path: os.link(pick(), path, follow_symlinks=False),
-        lambda path: path.rename(pick()),
-        lambda path: os.truncate(path, rng.randrange(3 * BLOCK_BYTES)),
-        lambda path: os.setxattr(path, f"user.{rng.choice('ab')}", rng.randbytes(2)),
-    )
-    for _ in range(25):
-        # Many draws make no sense, such as a directory in a file.
-        with contextlib.suppress(OSError):
-            rng.choice(changes)(pick())
-
-
 @pytest.mark.parametrize("seed", range(6))
 def test_any_tree_becomes_any_other_and_the_copy_is_that_of_the_pause(home, seed):
     rng = random.Random(seed)
 
-    def pause():
+    def pause(_seconds):
         change(home / "data", rng)
         return contextlib.nullcontext()
 
@@ -188,7 +147,7 @@ def test_a_write_through_mmap_to_a_file_with_known_hashes_is_seen(home):
     (path := home / "data/db").write_bytes(b"." * 4096)
     with path.open("r+b") as file, mmap.mmap(file.fileno(), 0) as memory:
         memory[:1] = b"a"
-        time.sleep(sender.SETTLED_NS / 1e9 + 0.1)
+        time.sleep(SETTLED_NS / 1e9 + 0.1)
         copy(home)
         memory[:1] = b"b"
         copy(home, "copy")
@@ -297,7 +256,7 @@ def test_a_copy_that_would_come_near_a_threshold_is_refused(small, size, files, 
 @needs_root
 @pytest.mark.parametrize(("size", "files", "kept"), [(9 << 19, 0, "1.3 MiB"), (0, 92, "16 inodes")])
 def test_a_copy_that_runs_out_of_room_on_the_way_is_removed(small, size, files, kept):
-    def pause():
+    def pause(_seconds):
         fill(small / "data", size, files)
         return contextlib.nullcontext()
 

@@ -37,6 +37,20 @@ def test_a_node_without_restic_says_what_to_install_and_changes_nothing(verb, ta
     assert (os.listdir(tmp_path), sent.getvalue()) == (["data"], b"")
 
 
+def test_an_old_restic_is_named_and_a_newer_one_is_preferred(tmp_path, monkeypatch):
+    for version in ("0.12.1", "0.14.0"):
+        (tmp_path / version).mkdir()
+        (tmp_path / version / "restic").write_text(f"#!/bin/sh\necho restic {version} compiled with go1.18\n")
+        (tmp_path / version / "restic").chmod(0o755)
+    monkeypatch.setattr(locating, "SYSTEM_FOLDERS", ())
+    monkeypatch.setattr(locating, "FLEET_FOLDER", str(tmp_path))
+    monkeypatch.setenv("PATH", f"{tmp_path}/0.12.1")
+    with pytest.raises(OrchestraError, match=r"is version 0.12.1\): install restic 0.14"):
+        locating.require_restic("it")
+    monkeypatch.setenv("PATH", f"{tmp_path}/0.12.1:{tmp_path}/0.14.0")
+    assert locating.require_restic("it") == f"{tmp_path}/0.14.0/restic"
+
+
 @pytest.fixture
 def old_primary(tmp_path):
     """The files of a node on which a mirrored volume was backed up, and is not mounted."""

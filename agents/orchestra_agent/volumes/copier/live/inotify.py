@@ -1,0 +1,104 @@
+"""Collects the paths that inotify(7) reports as changed.
+
+Unlike the watcher libraries, it can be read synchronously, so that no event is in transit during a pause.
+"""
+
+import contextlib
+import ctypes
+import fcntl
+import os
+import struct
+import termios
+import threading
+from dataclasses import field
+from pathlib import Path
+from typing import Final
+
+from orchestra.base.records import dataclass
+
+_LIBC: Final = ctypes.CDLL(None, use_errno=True)
+# IN_MODIFY, IN_ATTRIB, IN_CLOSE_WRITE, IN_MOVED_FROM, IN_MOVED_TO, IN_CREATE, IN_DELETE and IN_EXCL_UNLINK.
+_MASK: Final = 0x3CE | 0x4000000
+_IN_MOVED_TO_OR_CREATE: Final = 0x180
+_IN_Q_OVERFLOW: Final = 0x4000
+_IN_ISDIR: Final = 0x40000000
+_EVENT: Final = struct.Struct("iIII")
+_PATHS_MAX: Final = 200_000
+# The kernel queues 16,384 events by default.
+_DRAIN_SECONDS: Final = 0.05
+
+
+@dataclass
+class Events:
+    paths: set[bytes] = field(default_factory=set)
+    # The directories that were created, or moved to their path.
+    new_folders: set[bytes] = field(default_factory=set)
+    is_complete: bool = True
+
+
+class FolderWatches:
+    """Watches directories. Beyond the kernel's limits, its events are incomplete."""
+
+    def __init__(self) -> None:
+        self._fd: int = _LIBC.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
+        self._watches_max = 0
+        with contextlib.suppress(OSError):
+            # The limit is per user, so pods that run as root need a share.
+            self._watches_max = int(Path("/proc/sys/fs/inotify/max_user_watches").read_text()) // 2
+        self._folders: dict[int, bytes] = {}
+        self._watches_all = True
+        self._events = Events()
+        self._lock = threading.Lock()
+        self._closed = threading.Event()
+        self._thread = threading.Thread(target=self._drain_until_closed, daemon=True)
+        self._thread.start()
+
+    def close(self) -> None:
+        self._closed.set()
+        self._thread.join()
+        if self._fd >= 0:
+            os.close(self._fd)
+
+    def add(self, handle: str, folder: bytes) -> None:
+        """Watches the directory at `handle`, and reports its files as paths below `folder`."""
+        with self._lock:
+            has_room = len(self._folders) < self._watches_max
+            watch = _LIBC.inotify_add_watch(self._fd, handle.encode(), _MASK) if has_room else -1
+            if watch < 0:
+                self._watches_all = False
+            else:
+                self._folders[watch] = folder
+
+    def take(self) -> Events:
+        """Returns the events since the last call."""
+        with self._lock:
+            self._drain()
+            events = self._events
+            self._events = Events()
+        events.is_complete &= self._watches_all
+        return events
+
+    def _drain_until_closed(self) -> None:
+        while not self._closed.wait(_DRAIN_SECONDS):
+            with self._lock:
+                self._drain()
+
+    def _drain(self) -> None:
+        if self._fd < 0:
+            return
+        # One read of all that is queued. A loop might never catch up with busy writers.
+        queued = ctypes.c_int()
+        fcntl.ioctl(self._fd, termios.FIONREAD, queued)
+        data = os.read(self._fd, queued.value) if queued.value else b""
+        offset = 0
+        while offset < len(data):
+            watch, mask, _, length = _EVENT.unpack_from(data, offset)
+            offset += _EVENT.size + length
+            if mask & _IN_Q_OVERFLOW or len(self._events.paths) >= _PATHS_MAX:
+                self._events.is_complete = False
+                continue
+            name = data[offset - length : offset].rstrip(b"\0")
+            path = os.path.join(self._folders[watch], name) if name else self._folders[watch]
+            self._events.paths.add(path)
+            if mask & _IN_ISDIR and mask & _IN_MOVED_TO_OR_CREATE:
+                self._events.new_folders.add(path)

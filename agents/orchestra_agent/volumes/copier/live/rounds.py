@@ -1,0 +1,130 @@
+"""Brings a copy up to one point in time, in rounds of which only the last pauses the pods."""
+
+import contextlib
+import enum
+import itertools
+import math
+import os
+import time
+from collections.abc import Callable, Iterable
+from typing import Final, Protocol
+
+from orchestra.base.errors import OrchestraError
+from orchestra.pb.copies_v1_pb2 import CopyResult
+from orchestra_agent.volumes.copier.live import reflinks
+from orchestra_agent.volumes.copier.live.changes import ChangeTracker, is_settled
+from orchestra_agent.volumes.copier.live.policy import CopyPolicy, Pause
+from orchestra_agent.volumes.copier.pause import PauseFailed
+from orchestra_agent.volumes.copier.tree import TreeItem, errors_with_path, opened
+
+# The rounds before the pause end early once one is short, or takes more than this share of the one before.
+_ROUNDS_MAX: Final = 4
+_SHORT_ROUND_SECONDS: Final = 0.2
+_PROGRESS_SHARE: Final = 0.6
+# A container that starts during a pause is not paused, and spoils it. A short pause is then repeated.
+_PAUSES_MAX: Final = 3
+_SHORT_PAUSE_SECONDS: Final = 5.0
+# Smaller files are read faster than they are cloned. Each snapshot takes a file descriptor.
+_SNAPSHOT_BYTES_MIN: Final = 1 << 20
+_SNAPSHOTS_MAX: Final = 1000
+_OTHER_WRITERS: Final = "something other than the volume's pods keeps changing its files"
+
+
+class Phase(enum.Enum):
+    BEFORE_PAUSE = enum.auto()
+    PAUSED = enum.auto()
+    AFTER_PAUSE = enum.auto()
+
+
+class Copy(Protocol):
+    def update(self, item: TreeItem, phase: Phase) -> None:
+        """Adds or replaces a file. Its content may have changed even if its times have not."""
+
+    def retain(self, exists: Callable[[bytes], bool]) -> None:
+        """Removes the paths that no longer exist."""
+
+
+def catch_up(copy: Copy, tracker: ChangeTracker, policy: CopyPolicy) -> CopyResult:
+    """Applies the tracked changes to a copy that was begun after the tracking.
+
+    The result has `inconsistency` and `pause_seconds`. Raises: OrchestraError, OSError.
+    """
+    assert policy.pause is not None
+    rounds = _Rounds(copy, tracker)
+    seconds = math.inf
+    for _ in range(_ROUNDS_MAX):
+        paths = tracker.take_changes()
+        if not paths:
+            return CopyResult()
+        previous = seconds
+        seconds = rounds.run_unpaused(paths)
+        if seconds < _SHORT_ROUND_SECONDS or seconds > previous * _PROGRESS_SHARE:
+            break
+    limit = policy.max_pause_seconds
+    # A pause that would end before its round helps nobody.
+    is_hopeless = min(seconds, previous) > 2 * limit
+    result = CopyResult()
+    for _ in range(_PAUSES_MAX):
+        rounds.run_paused(policy.pause, 0 if is_hopeless else limit, result)
+        if result.inconsistency != _OTHER_WRITERS or result.pause_seconds > _SHORT_PAUSE_SECONDS:
+            break
+    if result.inconsistency and not policy.allows_inconsistency:
+        raise OrchestraError(result.inconsistency)
+    if result.inconsistency:
+        # The tracker is ahead of the copy. A renamed file would be missing under both names.
+        rounds.update(tracker.items(tracker.take_changes()), Phase.AFTER_PAUSE)
+    return result
+
+
+class _Rounds:
+    def __init__(self, copy: Copy, tracker: ChangeTracker) -> None:
+        self._copy = copy
+        self._tracker = tracker
+        self._has_reflinks = reflinks.has_reflinks(tracker.root)
+
+    def update(self, items: Iterable[TreeItem], phase: Phase) -> None:
+        for item in items:
+            with errors_with_path(item.entry.path):
+                self._copy.update(item, phase)
+        if phase is not Phase.PAUSED:
+            self._copy.retain(self._tracker.has)
+
+    def run_unpaused(self, paths: list[bytes]) -> float:
+        """Returns the seconds that the round took."""
+        began = time.monotonic()
+        self.update(itertools.filterfalse(self._postpone, self._tracker.items(paths)), Phase.BEFORE_PAUSE)
+        return time.monotonic() - began
+
+    def run_paused(self, pause: Pause, limit: float, result: CopyResult) -> None:
+        """Runs the last round, and records in `result` how it went."""
+        snapshots: list[TreeItem] = []
+        with contextlib.ExitStack() as stack:
+            try:
+                with pause(limit):
+                    began = time.monotonic()
+                    for item in self._tracker.items(self._tracker.take_changes()):
+                        may_clone = self._gets_snapshot(item) and len(snapshots) < _SNAPSHOTS_MAX
+                        if may_clone and (snapshot := reflinks.snapshot_of(item, self._tracker.root, stack)):
+                            snapshots.append(snapshot)
+                        else:
+                            self.update([item], Phase.PAUSED)
+                    is_spoiled = self._tracker.has_new_versions()
+                    result.pause_seconds = max(result.pause_seconds, min(limit, time.monotonic() - began))
+                result.inconsistency = _OTHER_WRITERS if is_spoiled else ""
+            except PauseFailed as error:
+                result.inconsistency = str(error)
+            self.update(snapshots, Phase.AFTER_PAUSE)
+
+    def _gets_snapshot(self, item: TreeItem) -> bool:
+        # A file must be copied before its further hard links.
+        return self._has_reflinks and item.entry.size >= _SNAPSHOT_BYTES_MIN and item.status.st_nlink == 1
+
+    def _postpone(self, item: TreeItem) -> bool:
+        """Leaves a file to its snapshot, if it is being written and will get one."""
+        if not self._gets_snapshot(item) or is_settled(item.status):
+            return False
+        # Cloning first writes the dirty pages.
+        with errors_with_path(item.entry.path), opened(item.handle, os.O_RDONLY) as fd:
+            os.fdatasync(fd)
+        self._tracker.report_again(item.entry.path)
+        return True

@@ -1,0 +1,99 @@
+"""A restic repository in a folder, which the copier reaches through the leader's gateway."""
+
+import asyncio
+import base64
+import contextlib
+import hashlib
+import json
+import os
+import socket
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+
+from orchestra.master.backups.destinations import LocalFolder
+from orchestra.master.backups.job import Traffic
+from orchestra.master.backups.restic.gateway import Access, Gateway
+from orchestra.pb.copies_v1_pb2 import CopyCommand
+from orchestra.pb.restic_v1_pb2 import ResticTask, RestRequest
+from orchestra_agent.node.tree_removal import remove_tree
+from orchestra_agent.volumes.copier.amending.packs import MasterKey
+from orchestra_agent.volumes.copier.frames import FrameStream, Interrupted
+from orchestra_agent.volumes.copier.verbs import run_command
+
+
+def _text(data):
+    return base64.b64encode(data).decode()
+
+
+def _key_json(secret):
+    mac = {"k": _text(secret[32:48]), "r": _text(secret[48:])}
+    return json.dumps({"encrypt": _text(secret[:32]), "mac": mac}).encode()
+
+
+class Repository:
+    def __init__(self, path, version=2):
+        """Unlike `restic init`, this makes a key that each command derives at once."""
+        self.path = path
+        for folder in ("keys", "data", "index", "locks", "snapshots"):
+            (path / folder).mkdir(parents=True)
+        master = _key_json(bytes(range(64)))
+        user = MasterKey(_key_json(hashlib.scrypt(b"secret", salt=bytes(64), n=2, r=1, p=1, dklen=64)))
+        fields = {"kdf": "scrypt", "N": 2, "r": 1, "p": 1, "salt": _text(bytes(64))}
+        key = json.dumps(fields | {"data": _text(user.encrypt(master))}).encode()
+        (path / "keys" / hashlib.sha256(key).hexdigest()).write_bytes(key)
+        config = {"version": version, "id": "1" * 64, "chunker_polynomial": "25b468838dcb75"}
+        (path / "config").write_bytes(MasterKey(master).encrypt(json.dumps(config).encode()))
+        self.snapshot = ""
+        self.traffic = Traffic()
+        self._time = 1_700_000_000
+
+    def restic(self, *arguments):
+        command = ["restic", "--no-cache", "--no-lock", "--quiet", f"--repo={self.path}", *arguments]
+        return subprocess.check_output(command, env=os.environ | {"RESTIC_PASSWORD": "secret"})
+
+    def restored(self):
+        """Verifies the repository with plain restic, and returns the folder `data` of the last snapshot."""
+        self.restic("check", "--read-data")
+        target = self.path.with_name("restored")
+        remove_tree(target)
+        self.restic("restore", self.snapshot, "--verify", f"--target={target}")
+        return target / "data"
+
+    def back_up(self, home, pause=contextlib.nullcontext, on_request=None, **fields):
+        command = CopyCommand(verb="BACK_UP", source="data", target="copy", **fields)
+        return self._run(command, home, Access.APPEND, pause, on_request)
+
+    def recover(self, home):
+        self._run(CopyCommand(verb="RECOVER", target="restored"), home, Access.READ, None, None)
+        return home / "restored"
+
+    def _run(self, command, home, access, pause, on_request):
+        self.traffic = Traffic()
+        self._time += 1
+        gateway = Gateway(LocalFolder(self.path.parent), self.path.name, access, self.traffic)
+        task = ResticTask(password="secret", host="db", tag="night", time=self._time, snapshot=self.snapshot)
+        ours, theirs = socket.socketpair()
+
+        async def serve():
+            with _frames(ours) as frames, contextlib.suppress(Interrupted):
+                frames.send_bytes(task.SerializeToString())
+                while True:
+                    request = RestRequest.FromString(frames.receive_bytes())
+                    if on_request:
+                        on_request(request)
+                    frames.send_bytes((await gateway.handle(request)).SerializeToString())
+
+        with ThreadPoolExecutor(1) as thread:
+            serving = thread.submit(asyncio.run, serve())
+            try:
+                with _frames(theirs) as frames:
+                    return run_command(command, home, frames, pause)
+            finally:
+                serving.result()
+                self.snapshot = gateway.new_snapshot or self.snapshot
+
+
+@contextlib.contextmanager
+def _frames(link):
+    with link, link.makefile("rb") as reader, link.makefile("wb") as writer:
+        yield FrameStream(reader, writer)
