@@ -18,6 +18,7 @@ from orchestra.objects import names
 from orchestra.objects.pods.dns import NAMESERVERS_MAX, is_hostname
 from orchestra.objects.pods.docker_options import ContainerOptions, format_options
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS
+from orchestra.objects.volumes import backups
 from orchestra.pb import core
 
 # Docker's default for `stop_grace_period`.
@@ -50,6 +51,18 @@ def _set_metadata(context: Context, group: Group, member: Member) -> None:
     for key, value in member.service.get("annotations", {}).items():
         if context.accepts_key(key, member.path("annotations")):
             metadata.annotations[key] = value
+    dumping = [
+        each
+        for each in group.members
+        if backups.COMMAND in {**each.service.get("labels", {}), **each.service.get("annotations", {})}
+    ]
+    if len(group.members) > 1 and member in dumping:
+        metadata.annotations[backups.CONTAINER] = member.container.name
+        if member is not dumping[0]:
+            context.error(
+                member.path("labels"),
+                f"shares a pod with {dumping[0].name}, so only one of them can have {backups.COMMAND}",
+            )
 
 
 def _set_namespaces(context: Context, group: Group, member: Member) -> None:

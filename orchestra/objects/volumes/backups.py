@@ -1,19 +1,34 @@
-"""Decides which PersistentVolumes a cluster backup includes, and names their data in its archive.
+"""The names of persistent data in a backup, and the settings with which users choose what is saved."""
 
-An archive consists of named items. A volume's item is `volumes/NAMESPACE/CLAIM/VOLUME`. The control plane
-uses this module when it writes a backup, and the command line when it reads volumes from one.
-"""
-
-from typing import Final, NamedTuple
+import hashlib
+import re
+from collections.abc import Mapping
+from typing import Final, Literal, NamedTuple
 
 from orchestra.objects import volumes
-from orchestra.pb import storage
+from orchestra.pb import meta, storage
+from orchestra.pb.copies_v1_pb2 import HostFolder
 
 VOLUMES_PREFIX: Final = "volumes/"
 
+BACKUP: Final = "orchestra.dev/backup"
+PATHS: Final = "orchestra.dev/backup-paths"
+SKIP_PATHS: Final = "orchestra.dev/backup-skip-paths"
+EXCLUDE: Final = "orchestra.dev/backup-exclude"
+COMMAND: Final = "orchestra.dev/backup-command"
+CONTAINER: Final = "orchestra.dev/backup-container"
+TIMEOUT: Final = "orchestra.dev/backup-timeout"
+OPTED_OUT: Final = f'{BACKUP} is "false"'
+
+# No claim has an underscore in its name.
+_FOLDER_PREFIX: Final = "folder_"
+_DUMP_PREFIX: Final = "dump_"
+
+SourceType = Literal["volume", "folder", "dump"]
+
 
 class SavedVolume(NamedTuple):
-    """A volume in a backup: the namespace and name of its PersistentVolumeClaim, and its own name."""
+    """A volume in a backup. For a folder or a dump, `claim` and `volume` are one generated name."""
 
     namespace: str
     claim: str
@@ -23,6 +38,89 @@ class SavedVolume(NamedTuple):
     def item(self) -> str:
         """The name of the archive item that holds the volume's data."""
         return VOLUMES_PREFIX + "/".join(self)
+
+    @property
+    def result_item(self) -> str:
+        """The name of the item with the CopyResult of a full copy. It is absent if that says nothing new."""
+        return "results/" + "/".join(self)
+
+    @property
+    def type(self) -> SourceType:
+        if self.volume.startswith(_FOLDER_PREFIX):
+            return "folder"
+        return "dump" if self.volume.startswith(_DUMP_PREFIX) else "volume"
+
+    @property
+    def workload(self) -> str:
+        """For a dump: KIND/NAME."""
+        return self.claim.removeprefix(_DUMP_PREFIX).replace(".", "/", 1)
+
+
+class DataSource(NamedTuple):
+    """A piece of persistent data: a volume, a folder of a host, or the output of a dump command."""
+
+    # Its name in a backup. `namespace` and `claim` are the same each night, and name its repository.
+    saved: SavedVolume
+    type: SourceType
+    # How messages name it, as in "the volume of claim shop/data-db-0".
+    description: str
+    node: str
+    # Why backups leave it out, or "".
+    left_out: str = ""
+    folder: HostFolder | None = None
+
+
+def _hashed_name(text: str, identity: str) -> str:
+    words = re.findall("[a-z0-9]+", text.lower()[-60:])
+    return "-".join([*words, hashlib.sha256(identity.encode()).hexdigest()[:8]])
+
+
+def folder_entry(namespace: str, title: str, identity: str) -> SavedVolume:
+    """Names a folder after its title. `identity` tells it apart from the namespace's other folders."""
+    name = _FOLDER_PREFIX + _hashed_name(title, identity)
+    return SavedVolume(namespace, name, name)
+
+
+def dump_entry(namespace: str, kind: str, workload: str) -> SavedVolume:
+    name = f"{kind}.{workload}"
+    # An ownerReference may have any text.
+    name = _DUMP_PREFIX + (name if re.fullmatch("[a-z][a-z0-9.-]{0,200}", name) else _hashed_name(name, name))
+    return SavedVolume(namespace, name, name)
+
+
+def describe(saved: SavedVolume, folder: HostFolder | None = None) -> str:
+    """Returns `DataSource.description`."""
+    if saved.type == "volume":
+        return f"the volume of claim {saved.namespace}/{saved.claim}"
+    if saved.type == "dump":
+        return f"the dump of {saved.workload} in namespace {saved.namespace}"
+    if folder and folder.is_volume:
+        return f"the volume of claim {saved.namespace}/{folder.title}"
+    title = folder.title if folder else saved.claim.removeprefix(_FOLDER_PREFIX)
+    return f"the path {title} in namespace {saved.namespace}"
+
+
+def settings_of(metadata: meta.ObjectMeta) -> dict[str, str]:
+    """Returns the annotations and the labels. A Compose label becomes either, depending on its value."""
+    return {**metadata.labels, **metadata.annotations}
+
+
+def volume_settings(
+    volume: storage.PersistentVolume, claim: storage.PersistentVolumeClaim | None
+) -> dict[str, str]:
+    """Returns a volume's settings. Its own take precedence, because only administrators can write them."""
+    of_claim = settings_of(claim.metadata) if claim and volumes.are_bound(claim, volume) else {}
+    return of_claim | settings_of(volume.metadata)
+
+
+def choice_of(settings: Mapping[str, str]) -> bool | None:
+    """Returns the setting BACKUP, or None if it is neither true nor false."""
+    return {"true": True, "false": False}.get(settings.get(BACKUP, "").lower())
+
+
+def entries_of(settings: Mapping[str, str], key: str) -> list[str]:
+    """Splits a setting at commas and line ends."""
+    return [entry for each in re.split("[,\n]", settings.get(key, "")) if (entry := each.strip())]
 
 
 def backup_entry_for(volume: storage.PersistentVolume) -> SavedVolume | None:

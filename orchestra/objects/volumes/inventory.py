@@ -1,38 +1,149 @@
 """Lists a cluster's persistent data, and decides which of it backups include."""
 
-from collections.abc import Mapping, Sequence
-from typing import Final, Literal, NamedTuple
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Final, cast
 
 from google.protobuf.message import Message
 
-from orchestra.objects import volumes
-from orchestra.objects.kinds import PERSISTENT_VOLUME
-from orchestra.objects.volumes.backups import SavedVolume, backup_entry_for
-from orchestra.pb import storage
+from orchestra.objects import kinds, volumes
+from orchestra.objects.kinds import Kind, ObjectT
+from orchestra.objects.volumes import backups, host_paths
+from orchestra.objects.volumes.backups import DataSource, SavedVolume
+from orchestra.objects.volumes.dumps import dump_sources
+from orchestra.objects.volumes.folders import HOSTNAME_LABEL, PROJECT_LABEL, UNKNOWN_NODE, folder_sources
+from orchestra.objects.volumes.pauses import MAX_PAUSE
+from orchestra.pb import apps, batch, core, storage
+from orchestra.pb.copies_v1_pb2 import HostFolder
 
+__all__ = ["INVENTORY_KINDS", "INVENTORY_LABELS", "DataSource", "data_sources"]
+
+WORKLOAD_KINDS: Final[tuple[Kind, ...]] = (kinds.DEPLOYMENT, kinds.STATEFUL_SET, kinds.DAEMON_SET, kinds.JOB)
 # The kinds whose objects `data_sources` needs, from all namespaces.
-INVENTORY_KINDS: Final = (PERSISTENT_VOLUME,)
+INVENTORY_KINDS: Final[tuple[Kind, ...]] = (
+    kinds.PERSISTENT_VOLUME,
+    kinds.PERSISTENT_VOLUME_CLAIM,
+    kinds.POD,
+    kinds.CONFIG_MAP,
+    *WORKLOAD_KINDS,
+)
+# By `Kind.resource`, the label selector of the only objects that matter.
+INVENTORY_LABELS: Final = {kinds.CONFIG_MAP.resource: f"{PROJECT_LABEL},orchestra.dev/compose-data"}
 
-
-class DataSource(NamedTuple):
-    """A piece of persistent data: a volume, a folder of a host, or the output of a dump command."""
-
-    # Its name in a backup. `namespace` and `claim` are the same each night, and name its repository.
-    saved: SavedVolume
-    type: Literal["volume", "folder", "dump"]
-    # How messages name it, as in "the volume of claim shop/data-db-0".
-    description: str
-    node: str
-    # Why backups leave it out, or "".
-    left_out: str = ""
+_USE_A_DUMP: Final = f"back it up there, or give its pod the annotation {backups.COMMAND}"
 
 
 def data_sources(objects: Mapping[str, Sequence[Message]]) -> list[DataSource]:
     """Returns all persistent data. `objects` has those of each of INVENTORY_KINDS, by `Kind.resource`."""
-    return [
-        DataSource(
-            saved, "volume", f"the volume of claim {saved.namespace}/{saved.claim}", volumes.node_of(volume)
-        )
-        for volume in objects[PERSISTENT_VOLUME.resource]
-        if isinstance(volume, storage.PersistentVolume) and (saved := backup_entry_for(volume))
+
+    def of_kind(kind: Kind[ObjectT]) -> Sequence[ObjectT]:
+        return cast("Sequence[ObjectT]", objects.get(kind.resource, ()))
+
+    pods = of_kind(kinds.POD)
+    templates = [pod for kind in WORKLOAD_KINDS for pod in _first_pods(kind, of_kind(kind))]
+    # Dumps come first, because their commands may also write to volumes.
+    found = [
+        *dump_sources(pods, templates),
+        *_volume_sources(of_kind(kinds.PERSISTENT_VOLUME), of_kind(kinds.PERSISTENT_VOLUME_CLAIM), pods),
+        *folder_sources(pods, templates, of_kind(kinds.CONFIG_MAP)),
+        *_inline_nfs_sources([*pods, *templates]),
     ]
+    return list({source.saved: source for source in found}.values())
+
+
+def _first_pods(
+    kind: Kind, workloads: Iterable[apps.Deployment | apps.StatefulSet | apps.DaemonSet | batch.Job]
+) -> Iterator[core.Pod]:
+    """Yields a pod as each workload would create it, so that the data of stopped ones is found too."""
+    for workload in workloads:
+        metadata = workload.metadata
+        template = workload.spec.template
+        pod = core.Pod(metadata=template.metadata)
+        if template.spec.volumes:
+            pod.spec.CopyFrom(template.spec)
+        ordinal = workload.spec.ordinals.start if isinstance(workload, apps.StatefulSet) else 0
+        pod.metadata.name = f"{metadata.name}-{ordinal}"
+        pod.metadata.namespace = metadata.namespace
+        pod.metadata.ownerReferences.add(kind=kind.kind, name=metadata.name, controller=True)
+        yield pod
+
+
+def _volume_sources(
+    all_volumes: Sequence[storage.PersistentVolume],
+    claims: Sequence[storage.PersistentVolumeClaim],
+    pods: Sequence[core.Pod],
+) -> Iterator[DataSource]:
+    claim_by_uid = {claim.metadata.uid: claim for claim in claims}
+    nodes_by_claim: dict[tuple[str, str], set[str]] = defaultdict(set)
+    for pod in pods:
+        for name in volumes.claim_names(pod) if pod.spec.nodeName else ():
+            nodes_by_claim[pod.metadata.namespace, name].add(pod.spec.nodeName)
+    for volume in all_volumes:
+        reference = volume.spec.claimRef
+        settings = backups.volume_settings(volume, claim_by_uid.get(reference.uid))
+        saved = SavedVolume(reference.namespace, reference.name, volume.metadata.name)
+        left_out = backups.OPTED_OUT if backups.choice_of(settings) is False else ""
+        if volumes.is_provisioned(volume):
+            if backups.backup_entry_for(volume):
+                yield DataSource(saved, "volume", backups.describe(saved), volumes.node_of(volume), left_out)
+        elif reference.name:
+            nodes = _pinned_node(volume) or nodes_by_claim[saved.namespace, saved.claim]
+            left_out = left_out or _why_not_saved(volume, settings, nodes)
+            if left_out:
+                yield DataSource(saved, "volume", backups.describe(saved), min(nodes, default=""), left_out)
+            else:
+                yield _volume_as_folder(volume, settings, min(nodes))
+
+
+def _pinned_node(volume: storage.PersistentVolume) -> set[str]:
+    """Returns the node of a volume's affinity, if that names exactly one."""
+    nodes = {
+        node
+        for term in volume.spec.nodeAffinity.required.nodeSelectorTerms
+        for each in (*term.matchExpressions, *term.matchFields)
+        if each.key in (HOSTNAME_LABEL, "metadata.name") and each.operator == "In"
+        for node in each.values
+    }
+    return nodes if len(nodes) == 1 else set()
+
+
+def _why_not_saved(volume: storage.PersistentVolume, settings: Mapping[str, str], nodes: set[str]) -> str:
+    """Returns why backups leave out a volume that Orchestra has not provisioned, or ""."""
+    source = volume.spec.persistentVolumeSource
+    if source.HasField("csi"):
+        return f"the CSI driver {source.csi.driver} stores it: {_USE_A_DUMP}"
+    if source.HasField("nfs"):
+        return f"it is on the NFS server {source.nfs.server}: {_USE_A_DUMP}"
+    if not host_paths.path_of_volume(volume):
+        return f"it is on a device or in other storage: {_USE_A_DUMP}"
+    if not backups.choice_of(settings):
+        return f"it is a path of the host: to save it, give its claim the annotation {backups.BACKUP}=true"
+    if len(nodes) > 1:
+        return "pods on several nodes each mount their own folder: give the volume a nodeAffinity"
+    return "" if nodes else f"{UNKNOWN_NODE}: give the volume a nodeAffinity"
+
+
+def _volume_as_folder(volume: storage.PersistentVolume, settings: Mapping[str, str], node: str) -> DataSource:
+    claim = volume.spec.claimRef
+    folder = HostFolder(
+        namespace=claim.namespace,
+        path=host_paths.path_of_volume(volume),
+        nodes=[node],
+        title=claim.name,
+        is_volume=True,
+        excludes=backups.entries_of(settings, backups.EXCLUDE),
+        max_pause=settings.get(MAX_PAUSE, ""),
+    )
+    saved = backups.folder_entry(claim.namespace, claim.name, claim.name)
+    return DataSource(saved, "folder", backups.describe(saved, folder), node, folder=folder)
+
+
+def _inline_nfs_sources(pods: Iterable[core.Pod]) -> Iterator[DataSource]:
+    for pod in pods:
+        for volume in pod.spec.volumes:
+            nfs = volume.volumeSource.nfs
+            if nfs.server and not nfs.readOnly and host_paths.writable_targets(pod.spec, volume.name):
+                export = f"{nfs.server}:{nfs.path}"
+                saved = backups.folder_entry(pod.metadata.namespace, export, export)
+                description = backups.describe(saved, HostFolder(title=export))
+                yield DataSource(saved, "folder", description, "", f"it is on an NFS server: {_USE_A_DUMP}")

@@ -5,6 +5,8 @@ A series is the set of backups of one cluster. Its repositories are in these fol
     orchestra-SERIES-restic/keys                        the cluster's keys, as the file KEYS_FILE
     orchestra-SERIES-restic/volumes/NAMESPACE/CLAIM     a volume's files, in the folder `data`
 
+Host folders and dumps are stored like volumes, with a generated name as CLAIM.
+
 A backup's file ends with a ZIP archive, the annex, whose entries are called items. The item
 `restic/NAMESPACE/CLAIM/VOLUME` has a `SnapshotReference` as JSON, and KEYS_ITEM has the path of the keys'
 repository. An item with a `problem` has no content: the problem says why its data could not be saved.
@@ -14,14 +16,18 @@ import json
 import re
 from typing import Final, NamedTuple
 
+from google.protobuf.message import DecodeError
+
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.volumes.backups import VOLUMES_PREFIX, SavedVolume, parse_volume_item
+from orchestra.pb.copies_v1_pb2 import CopyResult, HostFolder
 from orchestra.store.persistence.backup_archive import Annex
 
 KEYS_ITEM: Final = "restic-keys"
 KEYS_FILE: Final = "cluster.keys"
+DUMP_FILE: Final = "dump"
 _REFERENCES_PREFIX: Final = "restic/"
-_NAME: Final = r"[a-z0-9][a-z0-9.-]{0,252}"
+_NAME: Final = r"[a-z0-9][a-z0-9._-]{0,252}"
 _REPOSITORY: Final = re.compile(rf"orchestra-[0-9a-f]{{12}}-restic/(keys|volumes/({_NAME}|_)/{_NAME})")
 
 
@@ -37,6 +43,16 @@ class SnapshotReference(NamedTuple):
     # As in `CopyResult`.
     inconsistency: str = ""
     unreadable: str = ""
+    # The serialized `CopyResult.host_folder` in hex, without which a folder cannot be restored.
+    host_folder: str = ""
+
+
+def reference_to(repository: str, snapshot: str, result: CopyResult) -> SnapshotReference:
+    """Returns the reference for what `save_source` has returned."""
+    folder = result.host_folder.SerializeToString().hex()
+    return SnapshotReference(
+        repository, snapshot, result.size, result.inconsistency, result.unreadable, folder
+    )
 
 
 class VolumeInBackup(NamedTuple):
@@ -48,6 +64,16 @@ class VolumeInBackup(NamedTuple):
     problem: str
     # None if the annex has the data itself, as the item `SavedVolume.item`, or if there is a problem.
     reference: SnapshotReference | None = None
+    # As in `CopyResult`.
+    inconsistency: str = ""
+    unreadable: str = ""
+    folder: HostFolder | None = None
+
+    @property
+    def flaws(self) -> list[str]:
+        """What is wrong with data that was saved. Each text follows the source's description."""
+        texts = {"may be inconsistent": self.inconsistency, "is incomplete": self.unreadable}
+        return [f"{flaw}: {why}" for flaw, why in texts.items() if why]
 
 
 def keys_repository(series: str) -> str:
@@ -87,13 +113,15 @@ def decode_reference(content: bytes) -> SnapshotReference:
             fields["size"],
             str(fields.get("inconsistency", "")),
             str(fields.get("unreadable", "")),
+            fields.get("host_folder", ""),
         )
+        HostFolder.FromString(bytes.fromhex(reference.host_folder))
         is_valid = (
             _REPOSITORY.fullmatch(reference.repository)
             and re.fullmatch("[0-9a-f]{64}", reference.snapshot)
             and isinstance(reference.size, int)
         )
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except (ValueError, KeyError, TypeError, RecursionError, DecodeError):
         is_valid = False
     if not is_valid:
         raise OrchestraError("the backup has a damaged reference to a restic snapshot")
@@ -103,17 +131,34 @@ def decode_reference(content: bytes) -> SnapshotReference:
 def volumes_in(annex: Annex) -> dict[SavedVolume, VolumeInBackup]:
     """Returns a backup's volumes, whether their data is in restic or in the annex. Raises: OrchestraError."""
     found = {}
+    names = {item.name for item in annex.items()}
     for item in annex.items(VOLUMES_PREFIX):
         if saved := parse_volume_item(item.name):
-            found[saved] = VolumeInBackup(0 if item.problem else item.size, item.problem)
+            result = _read_result(annex, saved) if saved.result_item in names else CopyResult()
+            folder = result.host_folder if result.host_folder.path else None
+            size = 0 if item.problem else item.size
+            found[saved] = VolumeInBackup(
+                size, item.problem, None, result.inconsistency, result.unreadable, folder
+            )
     for item in annex.items(_REFERENCES_PREFIX):
         saved = parse_volume_item(VOLUMES_PREFIX + item.name.removeprefix(_REFERENCES_PREFIX))
         if saved and item.problem:
             found[saved] = VolumeInBackup(0, item.problem)
         elif saved:
             reference = decode_reference(next(annex.chunks(item.name), b""))
-            found[saved] = VolumeInBackup(reference.size, "", reference)
+            encoded = bytes.fromhex(reference.host_folder)
+            folder = HostFolder.FromString(encoded) if encoded else None
+            found[saved] = VolumeInBackup(
+                reference.size, "", reference, reference.inconsistency, reference.unreadable, folder
+            )
     return found
+
+
+def _read_result(annex: Annex, saved: SavedVolume) -> CopyResult:
+    try:
+        return CopyResult.FromString(next(annex.chunks(saved.result_item), b""))
+    except DecodeError:
+        raise OrchestraError(f"the backup's item {saved.result_item} is damaged") from None
 
 
 def keys_repository_in(annex: Annex) -> str:

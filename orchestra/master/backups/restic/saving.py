@@ -100,9 +100,7 @@ class ResticBackup:
         # This verifies that the repository has every part of every snapshot. The gateway has read back the
         # content of each new file.
         await repository.read(["check", "--quiet", "--with-cache"])
-        return layout.SnapshotReference(
-            repository.path, snapshot, result.size, result.inconsistency, result.unreadable
-        )
+        return layout.reference_to(repository.path, snapshot, result)
 
     async def prune(self, kept: Collection[plan.Backup]) -> None:
         """Deletes the data that only expired backups, or attempts that have failed, refer to.
