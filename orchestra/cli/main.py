@@ -115,6 +115,7 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "dashboard": ("verbs.dashboard", _TROUBLE, "Open the cluster's dashboard in a browser"),
     "doctor": ("verbs.doctor", _TROUBLE, "Find problems of this machine and of the cluster, with remedies"),
     "why": ("verbs.why", _TROUBLE, "Explain why a site or an application is down, or a pod is unscheduled"),
+    "notify": ("verbs.notify", _TROUBLE, "Send the cluster's problems to your phone, mail or chat"),
     "can-reach": ("verbs.can_reach", _TROUBLE, "Check whether NetworkPolicies allow a connection"),
     "describe": ("verbs.describe", _TROUBLE, "Show details of a resource or of a group of resources"),
     "logs": ("verbs.logs", _TROUBLE, "Print the output of a container"),

@@ -411,6 +411,14 @@ class Client(
 
         return await insight.explain_url(self._connection, url, timeout)
 
+    async def notification_destinations(
+        self, *, timeout: float | None = None
+    ) -> "Sequence[insight_pb.Destination]":
+        """Returns what `orchestra notify list` shows. Raises: NotSupported with masters up to 0.6.0."""
+        from orchestra.client.calls import insight
+
+        return (await insight.destinations(self._connection, timeout)).destinations
+
     async def summary(
         self, namespace: str = "", *, problems: int = 0, timeout: float | None = None
     ) -> "insight_pb.Summary":

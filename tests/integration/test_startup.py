@@ -43,6 +43,7 @@ assert "NFSVolumeSource" not in vars(orchestra.pb.core_v1_volume_pb2)
 """
 _UNUSED_LIBRARIES = {
     "aiohttp",
+    "apprise",
     "dns",
     "dnslib",
     "grpc",

@@ -143,6 +143,16 @@ class Insight:
             return pb.AccessLogResponse.FromString(await self._forward("AccessLog", request, context))
         return await self._leader.access_log(request)
 
+    async def ListDestinations(
+        self, request: pb.DestinationsRequest, context: Context
+    ) -> pb.DestinationsResponse:
+        """Returns the state of the destinations of notifications. Raises: ApiError."""
+        if self._leader is None:
+            return pb.DestinationsResponse.FromString(
+                await self._forward("ListDestinations", request, context)
+            )
+        return self._leader.destinations()
+
     async def CopyHistory(self, request: pb.CopyRequest, context: Context) -> AsyncGenerator[Any, None]:
         """Streams the leader's history to a follower, which ends the call when the leader changes."""
         _require_master()

@@ -45,6 +45,52 @@ def verdict_of(overview: pb.OverviewUpdate) -> Verdict:
     return Verdict(True, "running")
 
 
+def overview_as_data(overview: pb.OverviewUpdate) -> dict[str, object]:
+    """Returns the lists of `status -o json`."""
+    summary = overview.summary
+    return {
+        "masters": [
+            {
+                "name": it.name,
+                "address": it.address,
+                "leads": it.leads,
+                "state": pb.State.Name(it.state).lower(),
+            }
+            for it in summary.masters
+        ],
+        "nodes": [_card_as_data(card) for card in _cards(overview, overview.nodes)],
+        "applications": [_card_as_data(card) for card in _cards(overview, overview.applications)],
+        "problems": [
+            {
+                "id": each.id,
+                "severity": "problem" if each.state == pb.BAD else "warning",
+                **_ref_as_data(each.subject),
+                "text": each.text,
+                "remedy": each.remedy,
+            }
+            for each in summary.problems
+        ],
+        "omitted": {
+            "nodes": overview.nodes.total - len(overview.nodes.keys),
+            "applications": overview.applications.total - len(overview.applications.keys),
+        },
+        "forbidden": list(summary.hidden),
+    }
+
+
+def _ref_as_data(ref: pb.Ref) -> dict[str, str]:
+    return {"kind": ref.kind, "namespace": ref.namespace, "name": ref.name}
+
+
+def _card_as_data(card: pb.Card) -> dict[str, object]:
+    return {
+        **_ref_as_data(card.ref),
+        "state": pb.State.Name(card.state).lower(),
+        "status": card.status,
+        "addresses": [*card.gateway_urls, *card.addresses],
+    }
+
+
 def member_lines(overview: pb.OverviewUpdate) -> list[str]:
     """Returns the lines about masters and nodes, each with a tab after its title."""
     summary = overview.summary

@@ -14,6 +14,7 @@ from orchestra.base.addresses import is_loopback
 from orchestra.base.errors import ApiError, DeadlineExceeded, NotSupported, Unauthorized, Unavailable
 from orchestra.cli.command import Command
 from orchestra.cli.errors import format_error
+from orchestra.cli.flags import Flag
 from orchestra.cli.no_cluster import (
     LocalClusters,
     advice_lines,
@@ -35,12 +36,16 @@ _UNHEALTHY: Final = 1
 _NOT_RUNNING: Final = 3
 # How long to wait for the overview. The masters hold a request while they have no leader.
 _OVERVIEW_SECONDS: Final = 20.0
+# The longest lists that the leader returns.
+_ITEMS_MAX: Final = 200
 
 
 async def _status(session: Session) -> int:
     if session.arguments:
         session.warn("`status` shows the whole cluster. For one object, use `orchestra why TYPE/NAME`.")
     session.reject_arguments()
+    if session.options.output:
+        return await _print_as_data(session)
     local = find_local_clusters()
     record = next((each for each in local.running if each.listens_at(session.settings.server)), None)
     address = f"Address:\t{session.settings.server}{_describe_cluster(session, local, record)}"
@@ -80,13 +85,42 @@ async def _status(session: Session) -> int:
     return _HEALTHY if result.is_healthy else _UNHEALTHY
 
 
+async def _print_as_data(session: Session) -> int:
+    """Prints a document with the same keys whether or not the cluster answers."""
+    from orchestra.cli.printing.structured import FORMATTERS
+
+    version = ""
+    overview = pb.OverviewUpdate()
+    try:
+        version = (await session.client.version()).version
+        overview = await _fetch_overview(session)
+    except (Unauthorized, Unavailable, DeadlineExceeded, NotSupported) as error:
+        verdict = printing.Verdict(False, error.message)
+        code = _UNHEALTHY if version or isinstance(error, Unauthorized) else _NOT_RUNNING
+    else:
+        verdict = printing.verdict_of(overview)
+        code = _HEALTHY if verdict.is_healthy else _UNHEALTHY
+    data = {
+        "ok": verdict.is_healthy,
+        "reachable": code != _NOT_RUNNING,
+        "status": verdict.text,
+        "server": session.settings.server,
+        "version": version,
+        **printing.overview_as_data(overview),
+    }
+    session.write(FORMATTERS[session.options.output](data))
+    return code
+
+
 async def _fetch_overview(session: Session) -> pb.OverviewUpdate:
     """Returns the overview of all namespaces, unless -n names one or the user may see only their own."""
     settings = session.settings
+    limit = _ITEMS_MAX if session.options.output else 0
     fetch = partial(
         session.client.overview,
-        nodes=printing.NODES_MAX,
-        applications=printing.APPLICATIONS_MAX,
+        problems=limit,
+        nodes=limit or printing.NODES_MAX,
+        applications=limit or printing.APPLICATIONS_MAX,
         timeout=session.options.request_timeout or _OVERVIEW_SECONDS,
     )
     if not settings.is_namespace_explicit:
@@ -197,7 +231,11 @@ COMMANDS = (
 
     # Another cluster, and only the applications of one namespace
     orchestra status --context=home -n shop
+
+    # For scripts
+    orchestra status -o json
     """,
+        flags=(Flag("output", "The output format: json or yaml.", "o", choices=("json", "yaml")),),
         run=_status,
     ),
 )

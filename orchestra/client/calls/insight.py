@@ -56,6 +56,14 @@ async def access_log(
     )
 
 
+async def destinations(connection: Connection, timeout: float | None) -> pb.DestinationsResponse:
+    """Implements Client.notification_destinations."""
+    request = pb.DestinationsRequest()
+    return await connection.unary(
+        lambda endpoint: _insight(endpoint).ListDestinations, request, write=False, timeout=timeout
+    )
+
+
 async def overview(
     connection: Connection, request: pb.OverviewRequest, timeout: float | None
 ) -> pb.OverviewUpdate:

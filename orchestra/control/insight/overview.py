@@ -25,7 +25,7 @@ ends with the item's name.
 
 import time
 from collections import Counter
-from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing
 from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -38,7 +38,7 @@ from orchestra.control.insight.publisher import OverviewPublisher
 from orchestra.control.insight.refs import WORKLOAD_KINDS_BY_NAME, ObjectName
 from orchestra.control.scheduling.advice.formatting import as_sentence
 from orchestra.objects import kinds
-from orchestra.objects.findings.finding import Finding
+from orchestra.objects.findings.finding import Finding, id_from_text
 from orchestra.objects.kinds import Kind
 from orchestra.objects.network.gateways import GROUP as GATEWAYS
 from orchestra.objects.workloads.pod_owners import WORKLOADS
@@ -127,6 +127,23 @@ async def overview(
                 yield update
             if not request.watch:
                 return
+
+
+def all_problems(publisher: OverviewPublisher) -> Sequence[pb.Problem]:
+    """Returns every problem that an administrator would see. Call it while iterating `publisher.states`."""
+    resources = {(kind.group, kind.plural) for kind in (*_SHOWN_KINDS, *_CAUSE_KINDS)}
+    viewer = _Viewer(
+        publisher,
+        pb.OverviewRequest(problems=2**32 - 1),
+        namespace="",
+        listable=set(_SHOWN_KINDS),
+        sees_all_pods=True,
+        sees_masters=True,
+        sees_gateways=True,
+        hidden=[],
+        granted={*resources, *_SITE_RESOURCES.values(), (GATEWAYS, "listenersets")},
+    )
+    return viewer._summarize().problems
 
 
 class _Section:
@@ -343,6 +360,8 @@ class _Viewer:
         summary.bad_sites = sum(each.observation.state == pb.BAD for each in sites)
         problems = [*self._problems(), *map(self._site_problem, sites[:limit])]
         summary.problems.extend(sorted(problems, key=lambda problem: problem.state != pb.BAD)[:limit])
+        for problem in summary.problems:
+            problem.id = problem.id or _default_id(problem)
         return summary
 
     def _site_problem(self, site: "SiteProblem") -> pb.Problem:
@@ -355,7 +374,9 @@ class _Viewer:
         # list, `redacted` keeps its state and replaces the details with the name of the missing permission.
         seen = site.observation.redacted(is_granted)
         remedy = f"{seen.advice.removesuffix('.')}: `{seen.command}`." if seen.command else seen.advice
-        return pb.Problem(state=seen.state, text=seen.text, remedy=remedy, subject=site.subject.ref)
+        return pb.Problem(
+            state=seen.state, text=seen.text, remedy=remedy, subject=site.subject.ref, id=site.id
+        )
 
     def _problems(self) -> Iterator[pb.Problem]:
         publisher = self._publisher
@@ -363,6 +384,7 @@ class _Viewer:
         if self._sees_masters:
             is_bad = any(each.state == pb.BAD for each in publisher.masters)
             yield from (_problem_of_finding(each, is_bad=is_bad) for each in publisher.master_findings)
+            yield from map(_problem_of_finding, publisher.destination_findings)
         if kinds.NODE in self._listable:
             yield from self._problems_of_entries(index.nodes, lambda name: True, _PROBLEMS_PER_LIST)
             # Nodes that are not ready are listed as BAD entries, so skip the finding that would repeat them.
@@ -371,6 +393,7 @@ class _Viewer:
                 _problem_of_finding(each) for each in node_findings if not each.problem.endswith(" not ready")
             )
             yield from map(_problem_of_finding, publisher.mesh_findings)
+            yield from map(_problem_of_finding, publisher.disk_findings)
         yield from self._problems_of_entries(
             index.applications, self._sees_application, self._problems_max or _PROBLEMS_PER_LIST
         )
@@ -407,4 +430,17 @@ def _problem_of_finding(finding: Finding, *, is_bad: bool = False) -> pb.Problem
         state=pb.BAD if is_bad or finding.is_fatal else pb.BUSY,
         text=f"{as_sentence(finding.problem)}.",
         remedy=f"{as_sentence(finding.remedy)}.",
+        id=finding.id,
+        is_quiet=finding.is_quiet,
     )
+
+
+def _default_id(problem: pb.Problem) -> str:
+    subject = problem.subject
+    if not subject.name:
+        return id_from_text(problem.text)
+    name = f"{subject.kind.lower()}/{subject.name}"
+    # The text of a ready node's problem is the type of a condition. A filling disk leads to DiskPressure.
+    if subject.kind == kinds.NODE.kind and problem.text.isalpha():
+        return f"{name}/{'disk' if problem.text == 'DiskPressure' else problem.text.lower()}"
+    return name

@@ -35,7 +35,7 @@ from orchestra.control.insight.cards import allocatable_of
 from orchestra.control.insight.cluster_index import ClusterIndex
 from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.objects import kinds
-from orchestra.objects.findings.cluster import node_findings
+from orchestra.objects.findings.cluster import disk_findings, node_findings
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.findings.masters import master_findings
 from orchestra.objects.findings.volumes import volume_findings
@@ -102,6 +102,9 @@ class OverviewPublisher:
         self.machines = MachineFindings()
         self.masters: Sequence[pb.Master] = ()
         self.master_findings: Sequence[Finding] = ()
+        self.disk_findings: Sequence[Finding] = ()
+        # The destinations of notifications that keep failing. The notifier sets it.
+        self.destination_findings: Sequence[Finding] = ()
         # The problems of the WireGuard mesh between the nodes.
         self.mesh_findings: Sequence[Finding] = ()
         # The Unix time of the last scheduled backup: 0 before the first, and None if none are scheduled.
@@ -236,6 +239,7 @@ class OverviewPublisher:
                 usage_refreshed_at = loop.time()
                 self.usage_version += 1
                 self.used = self._used_by_all()
+                self.disk_findings = self._filling_disks()
             if has_changed or is_usage_due or published != self._state_besides_index:
                 self._is_current = True
                 self.summaries = {}
@@ -347,6 +351,13 @@ class OverviewPublisher:
         if usage is None or not usage.HasField("disk_used_bytes"):
             return None
         return pb.Disk(used_bytes=usage.disk_used_bytes, available_bytes=usage.disk_free_bytes)
+
+    def _filling_disks(self) -> list[Finding]:
+        found: list[Finding] = []
+        for node in self._hub.informers.of(kinds.NODE).names():
+            if (usage := self._hub.usage(node)) is not None:
+                found += disk_findings(node, usage.disk_used_bytes, usage.disk_free_bytes)
+        return found
 
     def _used_by_all(self) -> pb.Amounts:
         usages = list(filter(None, map(self._hub.usage, self._hub.informers.of(kinds.NODE).names())))

@@ -25,7 +25,8 @@ from orchestra.control.insight.overview import overview
 from orchestra.control.insight.permissions import CallerPermissions
 from orchestra.control.insight.publisher import OverviewPublisher
 from orchestra.control.insight.sources import InsightSources, MastersInfo
-from orchestra.objects.kinds import LEASE
+from orchestra.objects.findings.finding import NOTIFICATION_SECRET_TYPE
+from orchestra.objects.kinds import LEASE, SECRET
 from orchestra.objects.nodes import LEASE_NAMESPACE
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.pb import core
@@ -35,6 +36,7 @@ from orchestra.security.auth.model import Attributes, User
 from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
+    from orchestra.control.insight.notifications.notifier import Notifier
     from orchestra.control.insight.why.placement import UsageSource
     from orchestra.control.insight.why.route_chain import RouteChain
 
@@ -42,6 +44,11 @@ if TYPE_CHECKING:
 # simulating the scheduler on the whole cluster, so it is cached for this long.
 _ADVICE_SECONDS: Final = 20.0
 _ADVICE_CACHE_ENTRIES_MAX: Final = 64
+_SYSTEM_NAMESPACE: Final = "kube-system"
+
+
+def _is_destination(secret: core.Secret) -> bool:
+    return secret.type == NOTIFICATION_SECRET_TYPE and secret.metadata.namespace == _SYSTEM_NAMESPACE
 
 
 class InsightLeader:
@@ -51,6 +58,7 @@ class InsightLeader:
         sources: the parts of the control plane that the overview and the explanations read.
         masters: this master's name, and the members of the masters' Raft group.
         usage: returns the current resource usage of nodes and pods.
+        guarded: the store for writes, which fail once this master no longer leads.
     """
 
     def __init__(
@@ -60,7 +68,11 @@ class InsightLeader:
         history: ClusterHistory,
         masters: MastersInfo,
         usage: "UsageSource",
+        guarded: ObjectStore | None = None,
     ) -> None:
+        self._guarded = guarded or objects
+        self._destination_secrets: dict[str, core.Secret] = {}
+        self._notifier: Notifier | None = None
         self._objects = objects
         self._sources = sources
         # The hub is the server to which the node agents (like kubelets) connect. It also holds the informers.
@@ -80,11 +92,47 @@ class InsightLeader:
         async with Supervisor("insight", rng=self._objects.rng) as supervisor:
             supervisor.start("overview", self.publisher.run)
             supervisor.start("marks", self.marker.run)
+            supervisor.start("notifications", self._notify)
             if interval_seconds:
                 sampler = UsageSampler(self._history, self._hub, self._objects.clock, interval_seconds)
                 supervisor.start("samples", sampler.run)
             # Waits until `run` is cancelled: a task that the supervisor restarts does not count as a failure.
             await supervisor.wait_for_failure()
+
+    async def _notify(self) -> None:
+        """Follows the destinations' Secrets, and loads the notifier with the first."""
+        secrets = self._destination_secrets = {}
+        changed = asyncio.Event()
+
+        def secret_changed(old: core.Secret | None, new: core.Secret | None) -> None:
+            if old is not None and _is_destination(old):
+                secrets.pop(old.metadata.name, None)
+                changed.set()
+            if new is not None and _is_destination(new):
+                secrets[new.metadata.name] = new
+                changed.set()
+
+        informer = self._hub.informers.of(SECRET)
+        await informer.synced.wait()
+        unsubscribe = informer.subscribe(secret_changed, replays=False)
+        try:
+            for name in informer.names(_SYSTEM_NAMESPACE):
+                secret_changed(None, informer.get(_SYSTEM_NAMESPACE, name))
+            await changed.wait()
+            module = await import_in_thread("orchestra.control.insight.notifications.notifier")
+            notifier = self._notifier = module.Notifier(self._guarded, self.publisher, secrets, changed)
+            await notifier.run()
+        finally:
+            self._notifier = None
+            unsubscribe()
+
+    def destinations(self) -> pb.DestinationsResponse:
+        """Returns the destinations of notifications. One that is still being loaded has only its name."""
+        known = {} if self._notifier is None else {each.secret: each for each in self._notifier.statuses()}
+        statuses = [
+            known.get(name, pb.Destination(secret=name)) for name in sorted(self._destination_secrets)
+        ]
+        return pb.DestinationsResponse(destinations=statuses)
 
     def overview(self, request: pb.OverviewRequest) -> AsyncGenerator[pb.OverviewUpdate, None]:
         """Yields the updates of the current caller's overview. Raises: ApiError."""

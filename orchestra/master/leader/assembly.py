@@ -80,7 +80,9 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
                 edge=lambda: plane.edge_loader.edge,
             )
             # `server.usage` serves the resource usage of nodes and pods.
-            insight = InsightLeader(parts.objects, sources, server.insight.history, masters, server.usage)
+            insight = InsightLeader(
+                parts.objects, sources, server.insight.history, masters, server.usage, plane.objects
+            )
             # While this master leads, `insight` answers the requests to the Insight service, and adds a
             # sample of the usage to `history` every `history_seconds`.
             await server.insight.lead(insight, settings.history_seconds)

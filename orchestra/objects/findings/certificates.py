@@ -13,6 +13,15 @@ from orchestra.objects.printers.ages import human_duration
 _WARNING_SECONDS = 14 * 86400
 
 
+def expiry_warning(begins: int, expires: int, now: int) -> str:
+    """Returns "expires in 3d" or "has expired" for a certificate whose renewal is overdue, or else ""."""
+    # Certificates are normally renewed when a third of their lifetime is left. Warn only in the last
+    # fifth, or a short-lived certificate would be reported before its renewal is due.
+    if expires - now >= min(_WARNING_SECONDS, (expires - begins) // 5):
+        return ""
+    return f"expires in {human_duration(expires - now)}" if expires > now else "has expired"
+
+
 def certificate_finding(obj: ApiObject, status: CertificateStatus, now: int) -> Finding | None:
     """Returns a finding if the certificate of an Ingress or a Gateway has a problem or expires soon.
 
@@ -25,11 +34,8 @@ def certificate_finding(obj: ApiObject, status: CertificateStatus, now: int) -> 
     if status.expires and not status.issuer:
         # The Secret has a certificate that Orchestra has not issued.
         remedy = f'renew the Secret "{status.secret}", or delete it so that Orchestra makes one'
-    seconds_left = status.expires - now
-    # Orchestra normally renews a certificate when a third of its lifetime is left. Warn only in the last
-    # fifth, or a short-lived certificate would be reported before its renewal is due.
-    if status.expires and seconds_left < min(_WARNING_SECONDS, (status.expires - status.begins) // 5):
-        when = f"expires in {human_duration(seconds_left)}" if seconds_left > 0 else "has expired"
+    when = expiry_warning(status.begins, status.expires, now)
+    if status.expires and when:
         why = f": {status.problem}" if status.problem else ""
         return Finding(f"{subject} {when}{why}", remedy, is_fatal=False)
     return (

@@ -28,6 +28,7 @@ DUPLICATE_MACHINE_ID_REMEDY: Final = (
     "on each copy, run `rm -f /etc/machine-id /var/lib/dbus/machine-id; systemd-machine-id-setup` and "
     "reboot, which may change its address"
 )
+DISK_WARNING_PERCENT: Final = 90
 _RUN_DOCTOR_THERE: Final = "run `orchestra doctor` as root there"
 # Maps a node condition's type and faulty status to what it means and its remedy.
 _CONDITIONS: Final = {
@@ -70,7 +71,9 @@ def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
     send_only = [name for name in send_only_nodes(ready) if name in not_ready]
     if send_only:
         problem = f"{_nodes_are(send_only)} not ready: packets have come from there, but none arrives there"
-        yield Finding(problem, "check the machine's cable, switch port and firewall", is_fatal=False)
+        yield Finding(
+            problem, "check the machine's cable, switch port and firewall", is_fatal=False, is_quiet=True
+        )
     down = [name for name in not_ready if name not in send_only]
     if down:
         remedy = (
@@ -82,14 +85,34 @@ def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
     if returned := [node.metadata.name for node in filter(is_out_of_service, ready)]:
         remedy = f"run `orchestra taint node {returned[0]} {OUT_OF_SERVICE_TAINT}:NoExecute-`"
         yield Finding(
-            f"{_nodes_are(returned)} back, but still marked as out of service", remedy, is_fatal=False
+            f"{_nodes_are(returned)} back, but still marked as out of service",
+            remedy,
+            is_fatal=False,
+            id="node/out-of-service",
         )
     if cordoned := [node.metadata.name for node in nodes if node.spec.unschedulable]:
         remedy = f"when the maintenance is over, run `orchestra uncordon {cordoned[0]}`"
-        yield Finding(f"{_nodes_are(cordoned)} cordoned", remedy, is_fatal=False)
+        yield Finding(f"{_nodes_are(cordoned)} cordoned", remedy, is_fatal=False, is_quiet=True)
     yield from _condition_findings(ready)
     yield from path_findings(ready)
     yield from _machine_id_findings(ready)
+
+
+def used_percent(used_bytes: float, free_bytes: float) -> int:
+    return int(100 * used_bytes / max(1, used_bytes + free_bytes))
+
+
+def disk_findings(node: str, used_bytes: float, free_bytes: float) -> Iterator[Finding]:
+    """Warns of a filling disk, which by default causes DiskPressure only when at most 1 GiB is left."""
+    percent = used_percent(used_bytes, free_bytes)
+    if percent >= DISK_WARNING_PERCENT:
+        yield Finding(
+            f"the disk of node {node} is filling up: {percent}% is used, "
+            f"and {free_bytes / 2**30:.1f} GiB is free",
+            _CONDITIONS["DiskPressure", "True"][1],
+            is_fatal=False,
+            id=f"node/{node}/disk",
+        )
 
 
 def _cut_off_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
@@ -102,7 +125,7 @@ def _cut_off_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
             f"`orchestra taint node -l {SITE_LABEL}={site} {OUT_OF_SERVICE_TAINT}:NoExecute`"
         )
         problem = f"site {site} is cut off, and keeps its pods for now: {_nodes_are(names)} not connected"
-        yield Finding(problem, remedy, is_fatal=False)
+        yield Finding(problem, remedy, is_fatal=False, is_quiet=True)
 
 
 def deletion_warning(node: core.Node) -> str:
@@ -127,6 +150,8 @@ def _nodes_are(names: Sequence[str]) -> str:
 def _condition_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
     # Maps a condition's type and status to its message on each affected node, by node name.
     messages: defaultdict[tuple[str, str], dict[str, str]] = defaultdict(dict)
+    # The other conditions describe how a node is set up, or are reported as the node's own state too.
+    broken = set()
     for node in nodes:
         for each in node.status.conditions:
             # `path_findings` reports faults of the network between nodes.
@@ -135,11 +160,19 @@ def _condition_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
             # With the agent's flag --network=host, the user has turned off the pod network. That is no fault.
             if (each.type, each.status) in _CONDITIONS and not each.message.endswith("with --network=host"):
                 messages[each.type, each.status][node.metadata.name] = each.message
+                if each.type == "PodNetwork" and each.reason != "HostNetwork":
+                    broken.add((each.type, each.status))
     for key, by_name in messages.items():
         fault, remedy = _CONDITIONS[key]
         first, message = next(iter(by_name.items()))
         why = f" ({first} says: {message})" if message else ""
-        yield Finding(f"{fault} on {abbreviate_names(list(by_name))}{why}", remedy, is_fatal=False)
+        yield Finding(
+            f"{fault} on {abbreviate_names(list(by_name))}{why}",
+            remedy,
+            is_fatal=False,
+            id=f"node/{key[0].lower()}",
+            is_quiet=key not in broken,
+        )
 
 
 def _machine_id_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
@@ -153,4 +186,4 @@ def _machine_id_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
         if machine_id and len(names) > 1:
             listed = abbreviate_names(list(names.values()))
             problem = f"nodes {listed} have one machine id, so DHCP may give them one address"
-            yield Finding(problem, DUPLICATE_MACHINE_ID_REMEDY, is_fatal=False)
+            yield Finding(problem, DUPLICATE_MACHINE_ID_REMEDY, is_fatal=False, is_quiet=True)

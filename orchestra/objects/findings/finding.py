@@ -1,9 +1,13 @@
 """Defines `Finding`, the result of a health check in the web dashboard or the command `orchestra doctor`."""
 
+import re
 from collections.abc import Iterable, Sequence
+from dataclasses import field
 
 from orchestra.base.records import dataclass
 
+# The type of the Secrets that `notifications.py` parses. A master loads that module only if there is one.
+NOTIFICATION_SECRET_TYPE = "orchestra.dev/notification"
 _NAMES_MAX = 4
 
 
@@ -26,9 +30,23 @@ class Finding:
     needs_reboot: bool = False
     # Lines of further explanation, such as the Events and logs of a failing workload's pods.
     details: tuple[str, ...] = ()
+    # As in the message Problem of insight_v1.proto. The default id is `id_from_text(problem)`.
+    id: str = field(default="", compare=False)
+    is_quiet: bool = field(default=False, compare=False)
 
     def __str__(self) -> str:
         return f"{self.problem}. {self.remedy[:1].upper()}{self.remedy[1:]}."
+
+
+def headline(problem: str) -> str:
+    """Returns the statement of a problem without the cause or the details that follow it."""
+    return re.split(r": | \(|; |\. |\.$", problem, maxsplit=1)[0][:200]
+
+
+def id_from_text(problem: str) -> str:
+    """Returns the words of the headline, without the counts and ages that change while a problem lasts."""
+    words = re.findall(r"[a-z0-9][a-z0-9./-]*", headline(problem).lower())
+    return "-".join(word for word in words if not word[0].isdigit())
 
 
 def worst_first(findings: Iterable[Finding]) -> list[Finding]:

@@ -10,6 +10,7 @@ it. `abbreviate_names` shortens a list for a message, as in "a, b, c, d and 3 mo
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import Final
 
 from orchestra.objects.findings.finding import Finding, abbreviate_names
@@ -43,32 +44,27 @@ def master_findings(members: Sequence[api.ClusterMember], views: Views) -> Itera
         self_report = next(
             (each for each in views.get(member.id, ()) if each.id == member.id and each.reason), member
         )
+        finding = partial(Finding, is_fatal=False, id=f"master/{name}")
         if not member.started:
-            yield Finding(f"master {name} has never started", remedy, is_fatal=False)
+            yield finding(f"master {name} has never started", remedy)
         elif self_report.reason in _DISK_REMEDIES:
-            yield Finding(
-                f"master {name}: {self_report.problem}", _DISK_REMEDIES[self_report.reason], is_fatal=False
-            )
+            yield finding(f"master {name}: {self_report.problem}", _DISK_REMEDIES[self_report.reason])
         elif is_silent and member.leader:
             problem = f"master {name} leads, but this machine does not reach it at {member.api_address}"
-            yield Finding(problem, _LINK_REMEDY, is_fatal=False)
+            yield finding(problem, _LINK_REMEDY)
         elif is_silent:
             why = f" ({member.problem})" if member.problem else ""
             if member.id in views:
-                yield Finding(
-                    f"master {name} runs, but does not follow the leader{why}", _LINK_REMEDY, is_fatal=False
-                )
+                yield finding(f"master {name} runs, but does not follow the leader{why}", _LINK_REMEDY)
             else:
-                yield Finding(
-                    f"master {name} at {member.api_address} does not answer{why}", remedy, is_fatal=False
-                )
+                yield finding(f"master {name} at {member.api_address} does not answer{why}", remedy)
         elif member.problem:
             remedy = "run `orchestra doctor` as root there"
-            yield Finding(f"master {name} has a problem: {member.problem}", remedy, is_fatal=False)
+            yield finding(f"master {name} has a problem: {member.problem}", remedy)
     voters = sum(not member.learner for member in members)
     if voters and voters % 2 == 0:
         problem = f"{voters} masters tolerate no more failed machines than {voters - 1} would"
-        yield Finding(problem, "add a master, or remove one", is_fatal=False)
+        yield Finding(problem, "add a master, or remove one", is_fatal=False, is_quiet=True)
 
 
 def link_findings(views: Views) -> Iterator[Finding]:

@@ -12,6 +12,12 @@ MEMBER_OFFLINE: Final = "MemberOffline"
 def doctor_findings(status: pb.MeshStatus) -> list[Finding]:
     """Returns the findings. An offline node causes only a warning, like any node that is not ready."""
     return [
-        Finding(each.message, each.advice, is_fatal=each.is_failure and each.reason != MEMBER_OFFLINE)
+        Finding(
+            each.message,
+            each.advice,
+            is_fatal=each.is_failure and each.reason != MEMBER_OFFLINE,
+            id=f"mesh/{each.reason.lower()}",
+            is_quiet=each.reason == MEMBER_OFFLINE,
+        )
         for each in status.findings
     ]

@@ -124,4 +124,5 @@ def _findings(fault_type: PathFaultType, reports: list[tuple[str, PathFault]]) -
             remedy,
             # Only a fault that keeps the whole cluster from working is fatal.
             is_fatal=False,
+            id=f"network/{fault_type.name.lower()}",
         )

@@ -136,7 +136,8 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
             "AddMarks",
         ),
         any_user,
-    ),
+    )
+    | {"ListDestinations": requires_right(Attributes("list", "", "secrets", "kube-system"))},
     "images.v1.Images": {
         method: _named_rule(Attributes(verb, "", "nodes", subresource="images"), "node")
         for method, verb in (("List", "get"), ("Pull", "create"), ("Remove", "delete"), ("Prune", "delete"))

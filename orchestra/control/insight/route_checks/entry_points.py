@@ -34,13 +34,13 @@ from orchestra.control.edge.tls_secrets import CheckedCertificate
 from orchestra.control.insight.formatting import sentence
 from orchestra.control.insight.permissions import listing
 from orchestra.control.insight.refs import ObjectName
-from orchestra.control.insight.route_checks.observations import GRACE_NS, Observation, worst_first
+from orchestra.control.insight.route_checks.observations import GRACE_NS, Cause, Observation, worst_first
 from orchestra.control.insight.route_checks.rules import RouteRule, rules_of_ingress, rules_of_route
 from orchestra.control.insight.sources import InsightSources
 from orchestra.control.scheduling.advice.formatting import abbreviated_list
 from orchestra.objects import kinds
 from orchestra.objects.codec.content import content_of
-from orchestra.objects.findings.certificates import certificate_finding
+from orchestra.objects.findings.certificates import certificate_finding, expiry_warning
 from orchestra.objects.ingress.parsing import restricting_annotations
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
 from orchestra.objects.network.exposing import addresses_of
@@ -193,7 +193,7 @@ class EntryPointChecks:
             elif reason != "BackendNotFound":
                 # BackendNotFound is skipped, because the check of the backends reports it in more detail.
                 entry.observations.append(Observation(pb.BAD, sentence(message), permissions))
-        entry.observations += self._certificate_problems(ingress)
+        entry.observations += self._certificate_problems(ingress, self._certificates_of(ingress))
         if addresses:
             schemes = ", but only over HTTP" if any(rule.is_http_only for rule in entry.rules) else ""
             entry.summary = f"It is served at {', '.join(addresses[:3])}{schemes}."
@@ -205,15 +205,29 @@ class EntryPointChecks:
             entry.observations.append(Observation(pb.BUSY, "It has no address yet.", is_minor=is_new))
         return entry
 
-    def _certificate_problems(self, obj: ApiObject) -> Iterator[Observation]:
-        """Yields the problems of the TLS certificates that the object asks Orchestra to issue."""
+    def _certificates_of(self, ingress: networking.Ingress) -> Iterator[CheckedCertificate]:
+        for each in ingress.spec.tls[:_CERTIFICATE_STATUSES_MAX]:
+            found = self._edge and self._edge.secrets.load(ingress.metadata.namespace, each.secretName)
+            if isinstance(found, CheckedCertificate):
+                yield found
+
+    def _certificate_problems(
+        self, obj: ApiObject, served: Iterator[CheckedCertificate]
+    ) -> Iterator[Observation]:
+        """Yields the problems of the certificates that Orchestra issues for `obj`, or else of `served`."""
         now = self._now_ns // NS_PER_SECOND
         if requested_issuer(obj.metadata.annotations):
             for status in read_certificate_statuses(obj.metadata.annotations)[:_CERTIFICATE_STATUSES_MAX]:
                 if (finding := certificate_finding(obj, status, now)) is not None:
                     state = pb.BUSY if status.expires > now else pb.BAD
                     text = sentence(finding.problem[:_MESSAGE_CHARS_MAX])
-                    yield Observation(state, text, advice=sentence(finding.remedy))
+                    yield Observation(state, text, advice=sentence(finding.remedy), cause=Cause.CERTIFICATE)
+            return
+        for each in served:
+            if when := expiry_warning(each.not_before, each.not_after, now):
+                text = f"Its certificate in the Secret {each.certificate.name} {when}."
+                state = pb.BUSY if each.not_after > now else pb.BAD
+                yield Observation(state, text, advice="Renew the certificate.", cause=Cause.CERTIFICATE)
 
     def _false_condition(self, obj: ApiObject, status: Json, types: Sequence[str]) -> Observation | None:
         """Reports the first of these condition types that is false for the current generation, if any."""
@@ -264,7 +278,8 @@ class EntryPointChecks:
         elif is_ours and not addresses and not gateway_faults and not listener_faults:
             is_new = self._is_younger(obj, _ADDRESS_GRACE_NS)
             gateway_faults.append(Observation(pb.BUSY, "It has no address yet.", is_minor=is_new))
-        entry.observations = [*gateway_faults, *listener_faults, *self._certificate_problems(obj)]
+        served = (each for listener in listeners for each in listener.certificates)
+        entry.observations = [*gateway_faults, *listener_faults, *self._certificate_problems(obj, served)]
         return _CheckedGateway(entry, listeners, gateway_faults)
 
     async def _check_listener_set(self, obj: ApiObject) -> _CheckedGateway:

@@ -52,6 +52,11 @@ class SiteProblem(NamedTuple):
     subject: ObjectName
     observation: Observation
 
+    @property
+    def id(self) -> str:
+        aspect = "/certificate" if self.observation.cause is Cause.CERTIFICATE else ""
+        return f"{self.subject.kind.lower()}/{self.subject.name}{aspect}"
+
 
 class SiteMonitor:
     """Runs the sweeps, and holds the problems that the last one has found."""

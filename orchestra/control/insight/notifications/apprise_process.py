@@ -1,0 +1,111 @@
+"""The program that sends one message with Apprise, which blocks and takes about 50 MB.
+
+It reads the URL and the message as JSON from standard input, and prints a `Failure` or null.
+"""
+
+import json
+import logging
+import re
+import signal
+import smtplib
+import sys
+from typing import Final
+from urllib.parse import urlsplit
+
+import apprise
+from apprise.plugins import url_to_dict
+
+from orchestra.control.insight.notifications.failures import Failure, describe_error
+from orchestra.control.insight.notifications.messages import Message, fit
+
+# Apprise's other services and parameters include some that run programs or read the master's files.
+_SCHEMES: Final = (
+    "apprise", "apprises", "discord", "form", "forms", "gchat", "gotify", "gotifys", "hassio", "hassios",
+    "json", "jsons", "mailto", "mailtos", "matrix", "matrixs", "mmost", "mmosts", "ntfy", "ntfys", "pover",
+    "signal", "signals", "slack", "telegram", "tgram", "workflow", "workflows",
+)  # fmt: skip
+_PARAMETERS: Final = (
+    "api-version", "auth", "bcc", "cc", "channel", "click", "cto", "email", "format", "from", "image", "key",
+    "method", "mode", "name", "pa", "pass", "password", "port", "priority", "reply", "route", "rto", "sig",
+    "silent", "smtp", "sound", "sp", "sv", "tags", "thread", "to", "token", "topic", "user", "verify",
+    "xtags",
+)  # fmt: skip
+# Parameters with these prefixes are a request's headers, query and fields.
+_PASSED_ON: Final = ("+", "-", ":")
+_BODY_BYTES_MAX: Final = 16_000
+# With Apprise's 4 s, a slow server would accept a message that counts as failed, and get it again.
+_SOCKET_SECONDS: Final = 15
+# Ends the process even if its master was killed.
+_LIFETIME_SECONDS: Final = 90
+
+
+class _FailureListener(logging.Handler):
+    """Apprise reports a failure only in its log, which it writes while it handles the exception."""
+
+    why = "the service has not accepted the message"
+
+    def emit(self, record: logging.LogRecord) -> None:
+        error = sys.exception()
+        if status := re.search(r"error=([1-5][0-9][0-9])\b", record.getMessage()):
+            self.why = f"it answers with the HTTP status {status[1]}"
+        elif isinstance(error, smtplib.SMTPAuthenticationError):
+            self.why = "the mail server refuses the user name or the password"
+        elif isinstance(error, smtplib.SMTPResponseException):
+            self.why = f"the mail server answers with the code {error.smtp_code}"
+        elif error is not None:
+            self.why = describe_error(error)
+
+
+def _as_json_webhook(url: str) -> str:
+    parts = urlsplit(url)
+    query = "&".join(f"-{each}" for each in parts.query.split("&") if each)
+    return f"{parts.scheme.replace('http', 'json')}://{parts.netloc}{parts.path}?{query}"
+
+
+def load_service(url: str) -> apprise.NotifyBase | Failure:
+    """Checks a URL, and sends nothing. An HTTP URL of no known service is a webhook that takes JSON."""
+    scheme = url.partition("://")[0].lower()
+    is_http = scheme in ("http", "https")
+    if not is_http and scheme not in _SCHEMES:
+        return Failure(f"{scheme}:// is not supported: use http, https, {', '.join(_SCHEMES)}", True)
+    malformed = Failure(f"the URL does not have the form that {scheme}:// needs", is_invalid=True)
+    settings = url_to_dict(url)  # type: ignore[no-untyped-call]
+    if is_http and (not settings or settings["schema"] not in _SCHEMES):
+        try:
+            settings = url_to_dict(_as_json_webhook(url))  # type: ignore[no-untyped-call]
+        except ValueError:
+            return malformed
+    if not settings:
+        return malformed
+    if any(name not in _PARAMETERS and not name.startswith(_PASSED_ON) for name in settings.get("qsd", ())):
+        return Failure(f"the URL may have only these parameters: {', '.join(_PARAMETERS)}", is_invalid=True)
+    asset = apprise.AppriseAsset(
+        app_id="Orchestra", app_desc="Orchestra", image_url_mask="", async_mode=False
+    )
+    settings = {"cto": _SOCKET_SECONDS, "rto": _SOCKET_SECONDS, **settings}
+    service = apprise.Apprise.instantiate(settings, asset=asset)
+    return malformed if service is None else service
+
+
+def _send(url: str, message: Message) -> Failure | None:
+    service = load_service(url)
+    if isinstance(service, Failure):
+        return service
+    listener = _FailureListener(logging.WARNING)
+    logging.getLogger("apprise").addHandler(listener)
+    # A service without titles gets the title, with some markup, as a part of the body.
+    room = min(service.body_maxlen, _BODY_BYTES_MAX) - len(message.title.encode()) - 32
+    sender = apprise.Apprise()
+    sender.add(service)
+    is_sent = sender.notify(fit(message.paragraphs, room), message.title, message.type, body_format="text")
+    return None if is_sent else Failure(listener.why)
+
+
+def main() -> None:
+    signal.alarm(_LIFETIME_SECONDS)
+    url, message = json.load(sys.stdin)
+    json.dump(_send(url, Message(*message)), sys.stdout)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,58 @@
+"""Sends one message or one heartbeat, within a time limit."""
+
+import asyncio
+import contextlib
+import importlib.util
+import json
+import sys
+from typing import Final
+
+from orchestra.aio.loading import import_in_thread
+from orchestra.control.insight.notifications.failures import Failure, describe_error
+from orchestra.control.insight.notifications.messages import Message
+
+_MESSAGE_SECONDS: Final = 60
+_HEARTBEAT_SECONDS: Final = 15
+
+
+async def send_message(url: str, message: Message) -> Failure | None:
+    if importlib.util.find_spec("apprise") is None:
+        return Failure("the leading master lacks the Python library apprise")
+    try:
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-P", "-m", f"{__package__}.apprise_process"),
+            stdin=asyncio.subprocess.PIPE,
+            stdout=asyncio.subprocess.PIPE,
+            # A traceback could quote the URL.
+            stderr=asyncio.subprocess.DEVNULL,
+        )
+    except OSError as error:
+        return Failure(f"the leading master cannot start a process: {error.strerror}")
+    try:
+        async with asyncio.timeout(_MESSAGE_SECONDS):
+            output, _ = await process.communicate(json.dumps([url, message]).encode())
+        failure = json.loads(output)
+    except TimeoutError as error:
+        return Failure(describe_error(error))
+    except ValueError:
+        return Failure(f"the sending process has ended with the code {process.returncode}")
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            process.kill()
+        await process.wait()
+    return None if failure is None else Failure(*failure)
+
+
+async def send_heartbeat(url: str) -> Failure | None:
+    client = await import_in_thread("aiohttp.client")
+    try:
+        async with (
+            asyncio.timeout(_HEARTBEAT_SECONDS),
+            client.ClientSession(trust_env=True) as session,
+            session.get(url) as response,
+        ):
+            return None if response.ok else Failure(f"it answers with the HTTP status {response.status}")
+    except (client.ClientError, OSError, ValueError) as error:
+        if type(error) is client.InvalidUrlClientError:
+            return Failure("the URL is malformed", is_invalid=True)
+        return Failure(describe_error(error))

@@ -1,0 +1,89 @@
+"""The settings of notifications: a Secret for each destination, and one ConfigMap with the mutes.
+
+No error here quotes a URL, because it may hold a token.
+"""
+
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import field
+from fnmatch import fnmatchcase
+from typing import Final, NamedTuple
+
+from orchestra.base.records import dataclass
+
+NAMESPACE: Final = "kube-system"
+SECRET_PREFIX: Final = "orchestra-notify-"
+MUTES_CONFIG_MAP: Final = "orchestra-notify-mutes"
+DESTINATIONS_MAX: Final = 10
+MUTES_MAX: Final = 100
+URL_CHARS_MAX: Final = 4096
+AFTER_SECONDS_DEFAULT: Final = 120
+_AFTER_SECONDS_MAX: Final = 86400
+_LABEL_CHARS_MAX: Final = 60
+
+
+@dataclass(frozen=True, slots=True)
+class Destination:
+    """The content of a destination's Secret."""
+
+    url: str = field(repr=False)
+    # The URL gets a GET request every minute, and no messages.
+    is_heartbeat: bool
+    # How long a problem must last until it is sent.
+    after_seconds: int
+    # The start of each message's title.
+    title: str
+    # A test message is sent once for each value.
+    test: str
+
+    @property
+    def service(self) -> str:
+        return "heartbeat" if self.is_heartbeat else self.url.partition("://")[0].lower()
+
+
+def read_destination(data: Mapping[str, bytes]) -> Destination:
+    """Parses the data of a Secret. Raises: ValueError."""
+    values = {key: value.decode(errors="replace").strip() for key, value in data.items()}
+    is_heartbeat = "heartbeat" in values
+    if is_heartbeat == ("url" in values):
+        raise ValueError('the Secret needs exactly one of the keys "url" and "heartbeat"')
+    url = values["heartbeat" if is_heartbeat else "url"]
+    if len(url) > URL_CHARS_MAX:
+        raise ValueError(f"the URL has more than {URL_CHARS_MAX} characters")
+    if is_heartbeat and not url.startswith(("http://", "https://")):
+        raise ValueError("a heartbeat's URL must begin with https:// or http://")
+    if not re.fullmatch(r"[A-Za-z][A-Za-z0-9]{1,19}://.+", url) or not url.isprintable():
+        raise ValueError("a destination is one URL, such as ntfys://ntfy.sh/TOPIC or https://HOST/PATH")
+    after = values.get("after", str(AFTER_SECONDS_DEFAULT))
+    if not re.fullmatch("[0-9]{1,5}", after) or not 1 <= int(after) <= _AFTER_SECONDS_MAX:
+        raise ValueError(f'"after" must be between 1 and {_AFTER_SECONDS_MAX} seconds')
+    title = values.get("title") or "Orchestra"
+    if len(title) > _LABEL_CHARS_MAX or not title.isprintable():
+        raise ValueError(f"the title must be one line of at most {_LABEL_CHARS_MAX} characters")
+    test = values.get("test") or "first"
+    return Destination(url, is_heartbeat, int(after), title, test[:_LABEL_CHARS_MAX])
+
+
+class Mute(NamedTuple):
+    """Holds back the messages about some problems."""
+
+    # Shell patterns for the problem's namespace, and for its id or that id's first segments.
+    namespace: str
+    pattern: str
+    # A Unix time, or 0 for a permanent exclusion.
+    until: int
+
+    def matches(self, namespace: str, problem_id: str) -> bool:
+        return fnmatchcase(namespace, self.namespace) and fnmatchcase(f"{problem_id}/", f"{self.pattern}/*")
+
+
+def read_mutes(data: Mapping[str, str], now: float) -> list[Mute]:
+    """Returns the mutes of the ConfigMap that have not expired. A malformed line mutes nothing."""
+    lines = re.findall(r"^(\S{1,63}) (\S{1,400}) ([0-9]{1,12})$", data.get("mutes", ""), re.MULTILINE)
+    mutes = (Mute(namespace, pattern, int(until)) for namespace, pattern, until in lines[:MUTES_MAX])
+    return [each for each in mutes if not each.until or each.until > now]
+
+
+def mutes_data(mutes: Iterable[Mute]) -> dict[str, str]:
+    """Returns the data of the ConfigMap."""
+    return {"mutes": "".join(f"{each.namespace} {each.pattern} {each.until}\n" for each in mutes)}
