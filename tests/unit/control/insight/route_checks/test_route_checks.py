@@ -464,6 +464,7 @@ async def test_routes_and_a_gateway_whose_certificate_expires_while_nothing_chan
             "malformed": "does not have the form",
         }
         problems = await cluster.problems()
+        assert problems.pop("g").startswith("BUSY Its certificate in the Secret default/tls expires in")
         assert problems.keys() == causes.keys()
         assert all(causes[name] in text and text.startswith("BAD") for name, text in problems.items()), (
             problems

@@ -1,0 +1,105 @@
+"""`orchestra notify` and `status -o json` with a real master, whose one problem is that it has no node."""
+
+import asyncio
+import email.policy
+import json
+
+from orchestra.control.insight.notifications.delivery import send_message
+from orchestra.control.insight.notifications.messages import Message
+from orchestra.hosts.local.addresses import free_port
+from tests.integration.access.secure_master import typed
+from tests.integration.clusters import PATIENT_COMMAND, cluster_of
+from tests.integration.notifications.receiver import receiving
+from tests.waiting import until
+
+
+async def test_destinations_mutes_and_the_heartbeat():
+    async with receiving() as receiver, cluster_of(0) as (cluster, _):
+        url = f"http://{receiver.address}"
+
+        async def run(line, code=0):
+            result, out, err = await typed(f"{line} --server={cluster.server} {PATIENT_COMMAND}")
+            assert result == code, out + err
+            assert "swordfish" not in out + err
+            return out + err
+
+        assert "is one URL" in await run("notify add swordfish", code=2)
+        assert "is not supported" in await run("notify add pigeon://swordfish", code=2)
+        assert "no destinations" in await run("notify list")
+        assert (
+            await run("notify mute the-cluster-has-no-node*") == "the-cluster-has-no-node* is muted for 60m\n"
+        )
+
+        hung = asyncio.create_task(run(f"notify add {url}/hang --name=hung"))
+        await until(lambda: "/hang" in receiver.paths)
+        assert "test message sent" in await run(
+            f"notify add {url}/hook?auth=swordfish --after=1s --title=Home"
+        )
+        assert receiver.paths[-1] == "/hook?auth=swordfish"
+        assert [each["title"] for each in receiver.messages] == ["Home: test message"]
+        hung.cancel()
+        await asyncio.gather(hung, return_exceptions=True)
+        await run("notify remove hung")
+
+        # Neither mistake harms the destination that works.
+        assert "has another URL" in await run(f"notify add {url}/other", code=1)
+        assert "only these" in await run(
+            f"notify add json://{receiver.address}?colour=red --name=webhook", code=2
+        )
+        assert await run("notify test") == "webhook: sent\n"
+
+        assert "status 404" in await run(f"notify add {url}/gone?swordfish --name=old --after=1s", code=1)
+        (told,) = await until(receiver.problems)
+        assert '"old" does not work: it answers with the HTTP status 404' in told
+        status = json.loads(await run("status -o json", code=1))
+        assert (status["ok"], status["reachable"], status["masters"][0]["leads"]) == (False, True, True)
+        assert {each["id"]: each["severity"] for each in status["problems"]}["notification/old"] == "warning"
+        assert "failing for" in await run("notify list")
+
+        await run("notify unmute")
+        await until(lambda: "has no node" in receiver.problems()[-1])
+        assert "deployment/web in shop is muted until" in await run(
+            "notify mute deploy/web -n shop --forever"
+        )
+        await run(f"notify heartbeat {url}/alive")
+        assert "/alive" in receiver.paths
+        assert "swordfish" not in str(receiver.messages)
+
+
+async def test_status_is_json_also_without_a_cluster():
+    code, out, _ = await typed(f"status -o json --server=127.0.0.1:{free_port()}")
+    status = json.loads(out)
+    assert (code, status["ok"], status["reachable"], status["problems"]) == (3, False, False, [])
+
+
+async def test_ntfy_gets_whole_entries_within_its_limit():
+    async with receiving() as receiver:
+        entry = "größer " * 50 + "end"
+        message = Message("failure", "Title", [entry] * 100)
+        assert await send_message(f"ntfy://{receiver.address}/topic?mode=private", message) is None
+    (sent,) = receiver.messages
+    *entries, rest = sent["message"].split("\n\n")
+    assert len(sent["message"].encode()) <= 4096
+    assert (set(entries), rest) == ({entry}, f"... and {100 - len(entries)} more: orchestra status")
+
+
+async def test_mail():
+    mails = []
+
+    async def serve(reader, writer):
+        writer.write(b"220 test\r\n")
+        async for line in reader:
+            if line.lower().startswith(b"data"):
+                writer.write(b"354 go on\r\n")
+                data = await reader.readuntil(b"\r\n.\r\n")
+                mails.append(email.message_from_bytes(data[:-3], policy=email.policy.default))
+            writer.write(b"250 ok\r\n")
+        writer.close()
+
+    message = Message("failure", "Title", ["a <b> c"])
+    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+        url = f"mailto://127.0.0.1:{server.sockets[0].getsockname()[1]}?from=a@example.org&to=b@example.org"
+        assert await send_message(url, message) is None
+    (mail,) = mails
+    assert (mail["Subject"], mail.get_body(("plain",)).get_content().strip()) == ("Title", "a <b> c")
+    assert (await send_message(url, message)).why == "connection refused"
