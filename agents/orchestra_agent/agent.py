@@ -51,7 +51,7 @@ from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
 from orchestra_agent.node import user_ids
 from orchestra_agent.node.address import NodeAddress, is_assigned
 from orchestra_agent.node.damaged_files import move_damaged_files
-from orchestra_agent.node.data_dir import MESH_ADDRESS_FILE, MESH_FOLDER
+from orchestra_agent.node.data_dir import DELETED_PODS_FOLDER, MESH_ADDRESS_FILE, MESH_FOLDER
 from orchestra_agent.node.kubelet_root import prepare_kubelet_root, unmount_kubelet_root
 from orchestra_agent.pod_model.lifecycle import instructions
 from orchestra_agent.pods.messages import exit_event
@@ -172,6 +172,8 @@ class Agent:
                     stored.ingress, parts.supervisor, parts.updates.start_static, parts.reporter.record
                 )
                 parts.vpn.start()
+                if (settings.data_dir / DELETED_PODS_FOLDER).exists():
+                    parts.start_log_keeper()
                 await parts.published_ports.start(parts.supervisor, stored.taken_ports)
                 parts.supervisor.start("address", partial(self._follow_address, stored.address))
                 parts.supervisor.start("address-change", parts.address_change.run)

@@ -73,6 +73,9 @@ class AgentSettings:
     # Log rotation for each container: five files of 10 MiB.
     log_bytes_max: int = 10 << 20
     log_files_max: int = 5
+    # The limits for the logs of all deleted pods together. With an age of 0, none are kept.
+    deleted_log_seconds_max: float = 7 * 24 * 3600.0
+    deleted_log_bytes_max: int = 256 << 20
     # The directory for container logs, such as /var/log, where collectors such as Fluent Bit look for them.
     # None keeps the logs in the pods' directories.
     node_log_dir: Path | None = None

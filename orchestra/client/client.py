@@ -367,11 +367,13 @@ class Client(
         since_time: meta.Time | None = None,
         timestamps: bool = False,
         limit_bytes: int | None = None,
+        deleted: api.DeletedPod | None = None,
     ) -> LogStream:
         """Streams a container's log: `async for data in client.logs("default", "web-1", follow=True)`.
 
         container: may be left out if the pod has only one.
         previous: streams the log of the run before the last restart.
+        deleted: an item of `deleted_pods`, to stream the log that its node has kept.
         """
         options = api.LogOptions(
             container=container,
@@ -383,7 +385,37 @@ class Client(
             timestamps=timestamps,
             limit_bytes=limit_bytes,
         )
-        return LogStream(self._connection, api.LogRequest(namespace=namespace, pod=pod, options=options))
+        request = api.LogRequest(namespace=namespace, pod=pod, options=options)
+        if deleted is not None:
+            request.deleted_uid = deleted.uid
+            request.deleted_node = deleted.node
+        return LogStream(self._connection, request)
+
+    async def deleted_pods(
+        self,
+        namespace: str,
+        *,
+        name: str = "",
+        workload: str = "",
+        controller_uid: str = "",
+        labels: str = "",
+        timeout: float | None = None,
+    ) -> api.DeletedPodList:
+        """Lists the deleted pods whose logs their nodes still keep, the newest first.
+
+        workload: a kind and a name, such as "CronJob/backup".
+        Raises: NotSupported if the masters run 0.6.0 or older.
+        """
+        request = api.DeletedPodsRequest(
+            namespace=namespace,
+            name=name,
+            workload=workload,
+            controller_uid=controller_uid,
+            label_selector=labels,
+        )
+        return await self._call(
+            lambda endpoint: endpoint.logs.ListDeleted, request, write=False, timeout=timeout
+        )
 
     # The next three methods call the Insight service, which diagnoses the cluster's health. They import its
     # messages at first use, so that commands that do not call them start faster.

@@ -88,6 +88,7 @@ class NodeStatus:
             device_allocatable=self._devices.allocatable,
             # The master may ask for the pages of the kubelet's API.
             serves_kubelet_api=True,
+            keeps_logs=True,
             kubelet_port=self._kubelet_port(),
             features=core.NodeFeatures(supplementalGroupsPolicy=True),
             runtime_handlers=self._runtime_handlers(),

@@ -18,7 +18,7 @@ from orchestra.objects.volumes.mirrors import MIRROR_FOLDER
 from orchestra_agent.daemon.cleanup import stop_leftovers
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import KernelNames
-from orchestra_agent.node.data_dir import MESH_FOLDER, NETWORK_FILE, VPN_FOLDER, locked
+from orchestra_agent.node.data_dir import DELETED_PODS_FOLDER, MESH_FOLDER, NETWORK_FILE, VPN_FOLDER, locked
 from orchestra_agent.node.kubelet_root import FOLDER_NAME, KubeletRoot
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
 from orchestra_agent.plugins.device_loader import CLAIMS_FILE, DEVICES_FILE
@@ -32,6 +32,7 @@ from orchestra_agent.volumes.persistent_volumes.known_volumes import saved_volum
 _FOLDERS: Final = (
     "pods",
     "log",
+    DELETED_PODS_FOLDER,
     "images",
     # The folder "held" has the node's copies of its PersistentVolume objects.
     "held",

@@ -300,9 +300,13 @@ class UpdateHandler:
                 await self._registry.tell(running, PodChanged(pod))
             elif not self._restore_grace.defer_if_needed(pod):
                 await self._start_assigned(pod)
+        # These were deleted while the node was down.
+        deleted = [pod for uid, pod in self._stored.items() if uid not in initial.pods]
         self._stored.clear()
         # Releases the IP addresses of all other pods.
         self._network.pods.pool.keep_only(self._registry.uids())
+        for pod in deleted:
+            await self._context.keep_logs(pod, pod.status)
         await asyncio.to_thread(
             remove_orphaned_directories, self._context.settings.data_dir, self._registry.uids
         )
@@ -328,6 +332,7 @@ class UpdateHandler:
             del self._unpublishing[pod.metadata.uid]
 
     async def _report_finished(self, pod: core.Pod) -> None:
+        await self._context.keep_logs(pod, pod.status)
         await asyncio.to_thread(PodDirectory.of(self._context.settings.data_dir, pod).remove)
         meta = pod.metadata
         self._report(

@@ -28,6 +28,8 @@ MESH_ADDRESS_FILE = "node-address"
 # The folder of the gateway of the VPN for laptops and phones, and its file with the clients.
 VPN_FOLDER = "vpn"
 VPN_CONFIG_FILE = "config"
+# The folder with the logs of deleted pods.
+DELETED_PODS_FOLDER = "deleted-pods"
 
 
 @contextlib.contextmanager

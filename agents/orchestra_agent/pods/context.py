@@ -33,6 +33,7 @@ from orchestra_agent.volumes.persistent_volumes.mirror_loader import MirrorLoade
 from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
 
 if TYPE_CHECKING:
+    from orchestra_agent.pods.kept_logs.keeper import LogKeeper
     from orchestra_agent.volumes.stats import VolumeStats
 
 
@@ -141,6 +142,10 @@ class WorkerContext:
     volumes: VolumeCatalog = field(default_factory=VolumeCatalog)
     # Returns the stats of a pod's CSI volumes, by their names in its spec. It may be cancelled.
     csi_volume_stats: "Callable[[core.Pod], Awaitable[Mapping[str, VolumeStats]]]" = _no_stats
+    # Saves the logs of a pod, with its final status, before its directory is removed.
+    keep_logs: Callable[[core.Pod, core.PodStatus], Awaitable[None]] = _do_nothing
+    # Returns the keeper of those logs, or None if this node has never kept any.
+    log_keeper: "Callable[[], LogKeeper | None]" = lambda: None
     # How much longer than usual the master may need to take a deleted pod out of its Services on all nodes.
     # The master sets it for large clusters.
     drain_delay_ns: int = 0

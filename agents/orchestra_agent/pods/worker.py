@@ -563,6 +563,7 @@ class PodWorker(Actor[Message]):
         # The layers are in the pod's directory. Two threads that remove one tree may each leave a part of it.
         if self._layer_deletions:
             await asyncio.wait(self._layer_deletions)
+        await self._context.keep_logs(self._pod, self.pod_report().status)
         async with self._runner.linking_log:
             await asyncio.to_thread(self._directory.remove)
         self._context.reporter.report(self.pod_report())

@@ -8,6 +8,7 @@ DATA_DIR/pods/<namespace>_<name>_<uid>/ contains:
     secrets/<volume>              a volume with Secrets; on a tmpfs if the agent is allowed to mount one
     account/                      the ServiceAccount's token and files; see `service_account_folder`
     user-ids                      the first host uid of the pod's user namespace, if it has one
+    revision                      a resourceVersion of the pod, which the node's stored copy of it lacks
     logs/<container>/<run>.log    logs; `logs` may instead be a symlink, see node_logs.py and `log_offset`
     work/<container>              the default working directory of a container that has no image
     root/<container>.<run>        a container's writable overlayfs layer
@@ -188,6 +189,10 @@ class PodDirectory:
         """
         os.makedirs(os.path.dirname(self.path), DATA_DIR_MODE, exist_ok=True)
         os.makedirs(self.scratch, exist_ok=True)
+        if pod.metadata.resourceVersion and not self.pod_revision():
+            # A pod must also restart on a full disk.
+            with contextlib.suppress(OSError):
+                (self.path / "revision").write_text(pod.metadata.resourceVersion)
         if logs_in is not None:
             node_logs.publish(self.logs, logs_in, pod)
         if (folder := node_logs.published_folder(self.logs)) is not None:
@@ -197,6 +202,13 @@ class PodDirectory:
         names += [container.ephemeralContainerCommon.name for container in pod.spec.ephemeralContainers]
         for name in names:
             os.makedirs(f"{self.path}/logs/{name}", exist_ok=True)
+
+    def pod_revision(self) -> int:
+        """Returns a resourceVersion that the pod has had, or 0 if none was saved."""
+        try:
+            return int((self.path / "revision").read_bytes())
+        except (OSError, ValueError):
+            return 0
 
     def remove(self) -> None:
         """Removes the pod's directory and logs, except for files that the agent may not delete."""

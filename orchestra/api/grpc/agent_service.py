@@ -213,6 +213,16 @@ class AgentsService:
             return await self._forward("FindImage", request, context)
         return agent.FindImageResponse(urls=self._hub.image_peers.find(request.id))
 
+    async def ReportKeptLogs(
+        self, request: agent.KeptLogsReport, context: Context
+    ) -> agent.KeptLogsReceipt | bytes:
+        """Tells a node which of the namespaces whose logs it keeps still exist."""
+        if self._hub is None:
+            return await self._forward("ReportKeptLogs", request, context)
+        from orchestra.control.agents.requests.deleted_pods import answer_report
+
+        return await answer_report(self._hub, request)
+
     async def Vouch(self, request: agent.VouchRequest, context: Context) -> agent.VouchReceipt | bytes:
         """Records that a node's agent has died while its pods still run.
 

@@ -22,3 +22,6 @@ class LogsService:
         async with aclosing(self._pod_streams.log(request, context)) as chunks:
             async for chunk in chunks:
                 yield chunk
+
+    async def ListDeleted(self, request: api.DeletedPodsRequest, context: Context) -> bytes:
+        return await self._pod_streams.deleted_pods(request, context)

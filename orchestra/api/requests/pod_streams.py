@@ -47,6 +47,7 @@ PORT_MAX: Final = 65535
 _RECONNECT_SECONDS = 5.0
 _RECONNECT_POLL_SECONDS: Final = 0.02
 _READ_LOG_METHOD: Final = f"/{api.DESCRIPTOR.services_by_name['Logs'].full_name}/Read"
+_LIST_DELETED_METHOD: Final = f"/{api.DESCRIPTOR.services_by_name['Logs'].full_name}/ListDeleted"
 _OPEN_STREAM_METHOD: Final = f"/{streams.DESCRIPTOR.services_by_name['Streams'].full_name}/Open"
 # The pod subresource that authorizes each type of StreamRequest.
 _SUBRESOURCES: Final = {"exec": "exec", "attach": "attach", "port": "portforward", "use": "portforward"}
@@ -87,30 +88,43 @@ class PodStreams:
             return use_service(hub.service_use, hub.informers.of(ENDPOINT_SLICE), service)
         return self._open(hub, request, inputs)
 
+    async def deleted_pods(self, request: api.DeletedPodsRequest, context: Context) -> bytes:
+        """Returns an encoded DeletedPodList. Raises: ApiError."""
+        if (hub := self._hub()) is None:
+            return await self._forwarding.unary(_LIST_DELETED_METHOD, request.SerializeToString(), context)
+        from orchestra.control.agents.requests.deleted_pods import find_deleted_pods
+
+        return (await find_deleted_pods(hub, request)).SerializeToString()
+
     async def _log(self, hub: "AgentHub", request: api.LogRequest) -> AsyncGenerator[bytes, None]:
-        pod = await find_pod(self._objects, request.namespace, request.pod)
         options = api.LogOptions()
         options.CopyFrom(request.options)
-        options.container = choose_container(pod, options.container)
-        _validate_log_options(options)
-        await _wait_for_agent(hub, pod.spec.nodeName)
-        if (session := hub.session(pod.spec.nodeName)) is not None:
-            # Log timestamps come from the node's clock. This converts `options.since_time` to it, in place.
-            session.clock.translate_to_send(options)
+        if uid := request.deleted_uid:
+            from orchestra.control.agents.requests.deleted_pods import find_kept_run
+
+            _validate_log_options(options)
+            await _wait_for_agent(hub, request.deleted_node)
+            session = session_of_node(hub, request.deleted_node)
+            options.container = (await find_kept_run(hub, request)).container
+        else:
+            pod = await find_pod(self._objects, request.namespace, request.pod)
+            uid = pod.metadata.uid
+            options.container = choose_container(pod, options.container)
+            _validate_log_options(options)
+            await _wait_for_agent(hub, pod.spec.nodeName)
+            session = session_of_pod(hub, pod)
+        # Log timestamps come from the node's clock. This converts `options.since_time` to it, in place.
+        session.clock.translate_to_send(options)
 
         def make_open_message(id_: str) -> agent.MasterMessage:
             return agent.MasterMessage(
                 open_log=agent.OpenLog(
-                    id=id_,
-                    namespace=request.namespace,
-                    pod=request.pod,
-                    uid=pod.metadata.uid,
-                    options=options,
+                    id=id_, namespace=request.namespace, pod=request.pod, uid=uid, options=options
                 )
             )
 
         async with aclosing(
-            open_pod_stream(hub, pod, f'log of pod "{request.pod}"', make_open_message)
+            open_stream(hub, session, f'log of pod "{request.pod}"', make_open_message)
         ) as chunks:
             async for chunk in chunks:
                 yield chunk
@@ -229,21 +243,6 @@ async def _prepend_open_request(
     yield streams.StreamInput(open=request).SerializeToString()
     async for message in others:
         yield message
-
-
-async def open_pod_stream(
-    hub: "AgentHub",
-    pod: "core.Pod",
-    description: str,
-    make_open_message: Callable[[str], agent.MasterMessage],
-    inputs: AsyncIterator[bytes] | None = None,
-) -> AsyncGenerator[bytes, None]:
-    """Calls `open_stream` for the agent of a pod. Raises: BadRequest, Unavailable, TooManyRequests."""
-    async with aclosing(
-        open_stream(hub, session_of_pod(hub, pod), description, make_open_message, inputs)
-    ) as messages:
-        async for message in messages:
-            yield message
 
 
 def session_of_pod(hub: "AgentHub", pod: "core.Pod") -> "AgentSession":

@@ -1,6 +1,7 @@
 """Implements `orchestra compose logs`."""
 
 import re
+import shlex
 from datetime import datetime
 
 from orchestra.base.errors import ApiError, OrchestraError, UsageError
@@ -31,7 +32,10 @@ async def run_logs(session: Session) -> int:
     if options.index and not containers:
         raise OrchestraError(f"the service {services[0]} has no container number {options.index}")
     if not containers:
-        session.warn(f"No containers of the project {deployed.name}. Their logs are removed with them.")
+        listing = shlex.join(
+            ["orchestra", "logs", "--deleted", "-n", deployed.namespace, *session.cluster_flags]
+        )
+        session.warn(f"No containers of the project {deployed.name}. `{listing}` lists the removed ones.")
     printer = LogPrinter(session, {each.service for each in containers})
     if options.follow and log_range.until_ns is None:
         pods = [each.pod for each in containers]

@@ -46,6 +46,8 @@ RELOADABLE = (
     "registries",
     "container-log-max-size",
     "container-log-max-files",
+    "deleted-pod-log-max-age",
+    "deleted-pod-log-max-size",
     "shutdown-grace-period",
     "shutdown-grace-period-critical-pods",
 )
@@ -160,6 +162,8 @@ def settings_of(options: Any, given_flags: set[str]) -> "AgentSettings":
 
     if options.container_log_max_files < 2:
         raise UsageError("--container-log-max-files must be at least 2")
+    if options.deleted_pod_log_max_age < 0:
+        raise UsageError("--deleted-pod-log-max-age must not be negative")
     restart_max_ms = int(options.max_container_restart_period * 1000)
     if restart_max_ms < 1:
         raise UsageError("--max-container-restart-period must be at least 1ms")
@@ -197,6 +201,8 @@ def settings_of(options: Any, given_flags: set[str]) -> "AgentSettings":
         exit_grace_seconds=options.stop_pods_grace_period,
         log_bytes_max=parse_log_size(options.container_log_max_size),
         log_files_max=options.container_log_max_files,
+        deleted_log_seconds_max=options.deleted_pod_log_max_age,
+        deleted_log_bytes_max=parse_log_size(options.deleted_pod_log_max_size, "deleted-pod-log-max-size"),
         node_log_dir=_node_log_dir(options),
         kubelet_dir=_kubelet_dir(options),
         backoff_initial_ms=min(_RESTART_FIRST_MS, restart_max_ms),

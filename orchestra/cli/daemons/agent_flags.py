@@ -85,15 +85,15 @@ def parse_quantities(flag: str, values: list[str]) -> dict[str, str]:
     return found
 
 
-def parse_log_size(text: str) -> int:
+def parse_log_size(text: str, flag: str = "container-log-max-size") -> int:
     from orchestra.objects.quantity import parse_quantity
 
     try:
         size = parse_quantity(text).value()
     except ValueError as error:
-        raise UsageError(f"--container-log-max-size: {error}") from None
+        raise UsageError(f"--{flag}: {error}") from None
     if size < 1 << 16:
-        raise UsageError(f"--container-log-max-size must be at least 64Ki, got {text}")
+        raise UsageError(f"--{flag} must be at least 64Ki, got {text}")
     return size
 
 
@@ -160,6 +160,18 @@ FLAGS = (
         "The maximum number of log files for each run of a container.",
         type="int",
         default=5,
+    ),
+    Flag(
+        "deleted-pod-log-max-age",
+        "How long the node keeps the logs of a deleted pod. With 0, it keeps none.",
+        type="duration",
+        default=7 * 24 * 3600.0,
+    ),
+    Flag(
+        "deleted-pod-log-max-size",
+        "The maximum size of the logs of all deleted pods on the node.",
+        default="256Mi",
+        check=partial(parse_log_size, flag="deleted-pod-log-max-size"),
     ),
     Flag(
         "node-log-dir",

@@ -11,11 +11,12 @@ import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, cast
 
-from orchestra.base.errors import ApiError, OrchestraError, UsageError
+from orchestra.base.errors import ApiError, NotFound, OrchestraError, UsageError
 from orchestra.base.records import dataclass
 from orchestra.cli.command import Command
 from orchestra.cli.errors import format_error
 from orchestra.cli.flags import SELECTOR, Flag
+from orchestra.cli.pods import deleted_pods
 from orchestra.cli.pods.pod_arguments import (
     DEFAULT_CONTAINER_ANNOTATION,
     no_pods_error,
@@ -28,6 +29,7 @@ from orchestra.cli.standard_output import ByteWriter
 from orchestra.objects.kinds import CRON_JOB, JOB, POD
 from orchestra.objects.times import parse_time
 from orchestra.pb import core, meta
+from orchestra.pb.api_v1_logs_pb2 import DeletedPod
 
 if TYPE_CHECKING:
     from orchestra.pb import batch
@@ -40,11 +42,12 @@ _TAIL_WITH_SELECTOR = 10
 class _LogSource:
     """One container whose log is printed."""
 
-    pod: core.Pod
+    pod: str
     container: str
+    deleted: DeletedPod | None = None
 
     def prefix(self) -> bytes:
-        return f"[pod/{self.pod.metadata.name}/{self.container}] ".encode()
+        return f"[pod/{self.pod}/{self.container}] ".encode()
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,50 +87,95 @@ def _line_range(session: Session) -> _LineRange:
     return _LineRange(tail, seconds, since_time)
 
 
-async def _find_pods(session: Session) -> tuple[list[core.Pod], list[str]]:
-    """Returns the pods that the arguments or --selector name, and a list with the CONTAINER, if given."""
+async def _find_pods(session: Session) -> Sequence[core.Pod | DeletedPod]:
+    """Returns the pods that the arguments or --selector name, the preferred one first."""
     options = session.options
-    arguments = session.arguments
+    if options.deleted:
+        if deleted := await deleted_pods.find_deleted(session):
+            return deleted
+        subject = options.selector or session.arguments[0]
+        raise OrchestraError(
+            f"no logs of deleted pods are kept for {subject}: `{deleted_pods.list_command(session)}` lists all"
+        )
     if options.selector:
-        if arguments:
-            raise UsageError("only a selector (-l) or a POD name is allowed")
         answer = await session.client.list(POD, session.namespace, labels=options.selector)
         if not answer.items:
             session.warn(f"No resources found in {session.settings.namespace} namespace.")
-        return list(answer.items), []
-    if not arguments or len(arguments) > 2:
-        raise UsageError("expected 'logs [-f] [-p] (POD | TYPE/NAME) [-c CONTAINER]'")
-    # This fetches the object from the API. A name without a type is a pod's.
-    kind, obj = await object_named(session, arguments[0])
+        return list(answer.items)
+    argument = session.arguments[0]
+    try:
+        kind, obj = await object_named(session, argument)
+    except NotFound:
+        if deleted := await deleted_pods.find_deleted(session):
+            return deleted
+        raise
     if kind is POD:
-        return [cast("core.Pod", obj)], arguments[1:]
+        return [cast("core.Pod", obj)]
     if kind in (JOB, CRON_JOB):
-        from orchestra.client.waiting.jobs import newest_job, pods_with_logs
+        pods = await _pods_of_job(session, cast("batch.Job | batch.CronJob", obj))
+    else:
+        pods = await selected_pods(session.client, obj)
+    if not pods:
+        raise await no_pods_error(session.client, obj, argument)
+    return pods
 
-        # `JOB.message` is the protobuf class of Jobs.
+
+async def _pods_of_job(session: Session, obj: "batch.Job | batch.CronJob") -> Sequence[core.Pod | DeletedPod]:
+    """Returns the pods of a Job or of a CronJob's last Job, or else their deleted pods."""
+    from orchestra.client.waiting.jobs import NoJob, newest_job, pods_with_logs
+
+    try:
         job = (
             obj
             if isinstance(obj, JOB.message)
             else await newest_job(session.client, cast("batch.CronJob", obj))
         )
-        # These are all of the Job's pods, sorted so that the first is the newest one that has started. If
-        # none has started yet, the call first waits a limited time for one to start.
-        pods = await pods_with_logs(session.client, job)
-        if pods:
-            # A container that could not start has an empty log, which would not show the reason.
-            for status in pods[0].status.containerStatuses:
-                terminated = status.state.terminated
-                if terminated.reason == "StartError":
-                    session.warn(f'container "{status.name}" did not start: {terminated.message}')
-    else:
-        # These are the pods that a workload or a Service selects, the ready ones first.
-        pods = await selected_pods(session.client, obj)
+    except NoJob:
+        if deleted := await deleted_pods.find_deleted(session):
+            return deleted
+        raise
+    pods = await pods_with_logs(session.client, job)
     if not pods:
-        raise await no_pods_error(session.client, obj, arguments[0])
-    if len(pods) > 1 and not options.all_pods:
-        session.warn(f"Found {len(pods)} pods, using pod/{pods[0].metadata.name}")
+        return await deleted_pods.find_deleted(session, job.metadata.uid)
+    # A container that could not start has an empty log, which would not show the reason.
+    for status in pods[0].status.containerStatuses:
+        terminated = status.state.terminated
+        if terminated.reason == "StartError":
+            session.warn(f'container "{status.name}" did not start: {terminated.message}')
+    return pods
+
+
+async def _find_sources(session: Session) -> list[_LogSource]:
+    options = session.options
+    arguments = session.arguments
+    if options.selector and arguments:
+        raise UsageError("only a selector (-l) or a POD name is allowed")
+    if not options.selector and len(arguments) not in (1, 2):
+        raise UsageError("expected 'logs [-f] [-p] (POD | TYPE/NAME) [-c CONTAINER]'")
+    if arguments[1:] and options.container:
+        raise UsageError("only one of -c or an inline [CONTAINER] arg is allowed")
+    if options.container and options.all_containers:
+        raise UsageError("--all-containers=true should not be specified with container name")
+    container = options.container or next(iter(arguments[1:]), "")
+    pods = await _find_pods(session)
+    if len(pods) > 1 and not options.all_pods and not options.selector:
+        if isinstance(pods[0], DeletedPod):
+            listing = deleted_pods.list_command(session)
+            session.warn(f"Found {len(pods)} deleted pods, using the newest. `{listing}` lists them.")
+        else:
+            session.warn(f"Found {len(pods)} pods, using pod/{pods[0].metadata.name}")
         pods = pods[:1]
-    return pods, arguments[1:]
+    sources: list[_LogSource] = []
+    for pod in pods:
+        if isinstance(pod, DeletedPod):
+            sources += (
+                _LogSource(pod.name, name, pod) for name in deleted_pods.introduce(session, pod, container)
+            )
+        else:
+            sources += (
+                _LogSource(pod.metadata.name, name) for name in _choose_containers(session, pod, container)
+            )
+    return sources
 
 
 def _choose_containers(session: Session, pod: core.Pod, container_name: str) -> list[str]:
@@ -158,8 +206,8 @@ async def _print_log(
     options = session.options
     partial_line = b""
     stream = session.client.logs(
-        source.pod.metadata.namespace,
-        source.pod.metadata.name,
+        session.namespace,
+        source.pod,
         source.container,
         follow=options.follow,
         previous=options.previous,
@@ -168,6 +216,7 @@ async def _print_log(
         since_time=line_range.since_time,
         timestamps=options.timestamps,
         limit_bytes=options.limit_bytes or None,
+        deleted=source.deleted,
     )
     async for data in stream:
         if not prefixed:
@@ -190,15 +239,10 @@ async def _logs(session: Session) -> int:
         return await print_access_log(
             session, route_kind(type_name), name, line_range.tail, line_range.start()
         )
-    pods, container_arguments = await _find_pods(session)
-    if container_arguments and options.container:
-        raise UsageError("only one of -c or an inline [CONTAINER] arg is allowed")
-    if options.container and options.all_containers:
-        raise UsageError("--all-containers=true should not be specified with container name")
-    container_name = options.container or next(iter(container_arguments), "")
-    sources = [
-        _LogSource(pod, name) for pod in pods for name in _choose_containers(session, pod, container_name)
-    ]
+    if options.deleted and not session.arguments and not options.selector:
+        await deleted_pods.print_deleted(session)
+        return 0
+    sources = await _find_sources(session)
     if options.follow and len(sources) > options.max_log_requests:
         raise OrchestraError(
             f"you are attempting to follow {len(sources)} log streams, but maximum allowed concurrency is "
@@ -254,6 +298,11 @@ COMMANDS = (
             Flag("all-containers", "Print the logs of all containers of the pod.", type="bool"),
             Flag("all-pods", "Print the logs of all pods of the workload. Implies --prefix.", type="bool"),
             Flag("container", "The container's name.", short="c"),
+            Flag(
+                "deleted",
+                "Print the log of a pod that was deleted or replaced. Without a name or -l, list such pods.",
+                type="bool",
+            ),
             Flag("follow", "Keep printing new lines as they are written.", short="f", type="bool"),
             Flag("ignore-errors", "Do not fail if a container's log cannot be read.", type="bool"),
             # With `bits=64`, a flag accepts the range of an int64 instead of an int32.
@@ -285,6 +334,8 @@ COMMANDS = (
         orchestra logs deploy/web --tail=20
         # The output of the previous run, after a crash
         orchestra logs web-5d4f8-x2x9p -p
+        # The output of the pod that a rollout has replaced
+        orchestra logs deploy/web --deleted
         # All pods with a label
         orchestra logs -l app=web --prefix
         # The requests of an Ingress

@@ -30,6 +30,10 @@ _START_SECONDS = 20.0
 _END_SECONDS = 10.0
 
 
+class NoJob(OrchestraError):
+    """A CronJob has no Job."""
+
+
 def _starts_no_pods(job: batch.Job | None) -> bool:
     """Whether a Job starts no more pods: it is deleted, suspended, or finished."""
     return job is None or job.spec.suspend or not jobs.may_run_pods(job)
@@ -73,14 +77,12 @@ async def pods_with_logs(client: "Client", job: batch.Job) -> list[core.Pod]:
 
 
 async def newest_job(client: "Client", cron: batch.CronJob) -> batch.Job:
-    """Returns the last Job of a CronJob, and raises OrchestraError if there is none."""
+    """Returns the last Job of a CronJob, and raises NoJob if there is none."""
     for job in _newest_first((await client.list(JOB, cron.metadata.namespace)).items):
         if any(owner.uid == cron.metadata.uid for owner in job.metadata.ownerReferences):
             return job
     name = cron.metadata.name
-    raise OrchestraError(
-        f"cronjob/{name} has no job: orchestra create job NAME --from=cronjob/{name} starts one"
-    )
+    raise NoJob(f"cronjob/{name} has no job: orchestra create job NAME --from=cronjob/{name} starts one")
 
 
 async def wait_for_job(

@@ -142,7 +142,7 @@ class AgentHub:
         self.usage_queries = UsageQueries()
         # Which nodes offer which images for other nodes to download.
         self.image_peers = ImagePeers(objects.rng)
-        self._objects = objects
+        self.objects = objects
         self._nodes = informers.of(NODE)
         site_index = sites or Sites(self._nodes, liveness, objects.clock, ControllerSettings())
         long_leases = long_leases or LongLeases(self._nodes, liveness, objects.clock)
@@ -251,7 +251,7 @@ class AgentHub:
 
     def start(self) -> None:
         """Subscribes to the informers if necessary, and begins to accept agents."""
-        self.liveness.opened_ns = self._objects.clock.monotonic_ns()
+        self.liveness.opened_ns = self.objects.clock.monotonic_ns()
         self.follow()
         # Called for its side effect: it tells `liveness` how much extra time agents need to reconnect.
         self._welcomes.pace()
@@ -313,12 +313,12 @@ class AgentHub:
         state = self.liveness.state(node)
         if state is None or state.restarting_until_ns is None:
             return False
-        return self._objects.clock.monotonic_ns() < state.restarting_until_ns
+        return self.objects.clock.monotonic_ns() < state.restarting_until_ns
 
     def is_about_to_reconnect(self, node: str) -> bool:
         """Whether a node's agent is connected, or is expected to connect again within moments."""
         state = self.liveness.state(node)
-        now_ns = self._objects.clock.monotonic_ns()
+        now_ns = self.objects.clock.monotonic_ns()
         if state is None or state.connected:
             return state is not None or self.is_awaiting_new_leader(node)
         # `restarting_until_ns` is the deadline for a restarting agent to return. It disconnected at
@@ -329,7 +329,7 @@ class AgentHub:
         """Handles a spawner's Vouch call, which says that the agent has died, but its pods still run."""
         seconds = clamp_wait_seconds(request.restart_seconds)
         log.info("agent died, its pods still run", node=request.node, restart_within_s=seconds)
-        now_ns = self._objects.clock.monotonic_ns()
+        now_ns = self.objects.clock.monotonic_ns()
         self._crash_detector.spawner_vouched(request.node, request.instance, seconds, now_ns)
 
     async def attend(self, request: agent.VouchRequest) -> None:
@@ -339,7 +339,7 @@ class AgentHub:
         notice if the spawner dies meanwhile, because the call then breaks.
         """
         seconds = clamp_wait_seconds(request.restart_seconds)
-        await self._crash_detector.attend(request, seconds, self._objects.clock.monotonic_ns)
+        await self._crash_detector.attend(request, seconds, self.objects.clock.monotonic_ns)
 
     async def Session(
         self,
@@ -389,7 +389,7 @@ class AgentHub:
         NetworkPolicies. And for a while after a restore from a backup, agents do not start pods with
         PersistentVolumeClaims.
         """
-        is_restored = bool(restore_updates(self.restored_ns, self._objects.clock.wall_ns()))
+        is_restored = bool(restore_updates(self.restored_ns, self.objects.clock.wall_ns()))
         return is_restored or self._feed.policies.holds_pod_of(node)
 
     async def _flush(self, session: AgentSession) -> None:
@@ -422,7 +422,7 @@ class AgentHub:
         newly_drained = self._drain_notifier.drains.session_closed(node)
         self._drain_notifier.notify(newly_drained)
         if session.synced and not self._stopping:
-            now_ns = self._objects.clock.monotonic_ns()
+            now_ns = self.objects.clock.monotonic_ns()
             if session.is_agent_expected or self._site_health.may_be_link_fault(session):
                 # The agent has already opened a newer session, or the stream broke at a forwarding master or
                 # on its way between two sites.

@@ -72,6 +72,9 @@ class AgentSession:
         # Being a witness of long leases, and whether the last Welcome has said that the node is one.
         self.can_witness = register.can_witness
         self.is_witness = False
+        # Queries for deleted pods, and the namespaces of which the agent has last reported to have some.
+        self.keeps_logs = register.keeps_logs
+        self.kept_log_namespaces: tuple[str, ...] = ()
         # Whether the agent has, or has been sent, a configuration as the gateway of the VPN for laptops and
         # phones. It is None if the agent does not support the VPN.
         self.has_vpn_config = register.has_vpn_config if register.HasField("has_vpn_config") else None

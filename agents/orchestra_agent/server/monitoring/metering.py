@@ -152,6 +152,9 @@ class PodMeter:
                 from orchestra_agent.server.monitoring.listening_sockets import sockets_of
 
                 report.sockets.extend(await sockets_of(parts.registry, request.sockets_of))
+            elif request.HasField("deleted_pods"):
+                if (keeper := parts.context.log_keeper()) is not None:
+                    report.deleted_pods.extend(await keeper.find(request.deleted_pods))
             elif request.vpn:
                 report.vpn = await parts.vpn.state()
             elif request.volumes:

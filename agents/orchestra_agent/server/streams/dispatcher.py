@@ -144,7 +144,9 @@ class StreamServer:
         if message.HasField("open_log"):
             from orchestra_agent.server.streams.logs import push_log
 
-            await push_log(grpc_call, message.open_log, self._pod(message.open_log.uid))
+            await push_log(
+                grpc_call, message.open_log, self._find_worker(message.open_log.uid), self._context()
+            )
             return
         if message.open_stream.HasField("images"):
             from orchestra_agent.server.streams import image_commands

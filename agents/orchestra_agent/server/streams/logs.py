@@ -11,14 +11,16 @@ A *run* is one start of a container; runs are numbered from 1, and each has its 
 import time
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
+from pathlib import Path
 
 from orchestra.aio.rpc.contract import Call
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.times import ns_of
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import api_v1_logs_pb2 as api
-from orchestra_agent.pod_model.lifecycle.states import ContainerState
+from orchestra_agent.pod_model.lifecycle.states import ContainerState, Stage
 from orchestra_agent.pod_model.lifecycle.status import waiting_reason
+from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.logs.files import LogFailure, runs_of
 from orchestra_agent.pods.logs.reader import LogPosition, LogQuery, read_log_with_positions
 from orchestra_agent.pods.worker import PodWorker
@@ -96,11 +98,36 @@ def _state_of(worker: PodWorker, name: str) -> ContainerState:
     return state
 
 
-async def push_log(call: Call, request: wire.OpenLog, worker: PodWorker) -> None:
+async def push_log(
+    call: Call, request: wire.OpenLog, worker: PodWorker | None, context: WorkerContext
+) -> None:
     """Sends a container's log, as fast as the client reads. Raises: LogFailure."""
-    async with aclosing(log_chunks(worker, request.options)) as chunks:
+    options = request.options
+    # A pod that had ended before a shutdown of its node still exists, but has lost its directory.
+    is_removed = worker is None or (
+        worker.state.stage is Stage.CLOSED and not runs_of(worker.directory.logs / options.container)
+    )
+    keeper = context.log_keeper()
+    kept = await keeper.find_log(request.uid, options) if is_removed and keeper is not None else None
+    # A position refers to the pod's own files.
+    if kept is not None and not options.position:
+        chunks = _kept_chunks(*kept, options)
+    elif worker is not None:
+        chunks = log_chunks(worker, options)
+    else:
+        raise LogFailure("the pod is not on this node any more")
+    async with aclosing(chunks):
         async for chunk in chunks:
             await call.write(chunk)
+
+
+async def _kept_chunks(
+    run: api.KeptRun, path: Path, options: api.LogOptions
+) -> AsyncGenerator[api.LogChunk, None]:
+    query = query_of(options, time.time_ns(), tty=run.tty)
+    async with aclosing(read_log_with_positions(path, query, has_ended=lambda: True)) as pieces:
+        async for data, _ in pieces:
+            yield api.LogChunk(data=data)
 
 
 async def log_chunks(worker: PodWorker, options: api.LogOptions) -> AsyncGenerator[api.LogChunk, None]:

@@ -107,7 +107,11 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
     "api.v1.Logs": {
         "Read": lambda request: (
             Attributes("get", "", "pods", request.namespace, request.pod, subresource="log"),
-        )
+        ),
+        "ListDeleted": lambda request: (
+            Attributes("get", "", "pods", request.namespace, request.name, subresource="log"),
+            Attributes("get" if request.name else "list", "", "pods", request.namespace, request.name),
+        ),
     },
     # The handler checks the rights, because only the stream's first message names the pod.
     "streams.v1.Streams": {"Open": any_user},
@@ -195,6 +199,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         **dict.fromkeys(("Vouch", "Attend"), _named_rule(CONNECT_AGENT, "node")),
         # Returns other nodes from which the layers of an image can be downloaded.
         "FindImage": requires_right(CONNECT_AGENT),
+        "ReportKeptLogs": _named_rule(CONNECT_AGENT, "node"),
     },
     "identity.v1.Identity": {
         "Join": _named_rule(JOIN_AGENT, "name"),

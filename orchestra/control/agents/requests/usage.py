@@ -63,6 +63,12 @@ class UsageQueries:
         # TOTALS is for older agents, as in `ask_sockets`.
         return await self._ask(session, agent.Measure(detail=metrics.TOTALS, mesh=True))
 
+    async def ask_deleted_pods(
+        self, session: AgentSession, query: agent.DeletedPodsQuery
+    ) -> agent.UsageReport | None:
+        """Returns the deleted pods whose logs the node keeps, or None if the agent answers too late."""
+        return await self._ask(session, agent.Measure(deleted_pods=query))
+
     async def _ask(self, session: AgentSession, measure: agent.Measure) -> agent.UsageReport | None:
         node = session.node
         key = measure.SerializeToString()
