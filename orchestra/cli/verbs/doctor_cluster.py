@@ -171,7 +171,7 @@ class ClusterChecks:
         # In the output, "applications" are workloads and pods. "Sites" are Ingresses, Gateways, their routes,
         # and Services.
         if problems := await self._fetch_or_skip(
-            "applications and sites", problem_findings(self._session, on_skipped=self.skipped.append)
+            "applications and routes", problem_findings(self._session, on_skipped=self.skipped.append)
         ):
             self.findings += problems
         volumes = await self._fetch_or_skip("the volumes", client.list(PERSISTENT_VOLUME))

@@ -95,7 +95,7 @@ async def _find_pods(session: Session) -> Sequence[core.Pod | DeletedPod]:
             return deleted
         subject = options.selector or session.arguments[0]
         raise OrchestraError(
-            f"no logs of deleted pods are kept for {subject}: `{deleted_pods.list_command(session)}` lists all"
+            f"no logs of deleted pods are kept for {subject}: see `{deleted_pods.list_command(session)}`"
         )
     if options.selector:
         answer = await session.client.list(POD, session.namespace, labels=options.selector)

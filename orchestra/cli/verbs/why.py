@@ -41,6 +41,7 @@ from orchestra.base.errors import (
     UsageError,
 )
 from orchestra.cli.command import Command
+from orchestra.cli.errors import format_error
 from orchestra.cli.flags import FILENAME, KUSTOMIZE, RECURSIVE, Flag
 from orchestra.cli.printing.names import object_name
 from orchestra.cli.printing.structured import FORMATTERS
@@ -51,11 +52,12 @@ from orchestra.cli.resources.finding import filenames, find
 from orchestra.cli.session import Session
 from orchestra.cli.why.diagnosis import Diagnosis, data_of_steps, diagnosis_lines, ref_of, with_logs
 from orchestra.cli.why.hints import implicit_namespace, nearest_node_message
+from orchestra.cli.why.names import find_by_name, not_found_hint
 from orchestra.cli.why.printing import answer_data, answer_text, summary_sentence
 from orchestra.control.why.admission import is_denied, validate_locally
 from orchestra.control.why.cluster_reader import ClusterReader
 from orchestra.control.why.query import SchedulingResult, explain_scheduling
-from orchestra.objects.kinds import NODE, POD, ApiObject, kind_named, kind_of
+from orchestra.objects.kinds import CRON_JOB, JOB, NODE, POD, ApiObject, kind_named, kind_of
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.pb.insight_v1_pb2 import BAD
 
@@ -67,6 +69,10 @@ _SUBJECTS_MAX: Final = 100
 _LIKE_A_HOST: Final = re.compile(r"[^/]*[.:]|localhost(/|$)")
 
 
+def _is_bare_name(words: Sequence[str]) -> bool:
+    return len(words) == 1 and set("/,").isdisjoint(words[0]) and kind_named(words[0]) is None
+
+
 async def _resolve_arguments(session: Session) -> list[ApiObject] | str:
     """Returns the objects that the arguments name, or the argument itself if it is a host name or a URL.
 
@@ -74,18 +80,24 @@ async def _resolve_arguments(session: Session) -> list[ApiObject] | str:
     """
     words = session.arguments
     if not words:
-        raise UsageError("name a pod, a host, an object such as deploy/web, or a manifest with -f FILE")
+        raise UsageError(
+            "name a pod, an application, a host, an object such as deploy/web, or a manifest with -f FILE"
+        )
     may_be_url = len(words) == 1 and _LIKE_A_HOST.match(words[0]) is not None
     if may_be_url and ":" in words[0].partition("/")[0]:
         return words[0]
-    if len(words) == 1 and "/" not in words[0] and kind_named(words[0]) is None:
-        words = ["pod", *words]
-        if may_be_url:
-            try:
-                return [await session.client.get(POD, session.namespace, words[1])]
-            except (NotFound, Forbidden, BadRequest):
-                return words[1]
-    elif may_be_url:
+    if _is_bare_name(words):
+        try:
+            return [await session.client.get(POD, session.namespace, words[0])]
+        except (NotFound, Forbidden, BadRequest) as error:
+            if may_be_url:
+                return words[0]
+            if named := await find_by_name(session, words[0]):
+                return named
+            raise Reported(
+                [*format_error(error), printable(await not_found_hint(session, words[0]))]
+            ) from None
+    if may_be_url:
         try:
             # This raises UsageError unless the word is a resource type, built-in or custom.
             await select_with_custom_kinds(session, [words[0].partition("/")[0]])
@@ -97,8 +109,6 @@ async def _resolve_arguments(session: Session) -> list[ApiObject] | str:
     found.raise_failures()
     if not found.objects:
         raise OrchestraError(f"no resources found in the namespace {session.namespace}")
-    if len(found.objects) > _SUBJECTS_MAX:
-        raise UsageError(f"why explains at most {_SUBJECTS_MAX} objects at once")
     return found.objects
 
 
@@ -197,19 +207,32 @@ class _SubjectAnswer(NamedTuple):
     diagnosis: Diagnosis
     # None unless the subject is a pod or a workload.
     placement: SchedulingResult | None = None
+    # Whether the user has named just an application, and so asks about its health and not about scheduling.
+    is_application: bool = False
 
     @property
     def is_good(self) -> bool | None:
         """Whether the subject is healthy, or None if that is unknown. It decides the exit code.
 
-        For a pod or a workload, all that counts is whether its pods get nodes.
+        For a pod, or a workload that is named with its type, all that counts is whether its pods get nodes.
         """
-        return not self.diagnosis.is_unhealthy if self.placement is None else self.placement.fits
+        if self.placement is None or (self.is_application and self.diagnosis.steps):
+            return not self.diagnosis.is_unhealthy
+        return self.placement.fits
+
+    def shows_placement(self, session: Session) -> bool:
+        """Whether the text says anything about scheduling."""
+        if self.placement is None:
+            return False
+        if self.placement.fits is False or session.options.node or not self.diagnosis.steps:
+            return True
+        is_failing_job = self.subject[0] in (JOB.kind, CRON_JOB.kind) and self.diagnosis.steps[0].state == BAD
+        return not (self.is_application or is_failing_job)
 
     def text(self, session: Session) -> str:
         """Returns the diagnosis, the placement, or both, whichever shows what is wrong."""
         chain = "\n".join(diagnosis_lines(self.diagnosis, session.namespace, session.cluster_flags)) + "\n"
-        if self.placement is None:
+        if self.placement is None or not self.shows_placement(session):
             return chain
         placement = answer_text(self.placement, implicit_namespace(session), session.options.node)
         if not self.diagnosis.is_unhealthy:
@@ -222,6 +245,10 @@ class _SubjectAnswer(NamedTuple):
             step.container or (step.ref.kind == "PersistentVolumeClaim" and step.state == BAD)
             for step in self.diagnosis.steps
         )
+        answer = self.placement.answer
+        if has_other_cause and answer.holds and not answer.advice and not session.options.node:
+            # No node is at fault.
+            return f"{summary_sentence(self.placement)}\n\n{chain}"
         return f"{placement}\n{chain}" if has_other_cause else placement
 
     def data(self, session: Session) -> dict[str, object]:
@@ -270,12 +297,19 @@ async def _answer_all(session: Session) -> tuple[list[_SubjectAnswer], ClusterRe
         except NotFound as error:
             raise OrchestraError(error.message) from None
         return [_SubjectAnswer(("URL", "", named), await with_logs(session, explanation))], cluster
+    if len(named) > _SUBJECTS_MAX:
+        raise UsageError(f"why explains at most {_SUBJECTS_MAX} objects at once")
     workloads = list(filter(_makes_pods, named))
     results = await _simulate_scheduling(session, cluster, workloads, files={}) if workloads else []
     placements = {id(each.asked): each for each in results}
     diagnoses = await session.gather(_diagnose(session, obj, cluster) for obj in named)
     pairs = zip(named, diagnoses, strict=True)
-    return [_SubjectAnswer(_subject_of(obj), found, placements.get(id(obj))) for obj, found in pairs], cluster
+    is_application = _is_bare_name(session.arguments) and kind_of(named[0]) is not POD
+    answers = [
+        _SubjectAnswer(_subject_of(obj), found, placements.get(id(obj)), is_application)
+        for obj, found in pairs
+    ]
+    return answers, cluster
 
 
 async def _why(session: Session) -> int:
@@ -289,7 +323,7 @@ async def _why(session: Session) -> int:
         session.write(FORMATTERS[options.output]({"items": data, "notes": notes}))
     elif not options.quiet:
         text = "\n\n".join(item.text(session) for item in items)
-        if notes:
+        if notes and any(item.shows_placement(session) for item in items):
             text += "\n" + "".join(f"Note: {note}\n" for note in notes)
         # `printable` escapes the characters with which an object's content could control the terminal.
         session.write(printable(text))
@@ -302,13 +336,12 @@ async def _why(session: Session) -> int:
 COMMANDS = (
     Command(
         "why",
-        "Explain why a site or an application is down, from the host name through the Service and its port "
-        "to the container's last log lines. For pods, workloads, and manifests that are not applied yet, "
-        "also explain node by node where the scheduler puts them, and find the smallest change that lets "
-        "them run. It changes nothing. For a pod, a workload or a manifest, the exit code is 3 only if a pod "
-        "gets no node, and not if a container crashes. For any other subject, it is 3 if the subject is "
-        "unhealthy.",
-        "(HOST | URL | POD | TYPE/NAME | TYPE NAME | -f FILE) [options]",
+        "Explain why an application or a website is down, from the host name through the Service and its "
+        "port to the container's last log lines. For pods, workloads, and manifests that are not applied "
+        "yet, also explain node by node where the scheduler puts them, and find the smallest change that "
+        "lets them run. It changes nothing. For a pod, a manifest or a workload with its TYPE, the exit code "
+        "is 3 only if a pod gets no node. Otherwise it is 3 if the subject is unhealthy.",
+        "(NAME | HOST | URL | TYPE/NAME | TYPE NAME | -f FILE) [options]",
         (
             FILENAME,
             Flag("node", "Show only this node. It may be repeated.", type="list"),
@@ -318,6 +351,8 @@ COMMANDS = (
             RECURSIVE,
         ),
         """
+        # An application, a Compose service or project, a pod or a node
+        orchestra why shop
         orchestra why shop.example.com
         orchestra why service/web
         orchestra why web-5d4f8-x2x9p

@@ -9,6 +9,7 @@ client of the running command.
 """
 
 import asyncio
+import re
 import shlex
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
@@ -24,6 +25,12 @@ _LOG_BYTES: Final = 4000
 _LOG_SECONDS: Final = 5.0
 # BAD: a user has to fix something. BUSY: the object is starting or rolling out. FAILED: a pod has failed.
 _UNHEALTHY_STATES: Final = pb.BAD, pb.BUSY, pb.FAILED
+_LOOPBACK: Final = re.compile(r"localhost|127\.0\.0\.1")
+_REFUSED: Final = re.compile("connection refused|ECONNREFUSED", re.IGNORECASE)
+_LOOPBACK_ADVICE: Final = (
+    "It connects to localhost, which is its own pod. To reach another application, use the name of its "
+    "Service or Compose service as the host."
+)
 
 
 class Log(NamedTuple):
@@ -56,6 +63,9 @@ async def with_logs(session: Session, explanation: pb.Explanation) -> Diagnosis:
     """Returns an explanation's steps, with the last log lines of the containers that they name."""
     # `session.gather` runs the requests, and returns their results in order, like `asyncio.gather`.
     logs = await session.gather(_log_of(session, step) for step in explanation.steps)
+    for step, log in zip(explanation.steps, logs, strict=True):
+        if any(_LOOPBACK.search(line) and _REFUSED.search(line) for line in log.lines):
+            step.advice.insert(0, pb.Advice(text=_LOOPBACK_ADVICE))
     return Diagnosis(explanation.steps, logs)
 
 
@@ -65,7 +75,7 @@ async def _log_of(session: Session, step: pb.Step) -> Log:
     `step.log` is "current", "previous" (as in `kubectl logs --previous`), or "" if the step needs no log.
     """
     if not step.log:
-        return Log()
+        return Log(step.last_lines)
     problem = ""
     # If that log cannot be read, try the other one: the container may have ended or restarted since the
     # leader made the explanation.

@@ -2,7 +2,7 @@
 
 `orchestra doctor` checks this machine and the cluster, and prints *findings*: faults, each with a `remedy`
 that says what to do. In its messages, an "application" is a top-level workload, such as a Deployment, or a
-standalone pod. A "site" is an Ingress, a Gateway, a Gateway API route or a Service.
+standalone pod.
 
 This module asks the leader (the control plane server, or "master", that runs the controllers) first for an
 overview (`summary`), which lists the problems, and then for each problem's chain of causes (`explain`). The
@@ -34,7 +34,7 @@ async def problem_findings(session: Session, on_skipped: Callable[[str], None]) 
         summary = await session.client.summary(problems=_PROBLEMS_MAX)
     except (Unavailable, DeadlineExceeded) as error:
         # This happens during a leader election, for example. The doctor still prints its other findings.
-        on_skipped(f"applications and sites ({error.message})")
+        on_skipped(f"applications and routes ({error.message})")
         return []
     # `hidden` names the resources that RBAC forbids the user to list. A user who may not list the pods of
     # all namespaces may still be allowed to list those of the current namespace.
@@ -42,12 +42,11 @@ async def problem_findings(session: Session, on_skipped: Callable[[str], None]) 
         namespace = session.settings.namespace
         summary = await session.client.summary(namespace, problems=_PROBLEMS_MAX)
         where = "" if "pods" in summary.hidden else f" outside the namespace {namespace}"
-        on_skipped(f"applications and sites{where} (your role does not allow it)")
-    # `bad_sites` is the number of sites with problems. An older version of Orchestra leaves it unset.
+        on_skipped(f"applications and routes{where} (your role does not allow it)")
     if not summary.HasField("bad_sites"):
-        on_skipped("sites and their certificates (the leading master is too old to check them)")
+        on_skipped("routes and their certificates (the leading master is too old to check them)")
     if len(summary.problems) == _PROBLEMS_MAX:
-        on_skipped(f"further applications and sites (only the first {_PROBLEMS_MAX} problems are listed)")
+        on_skipped(f"further applications and routes (only the first {_PROBLEMS_MAX} problems are listed)")
     # The doctor has its own findings about masters, nodes and volumes, whose subjects have no namespace.
     problems = [each for each in summary.problems if each.subject.namespace]
     # `gather` runs the requests with a limited concurrency, and returns their results.

@@ -44,6 +44,8 @@ from orchestra.store.informer import BY_CONTROLLER, Informers, Key
 K = TypeVar("K")
 
 _SYSTEM_NAMESPACE: Final = "kube-system"
+# Ends the status of an application whose only fault is that of a Service or a route.
+UNREACHABLE: Final = ", but requests fail"
 
 
 class PodRow(NamedTuple):
@@ -173,6 +175,7 @@ class ClusterIndex:
         # then recomputes what depends on all of them, such as the cluster's total capacity.
         self.machines_version = 0
         self._rows: dict[Key, PodRow] = {}
+        self._unreachable: frozenset[ObjectName] = frozenset()
         # A heap of (wall time in ns, pod) for the pods whose health changes with time. Items may be stale.
         self._due: list[tuple[int, Key]] = []
         # The namespaces whose applications have outdated addresses. The namespace "" stands for all.
@@ -327,7 +330,21 @@ class ClusterIndex:
         node = self.find(kinds.NODE, "", name.name)
         return None if node is None else health.of_node(node)
 
+    def set_unreachable(self, applications: frozenset[ObjectName]) -> None:
+        """Replaces the set of applications whose Services cannot answer."""
+        if applications is not self._unreachable:
+            for name in applications ^ self._unreachable:
+                self.applications.touch(name)
+                self.changed.set()
+            self._unreachable = applications
+
     def _evaluate_application(self, name: ObjectName, entry: IndexEntry) -> Health | None:
+        own = self._evaluate_by_pods(name, entry)
+        if own is not None and own.state in (pb.WELL, pb.BUSY) and name in self._unreachable:
+            return Health(pb.BAD, own.status + UNREACHABLE)
+        return own
+
+    def _evaluate_by_pods(self, name: ObjectName, entry: IndexEntry) -> Health | None:
         kind = name.workload
         obj = None if kind is None else self.find(kind, name.namespace, name.name)
         if obj is not None:

@@ -1,12 +1,13 @@
-"""Formats sentences and suggested commands for the explanations of why a workload or a site is down.
-
-The dashboard and the command `orchestra why` show these explanations. A site is a host name of an Ingress
-or of a Gateway route.
-"""
+"""Formats sentences and suggested commands for explanations."""
 
 import shlex
+from collections.abc import Iterable
+from itertools import islice
+from typing import Final
 
 from orchestra.control.insight.refs import ObjectName
+
+NAMES_COMPARED_MAX: Final = 200
 
 
 def command(verb: str, about: ObjectName, *words: str) -> str:
@@ -19,3 +20,21 @@ def sentence(text: str) -> str:
     """Turns a status or event message into a sentence: on one line, capitalized, and with a full stop."""
     text = " ".join(text.split())
     return f"{text[:1].upper()}{text[1:].removesuffix('.')}." if text else ""
+
+
+def is_misspelling(written: str, name: str) -> bool:
+    """Whether two names differ only in case, and in one wrong, missing, extra or swapped character."""
+    shorter, longer = sorted((written.lower(), name.lower()), key=len)
+    start = next((index for index, each in enumerate(shorter) if each != longer[index]), len(shorter))
+    shorter, longer = shorter[start:], longer[start:]
+    return longer[1:] in (shorter, shorter[1:]) or shorter == longer[1::-1] + longer[2:]
+
+
+def did_you_mean(missing: str, names: Iterable[str]) -> str:
+    """Returns a question with up to three names that resemble a missing one, or ""."""
+    similar = [
+        name
+        for name in islice(names, NAMES_COMPARED_MAX)
+        if is_misspelling(missing, name) or name.startswith(missing) or missing.startswith(name)
+    ]
+    return f"Did you mean {' or '.join(similar[:3])}?" if similar else ""

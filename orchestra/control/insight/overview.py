@@ -27,12 +27,12 @@ import time
 from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing
-from itertools import islice, takewhile
-from typing import TYPE_CHECKING, Any, Final, cast
+from itertools import takewhile
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from orchestra.base.errors import BadRequest
 from orchestra.control.insight import cards
-from orchestra.control.insight.cluster_index import EntryList
+from orchestra.control.insight.cluster_index import UNREACHABLE, EntryList
 from orchestra.control.insight.permissions import MEMBERS, CallerPermissions
 from orchestra.control.insight.publisher import OverviewPublisher
 from orchestra.control.insight.refs import WORKLOAD_KINDS_BY_NAME, ObjectName
@@ -49,12 +49,14 @@ if TYPE_CHECKING:
     from orchestra.control.insight.route_checks.monitor import SiteProblem
     from orchestra.control.insight.route_rates import RouteRates
 
+T = TypeVar("T")
+
 WINDOW_MAX: Final = 200
 PROBLEMS_DEFAULT: Final = 20
 PROBLEMS_MAX: Final = 200
 _SEARCH_CHARS_MAX: Final = 253
-# The summary names at most this many BAD nodes, and this many findings of volumes. The same limit applies to
-# BAD applications, unless the request sets `problems`.
+# Unless the request sets `problems`, the summary names at most this many BAD nodes, this many BAD
+# applications, and this many findings of volumes.
 _PROBLEMS_PER_LIST: Final = 6
 # The kinds that the lists are built from.
 _SHOWN_KINDS: Final[tuple[Kind, ...]] = (
@@ -358,7 +360,12 @@ class _Viewer:
         visible = {kind for kind, resource in _SITE_RESOURCES.items() if resource in self._granted}
         sites = [it for it in publisher.site_problems.get(self._namespace, ()) if it.subject.kind in visible]
         summary.bad_sites = sum(each.observation.state == pb.BAD for each in sites)
-        problems = [*self._problems(), *map(self._site_problem, sites[:limit])]
+        explained = {name for each in sites for name in each.applications if self._sees_application(name)}
+        for each in sites:
+            if each.observation.state == pb.BAD and explained.isdisjoint(each.applications):
+                summary.bad_routes[each.subject.kind] += 1
+        problems = [*self._problems(summary, explained), *map(self._site_problem, sites[:limit])]
+        summary.more_problems += len(sites[limit:]) + len(problems[limit:])
         summary.problems.extend(sorted(problems, key=lambda problem: problem.state != pb.BAD)[:limit])
         for problem in summary.problems:
             problem.id = problem.id or _default_id(problem)
@@ -378,7 +385,20 @@ class _Viewer:
             state=seen.state, text=seen.text, remedy=remedy, subject=site.subject.ref, id=site.id
         )
 
-    def _problems(self) -> Iterator[pb.Problem]:
+    def _first(self, items: Sequence[T], summary: pb.Summary) -> Sequence[T]:
+        """Returns as many items as one list may add to the problems, and counts the others in `summary`."""
+        limit = self._problems_max or _PROBLEMS_PER_LIST
+        summary.more_problems += len(items[limit:])
+        return items[:limit]
+
+    def _problems(self, summary: pb.Summary, explained: set[ObjectName]) -> Iterator[pb.Problem]:
+        """`explained` has the applications for which the caller gets the problem of a Service or a route."""
+
+        def needs_own_problem(name: ObjectName) -> bool:
+            health = index.applications.by_name[name].health
+            is_repeated = name in explained and health is not None and health.status.endswith(UNREACHABLE)
+            return self._sees_application(name) and not is_repeated
+
         publisher = self._publisher
         index = self._publisher.index
         if self._sees_masters:
@@ -386,7 +406,7 @@ class _Viewer:
             yield from (_problem_of_finding(each, is_bad=is_bad) for each in publisher.master_findings)
             yield from map(_problem_of_finding, publisher.destination_findings)
         if kinds.NODE in self._listable:
-            yield from self._problems_of_entries(index.nodes, lambda name: True, _PROBLEMS_PER_LIST)
+            yield from self._problems_of_entries(index.nodes, lambda name: True, summary)
             # Nodes that are not ready are listed as BAD entries, so skip the finding that would repeat them.
             node_findings = publisher.machines.of_nodes
             yield from (
@@ -394,20 +414,18 @@ class _Viewer:
             )
             yield from map(_problem_of_finding, publisher.mesh_findings)
             yield from map(_problem_of_finding, publisher.disk_findings)
-        yield from self._problems_of_entries(
-            index.applications, self._sees_application, self._problems_max or _PROBLEMS_PER_LIST
-        )
+        yield from self._problems_of_entries(index.applications, needs_own_problem, summary)
         if kinds.PERSISTENT_VOLUME in self._listable:
-            volume_findings = publisher.machines.of_volumes[:_PROBLEMS_PER_LIST]
+            volume_findings = self._first(publisher.machines.of_volumes, summary)
             yield from (_problem_of_finding(each, is_bad=True) for each in volume_findings)
 
     def _problems_of_entries(
-        self, entries: EntryList, is_seen: Callable[[ObjectName], bool], limit: int
+        self, entries: EntryList, is_seen: Callable[[ObjectName], bool], summary: pb.Summary
     ) -> Iterator[pb.Problem]:
         """Yields a problem for each of the first BAD entries. Those come first in the list's order."""
         # The first element of a sort key is False for an entry that is BAD.
         bad = (name for _, _, name in takewhile(lambda sort_key: not sort_key[0], entries.order))
-        for name in islice(filter(is_seen, bad), limit):
+        for name in self._first(list(filter(is_seen, bad)), summary):
             entry = entries.by_name[name]
             assert entry.health is not None
             text = entry.health.status

@@ -225,6 +225,8 @@ class OverviewPublisher:
         while self._viewers or loop.time() < wanted_at + _LINGER_SECONDS:
             wanted_at = loop.time() if self._viewers else wanted_at
             began = time.thread_time()
+            if self._sites is not None:
+                self.index.set_unreachable(self._sites.unreachable)
             has_changed = await self.index.refresh()
             # The first pass is long, and is not charged to the CPU budget.
             if self._is_current:

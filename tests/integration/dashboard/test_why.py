@@ -102,7 +102,18 @@ async def test_a_wrong_target_port_is_named_although_all_pods_are_ready(site):
     wrong["spec"]["ports"][0]["targetPort"] = "http"
     web = workload("web", ports=[{"name": "web", "containerPort": 8080}])
     async with site.namespace(web, wrong) as namespace, site.visit(namespace=namespace) as page:
-        await expect(verdict(page)).to_contain_text("1 site needs attention")
+        await expect(verdict(page)).to_contain_text("1 application needs attention")
+        await expect(page.locator(".applications .card.BAD")).to_contain_text("but requests fail")
         why = await why_of(page, "front")
         await expect(why).to_contain_text("no container of its pods has a TCP port of that name")
         await expect(why.locator(".command code")).to_contain_text('"targetPort":"web"')
+
+
+async def test_the_banner_counts_the_problems_that_do_not_fit(site):
+    services = [service(f"lost-{number}", "nothing") for number in range(22)]
+    async with site.namespace(*services) as namespace, site.visit(namespace=namespace) as page:
+        banner = page.get_by_role("region", name="Health")
+        await expect(banner).to_contain_text(re.compile(r"And \d+ more problem"))
+        await banner.get_by_role("button", name="Show more").click()
+        await expect(banner.get_by_role("link", name="Why? lost-")).to_have_count(22)
+        await expect(banner).not_to_contain_text("more problem")

@@ -46,8 +46,13 @@ class LogArchive:
 
     @cached_property
     def _entries(self) -> dict[str, Entry]:
+        try:
+            uids = os.listdir(self._folder)
+        except OSError:
+            # No pod was kept yet, or the disk is broken, which `add` reports.
+            return {}
         entries = {}
-        for uid in os.listdir(self._folder) if self._folder.is_dir() else ():
+        for uid in uids:
             if (record := self.record(uid)) is not None:
                 entries[uid] = _entry_of(record)
             else:

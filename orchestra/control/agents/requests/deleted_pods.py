@@ -1,4 +1,4 @@
-"""Finds the deleted pods whose logs the nodes keep. The masters store nothing about them, and ask the nodes."""
+"""Finds the deleted pods whose logs the nodes keep. The masters store nothing about them."""
 
 import asyncio
 from typing import Final

@@ -51,6 +51,8 @@ class SiteProblem(NamedTuple):
 
     subject: ObjectName
     observation: Observation
+    # The applications whose requests fail because of it.
+    applications: frozenset[ObjectName] = frozenset()
 
     @property
     def id(self) -> str:
@@ -67,6 +69,8 @@ class SiteMonitor:
         self._sockets = SocketCache(sources.hub, clock)
         # The problems of each namespace, the BAD ones first. The key "" has the problems of all namespaces.
         self.problems: Mapping[str, Sequence[SiteProblem]] = {}
+        # The applications of all problems.
+        self.unreachable: frozenset[ObjectName] = frozenset()
         self._sweeping = asyncio.Lock()
         # When the last sweep began, and when the pause after it ends, by the event loop's clock.
         self._began = -float("inf")
@@ -121,7 +125,7 @@ class SiteMonitor:
         reported_services: set[Key] = set()
         async for entry in EntryPointChecks(self._sources, now_ns).check_all():
             if (worst := await _worst_problem(entry, services, reported_services)) is not None:
-                found[entry.name.namespace].append(SiteProblem(entry.name, worst))
+                found[entry.name.namespace].append(worst)
         async for service in informers.of(kinds.SERVICE).iterate():
             name = ObjectName.of(service)
             if (name.namespace, name.name) not in reported_services:
@@ -135,7 +139,8 @@ class SiteMonitor:
                     if it.is_problem and it.cause in own_causes
                 ]
                 if faults:
-                    found[name.namespace].append(SiteProblem(name, faults[0]))
+                    applications = await services.cut_off_by((name.namespace, name.name), faults[0])
+                    found[name.namespace].append(SiteProblem(name, faults[0], applications))
         return found
 
     async def _publish(self, found: Mapping[str, list[SiteProblem]]) -> None:
@@ -158,11 +163,12 @@ class SiteMonitor:
                     warnings.append(each)
         if has_changed:
             self.problems = {**problems, "": bad + warnings}
+            self.unreachable = frozenset(name for each in bad for name in each.applications)
 
 
 async def _worst_problem(
     entry: EntryPoint, services: ServiceChecks, reported_services: set[Key]
-) -> Observation | None:
+) -> SiteProblem | None:
     """Returns the worst problem of an Ingress, a Gateway or a route, including those of its backends.
 
     If that problem is the fault of a Service, the Service is added to `reported_services`.
@@ -171,9 +177,7 @@ async def _worst_problem(
     culprit = None
     # `is_ours` says that Orchestra's own HTTP proxy serves `entry`. Otherwise its backends are not checked,
     # because another ingress controller may accept backends that name no real Service or port.
-    if not entry.is_ours:
-        return worst
-    for rule in entry.rules:
+    for rule in entry.rules if entry.is_ours else ():
         for backend in rule.backends:
             # With `is_proxied`, a NetworkPolicy that blocks the proxy's requests also counts as a problem.
             found = await services.check_backend(backend, is_proxied=True)
@@ -183,7 +187,10 @@ async def _worst_problem(
                     start += f" in {backend.namespace}"
                 worst = replace(found, text=f"{start}. {found.text}")
                 culprit = backend.namespace, backend.service
+    if worst is None:
+        return None
     # A Service of another namespace is reported separately too, because its owners may not see this route.
     if culprit is not None and culprit[0] == entry.name.namespace:
         reported_services.add(culprit)
-    return worst
+        return SiteProblem(entry.name, worst, await services.cut_off_by(culprit, worst))
+    return SiteProblem(entry.name, worst)

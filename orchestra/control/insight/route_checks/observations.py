@@ -11,6 +11,7 @@ from typing import Final
 
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.insight.refs import ObjectName
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.auth.model import Attributes
 
@@ -57,6 +58,8 @@ class Observation:
     cause: Cause = Cause.OTHER
     # For Cause.TARGET_PORT: the name of a pod that does not listen on the port.
     pod: str = ""
+    # For Cause.SELECTOR: the workload that the Service was evidently meant for.
+    intended: ObjectName | None = None
 
     @property
     def is_problem(self) -> bool:

@@ -28,10 +28,11 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.records import dataclass
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
 from orchestra.control.insight import health
-from orchestra.control.insight.formatting import command, sentence
+from orchestra.control.insight.addresses import selects
+from orchestra.control.insight.formatting import NAMES_COMPARED_MAX, command, sentence
 from orchestra.control.insight.permissions import listing
-from orchestra.control.insight.refs import ObjectName
-from orchestra.control.insight.route_checks import target_ports
+from orchestra.control.insight.refs import ObjectName, application_of_pod
+from orchestra.control.insight.route_checks import selectors, target_ports
 from orchestra.control.insight.route_checks.load_balancers import check_load_balancer
 from orchestra.control.insight.route_checks.observations import GRACE_NS, Cause, Observation, worst_first
 from orchestra.control.insight.route_checks.policies import ProxyPolicies
@@ -169,7 +170,7 @@ class ServiceChecks:
             may_be_unused = (each.cause is Cause.SELECTOR and not is_exposed) or (
                 each.cause is Cause.TARGET_PORT and (has_working_port or service.spec.clusterIP == "None")
             )
-            if each.is_problem and may_be_unused:
+            if each.is_problem and may_be_unused and each.intended is None:
                 return replace(each, state=pb.BUSY, is_minor=is_auxiliary)
             return each
 
@@ -233,6 +234,8 @@ class ServiceChecks:
                 return Observation(
                     pb.WELL, f"Its port {port.port} has {count_text(count, 'ready endpoint')}.", permissions
                 )
+            if not endpoints.counts and (mistake := await self._wrong_selector(service)):
+                return mistake
             named = f'the port name "{port.name}"' if port.name else "a port without a name"
             text = f"It has no selector, and no EndpointSlice has a ready endpoint with {named}."
             return Observation(pb.BAD, text, permissions, "Give it a selector, or an EndpointSlice.")
@@ -337,14 +340,15 @@ class ServiceChecks:
             return Observation(pb.BUSY, text, permissions, is_minor=is_recent)
         if workloads := await self._workloads_of(service):
             return _explain_no_pods(workloads)
-        labels = ",".join(f"{key}={value}" for key, value in sorted(service.spec.selector.items()))
+        if not states and (mistake := await self._wrong_selector(service)):
+            return mistake
         which = "No running pod" if states else "No pod"
-        text = f"{which} has the labels `{labels[:300]}`, so it cannot answer."
+        text = f"{which} has the labels {selectors.labels_text(service.spec.selector)}, so it cannot answer."
         # A pod in the state LEAVING is terminating.
         is_recent = (
             pb.LEAVING in states or self._now_ns < time_ns(service.metadata.creationTimestamp) + GRACE_NS
         )
-        advice = "Compare its selector with the labels of the pods."
+        advice = "Compare its selector with the labels of the pods in its own namespace."
         command_line = f"orchestra get pods --show-labels -n {service.metadata.namespace}"
         return Observation(
             pb.BUSY if is_recent else pb.BAD,
@@ -354,6 +358,66 @@ class ServiceChecks:
             command_line,
             is_minor=is_recent,
             cause=Cause.SELECTOR,
+        )
+
+    async def _wrong_selector(self, service: core.Service) -> Observation | None:
+        """Returns a fault if a Service without pods was evidently meant for a certain workload."""
+        # An operator's Service may select a role that no pod has yet.
+        workload = None if service.metadata.ownerReferences else await self._intended_workload(service)
+        if workload is None:
+            return None
+        is_recent = self._now_ns < time_ns(service.metadata.creationTimestamp) + GRACE_NS
+        return selectors.wrong_selector(service, workload, is_recent=is_recent)
+
+    async def _intended_workload(self, service: core.Service) -> RevisionedObject | None:
+        """Returns the workload of the Service's name, or else one with similar labels and no Service."""
+        namespace = service.metadata.namespace
+        for kind in _WORKLOADS:
+            if (found := self._informers.find(kind, namespace, service.metadata.name)) is not None:
+                return None if selectors.may_select_role(service, found) else found
+        if not service.spec.selector:
+            return None
+        for kind in _WORKLOADS:
+            for name in self._informers.of(kind).names(namespace)[:NAMES_COMPARED_MAX]:
+                await yield_if_due(for_response=True)
+                found = self._informers.find(kind, namespace, name)
+                if (
+                    found is not None
+                    and selectors.nearly_selects(service, found)
+                    and not await self._has_service(found)
+                ):
+                    return found
+        return None
+
+    async def _has_service(self, workload: RevisionedObject) -> bool:
+        namespace = workload.metadata.namespace
+        for name in self._informers.of(kinds.SERVICE).names(namespace):
+            await yield_if_due(for_response=True)
+            service = self._informers.find(kinds.SERVICE, namespace, name)
+            if service is not None and selects(service, workload.spec.template.metadata.labels):
+                return True
+        return False
+
+    async def is_meant_for(self, service: core.Service, application: ObjectName) -> bool:
+        """Whether a Service has no pods, and was evidently meant for this application."""
+        if (await self._endpoints_of(service)).counts:
+            return False
+        found = await self._check_port(service, next(iter(service.spec.ports), None))
+        return found.intended == application
+
+    async def cut_off_by(self, key: Key, fault: Observation) -> frozenset[ObjectName]:
+        """Returns the applications whose requests fail because of a Service's fault."""
+        service = self._informers.find(kinds.SERVICE, *key)
+        if service is None or fault.state != pb.BAD:
+            return frozenset()
+        if fault.intended is not None:
+            return frozenset([fault.intended])
+        pods = await self.pods_with_health(service)
+        # A Service may select the pods of several applications, of which only one has the port closed.
+        return frozenset(
+            application_of_pod(pod, self._informers.find)
+            for pod, _ in pods
+            if fault.pod in ("", pod.metadata.name)
         )
 
     async def _workloads_of(self, service: core.Service) -> list[RevisionedObject]:

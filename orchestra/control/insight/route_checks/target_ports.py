@@ -30,6 +30,7 @@ from orchestra.control.insight.route_checks.sockets import PodSockets
 from orchestra.control.scheduling.advice.formatting import abbreviated_list
 from orchestra.objects import intstr, kinds
 from orchestra.objects.pods.network import long_running_ports
+from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.traffic.peers import canonical_address, named_ports
 from orchestra.pb import core
@@ -186,6 +187,14 @@ def _suggest_target_port(
     """Returns the advice for a wrong targetPort, and a command if there is exactly one candidate, or ""."""
     taken = {target_of(each) for each in service.spec.ports[:_PORTS_COMPARED_MAX]}
     free = [each for each in choices if each not in taken]
+    if SERVICE_LABEL in service.metadata.labels:
+        # The next `compose up` would undo a patch.
+        target = free[0] if len(free) == 1 else "PORT"
+        return (
+            f"In the Compose file's `ports`, write `{port.port}:{target}`: the second number is the port on "
+            "which the application listens.",
+            "",
+        )
     if len(free) != 1:
         return "Set the targetPort to a port on which the application listens.", ""
     patch = {"spec": {"ports": [{"port": port.port, "targetPort": free[0]}]}}

@@ -144,6 +144,8 @@ def _explain_end(
 ) -> None:
     if ended.reason == "OOMKilled":
         _explain_oom_kill(step, pod, spec, application)
+    elif ended.reason == "StartError":
+        step.text = "Its command cannot be started."
     # An exit code of 128 + N means that the process was killed by the signal N.
     elif name := _SIGNALS.get(ended.signal or ended.exitCode - 128):
         step.text = f"It was ended by {name}, with the exit code {ended.exitCode}."
@@ -155,6 +157,8 @@ def _explain_end(
         is_looping = status.state.waiting.reason == "CrashLoopBackOff"
         again = ", and waits longer before each new start (CrashLoopBackOff)" if is_looping else ""
         step.text += f" It has been restarted {count_text(status.restartCount, 'time')}{again}."
+    if ended.reason == "StartError":
+        return
     # The run that has ended is the previous one if the container is running again, or waits to.
     step.log = "current" if status.state.HasField("terminated") else "previous"
     words = ["-c", spec.name]

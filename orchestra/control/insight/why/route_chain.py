@@ -25,9 +25,9 @@ from orchestra.base.errors import NotFound
 from orchestra.control.agents.requests.usage import ANSWER_SECONDS
 from orchestra.control.edge.gateways.plans.inputs import TCP_ROUTE, UDP_ROUTE
 from orchestra.control.insight.addresses import selects
-from orchestra.control.insight.formatting import command
+from orchestra.control.insight.formatting import command, did_you_mean
 from orchestra.control.insight.permissions import CallerPermissions
-from orchestra.control.insight.refs import ObjectName
+from orchestra.control.insight.refs import ObjectName, application_of_pod
 from orchestra.control.insight.route_checks.entry_points import EntryPoint, EntryPointChecks, is_entry_point
 from orchestra.control.insight.route_checks.observations import Observation
 from orchestra.control.insight.route_checks.rules import (
@@ -45,6 +45,7 @@ from orchestra.control.insight.route_monitoring import current_rates
 from orchestra.control.insight.route_rates import RouteRates
 from orchestra.control.insight.sources import InsightSources
 from orchestra.control.insight.why.chain import CauseChain, SchedulingAdvisor
+from orchestra.control.insight.why.root_causes import RootCauses
 from orchestra.control.scheduling.advice.formatting import abbreviated_list, count_text
 from orchestra.objects import kinds
 from orchestra.objects.ingress.access_logs import ROUTE_KINDS
@@ -87,6 +88,7 @@ class RouteChain(CauseChain):
         # The Services whose pods have been explained already.
         self._explained_services: set[ObjectName] = set()
         self._hub = sources.hub
+        self._root_causes = RootCauses(sources.hub, self._sockets, permissions)
         # The nodes' request rates, which are fetched when they are first needed.
         self._rates: RouteRates | None = None
 
@@ -108,7 +110,7 @@ class RouteChain(CauseChain):
                 and self._steps[0].state == pb.WELL
             ):
                 await self._explain_routes_to(obj)
-        return pb.Explanation(steps=self._steps)
+        return await self._root_causes.complete(self._steps)
 
     async def explain_url(self, text: str) -> pb.Explanation:
         """Returns the steps for the rules that receive a URL's requests. Raises: BadRequest, NotFound."""
@@ -137,7 +139,7 @@ class RouteChain(CauseChain):
                 paths = abbreviated_list(list(dict.fromkeys(rule.path[:100] or "/" for rule in entry.rules)))
                 text = f"None of its rules matches {url}, so the answer is 404. It has the paths {paths}."
                 self._steps.append(pb.Step(ref=entry.name.ref, state=pb.BAD, text=text))
-        return pb.Explanation(steps=self._steps)
+        return await self._root_causes.complete(self._steps)
 
     async def _may_list_entry(self, name: ObjectName) -> bool:
         # This is None if the API server has no such kind, as when its CRD is not installed.
@@ -298,23 +300,27 @@ class RouteChain(CauseChain):
         labels: Mapping[str, str] = (
             obj if isinstance(obj, core.Pod) else cast("WorkloadObject", obj).spec.template
         ).metadata.labels
+        application = application_of_pod(obj, self._find) if isinstance(obj, core.Pod) else ObjectName.of(obj)
         services: dict[str, core.Service] = {}
         for name in self._informers.of(kinds.SERVICE).names(namespace):
             await yield_if_due(for_response=True)
             service = self._find(kinds.SERVICE, namespace, name)
-            if service is not None and selects(service, labels) and len(services) < _SHOWN_MAX:
+            if service is None or len(services) == _SHOWN_MAX:
+                continue
+            if selects(service, labels) or await self._services.is_meant_for(service, application):
                 services[name] = service
-        if not services:
-            return
         await self._fetch_listening_ports(services.values())
-        keys = {(namespace, name) for name in services}
+
+        def leads_here(backend: RuleBackend) -> bool:
+            if backend.namespace != namespace:
+                return False
+            if self._find(kinds.SERVICE, namespace, backend.service) is None:
+                return bool(did_you_mean(backend.service, (application.name, *services)))
+            return backend.service in services
+
         shown = 0
         async for entry in self._entries.check_all(namespace):
-            rules = [
-                it
-                for it in entry.rules
-                if any((each.namespace, each.service) in keys for each in it.backends)
-            ]
+            rules = [it for it in entry.rules if any(map(leads_here, it.backends))]
             if rules and entry.is_ours and shown < _SHOWN_MAX and await self._may_list_entry(entry.name):
                 behind = [observation for _, _, observation in await self._check_backends(entry, rules)]
                 if any(each.is_problem for each in (*entry.observations, *behind)):
@@ -322,7 +328,8 @@ class RouteChain(CauseChain):
                     await self._explain_entry(entry, rules, depth=1)
         for service in services.values():
             observations = await self._services.check_service(service)
-            if observations[0].is_problem and ObjectName.of(service) not in self._explained_services:
+            is_faulty = observations[0].is_problem or observations[0].intended is not None
+            if is_faulty and ObjectName.of(service) not in self._explained_services:
                 await self._explain_service(ObjectName.of(service), observations, depth=1)
         if len(self._steps) > 1:
             first = self._steps[0]

@@ -492,3 +492,57 @@ def test_the_advice_for_a_wrong_target_port_considers_the_ports_of_sidecars():
     pod.spec.initContainers.add(name="proxy", restartPolicy="Always").ports.add(containerPort=4180)
     broken = service("web", "web", "http")
     assert unknown_name(broken, broken.spec.ports[0], pod).advice == "Set the targetPort to 4180."
+
+
+async def test_an_application_is_red_while_its_service_cannot_answer():
+    async with running() as cluster:
+        await cluster.pod("web", "0.0.0.0:8080")
+        await cluster.pod("fine", "0.0.0.0:8080")
+        await cluster.leader.create(service("front", "web", 9000), service("fine", "fine", 8080))
+
+        async def seen():
+            await asyncio.sleep(SETTLE_SECONDS)
+            request = pb.OverviewRequest(namespace="default", applications={"limit": 9})
+            (update,) = [it async for it in cluster.term.overview(request)]
+            assert not update.summary.bad_routes
+            subjects = [each.subject.name for each in update.summary.problems if each.subject.namespace]
+            return [card.ref.name for card in update.cards if card.state != pb.WELL], subjects
+
+        assert await seen() == (["web"], ["front"])
+        token = CALLER.set(Restricted("default", "services"))
+        assert await seen() == (["web"], ["web"])
+        CALLER.reset(token)
+        await cluster.objects.delete(SERVICE, "default", "front")
+        assert await seen() == ([], [])
+
+
+async def test_a_wrong_selector_names_the_workload_that_was_meant():
+    async with running() as cluster:
+        await cluster.leader.create(
+            workload("shop", 0), service("shop", "store", 80),
+            workload("blog", 0), service("typo", "bolg", 80),
+            workload("wiki", 0), service("wiki", "", 80),
+            workload("mail", 0), service("key", "", 80, selector={"name": "mail"}),
+            workload("api-v1", 0), service("blue", "api-v1", 80), service("green", "api-v2", 80),
+        )  # fmt: skip
+        await asyncio.sleep(SETTLE_SECONDS)
+        problems = await cluster.problems()
+        for name, meant in {"shop": "shop", "typo": "blog", "wiki": "wiki", "key": "mail"}.items():
+            assert problems[name].startswith("BAD")
+            assert f"The pods of the Deployment {meant} have" in problems[name]
+        assert '{"selector":{"name":null,"app":"mail"}}' in problems["key"]
+        assert problems["green"].startswith("BUSY No pod has the labels")
+
+
+async def test_the_summary_counts_the_problems_that_it_leaves_out():
+    async with running() as cluster:
+        for number in range(9):
+            await cluster.pod(f"crash-{number}", waiting="CrashLoopBackOff")
+        await cluster.leader.create(*(site(f"lost-{number}") for number in range(23)))
+        await asyncio.sleep(SETTLE_SECONDS)
+        CALLER.set(Restricted("default"))
+        for limit, listed in {0: 20, 3: 3, 200: 32}.items():
+            request = pb.OverviewRequest(namespace="default", problems=limit)
+            (summary,) = [it.summary async for it in cluster.term.overview(request)]
+            assert (len(summary.problems), summary.more_problems) == (listed, 32 - listed)
+            assert summary.bad_routes == {"Ingress": 23}

@@ -47,7 +47,8 @@ export function number(value) {
  * @param {string} noun
  */
 export function counted(count, noun) {
-  return `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
+  const plural = noun.endsWith("ss") ? `${noun}es` : `${noun}s`;
+  return `${number(count)} ${count === 1 ? noun : plural}`;
 }
 
 /** @type {Record<string, number>} */

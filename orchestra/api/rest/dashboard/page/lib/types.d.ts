@@ -87,7 +87,8 @@ interface Summary {
   masters?: { name: string; address?: string; leads?: boolean; state: State }[];
   backupTime?: number;
   problems?: Problem[];
-  badSites?: number;
+  moreProblems?: number;
+  badRoutes?: Record<string, number>;
   hidden?: string[];
 }
 
@@ -131,6 +132,8 @@ interface Step {
   events?: Mark[];
   log?: "current" | "previous";
   isEvidence?: boolean;
+  isDeleted?: boolean;
+  lastLines?: string[];
 }
 
 interface Samples {

@@ -33,14 +33,14 @@ function healthOf({ value, error }, namespace) {
   if (!value) return undefined;
   const { nodes = {}, applications = {}, masters = [], problems = [], hidden = [] } = value.summary;
   const badMasters = masters.filter((master) => master.state === "BAD").length;
-  /** @type {[number | undefined, string][]} */
+  /** @type {[string, number | undefined][]} */
   const counts = [
-    [badMasters, "master"],
-    [nodes.BAD, "node"],
-    [applications.BAD, "application"],
-    [value.summary.badSites, "site"],
+    ["master", badMasters],
+    ["node", nodes.BAD],
+    ["application", applications.BAD],
+    ...Object.entries(value.summary.badRoutes ?? {}).sort(),
   ];
-  const bad = counts.flatMap(([count, noun]) => (count ? [counted(count, noun)] : []));
+  const bad = counts.flatMap(([noun, count]) => (count ? [counted(count, noun)] : []));
   const unseen = ["nodes", "members"].some((each) => hidden.includes(each));
   const detail = unseen
     ? "Your roles show only a part of the cluster."
@@ -65,7 +65,8 @@ function healthOf({ value, error }, namespace) {
     return { state: "BUSY", title: `${counted(applications.BUSY, "application")} ${verb} way`, detail };
   }
   if (problems.length) {
-    const title = `${total(applications) ? "Everything runs" : "Ready"}, with ${counted(problems.length, "warning")}`;
+    const warnings = counted(problems.length + (value.summary.moreProblems ?? 0), "warning");
+    const title = `${total(applications) ? "Everything runs" : "Ready"}, with ${warnings}`;
     return { state: "BUSY", title, detail };
   }
   return { state: "WELL", title: "All is well", detail };

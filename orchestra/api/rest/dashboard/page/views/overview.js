@@ -32,10 +32,11 @@ import {
 import { useHealth } from "../parts/health.js";
 import { h, useEffect, useState } from "../vendor/preact.js";
 
-const { a, article, div, h2, h3, li, p, section, span, strong, ul } = tags;
+const { a, article, button, div, h2, h3, li, p, section, span, strong, ul } = tags;
 
 const WINDOWS = { applications: 24, nodes: 24, volumes: 12 };
 const LEGENDS = { applications: legend, nodes: barLegend, volumes: undefined };
+const PROBLEMS_MAX = 200;
 const AT_THE_START = { applications: 0, nodes: 0, volumes: 0 };
 
 /** @param {Problem} problem */
@@ -44,11 +45,27 @@ function problemLine({ state, text, remedy = "", subject }) {
   return li(
     { class: state },
     icon(state),
-    subject
-      ? p(null, `${subject.kind} `, strong(null, subject.name), `${where}: `, prose(text))
-      : p(null, prose(text), " ", span({ class: "remedy" }, prose(remedy))),
+    p(
+      null,
+      subject && [`${subject.kind} `, strong(null, subject.name), `${where}: `],
+      prose(text),
+      remedy && [" ", span({ class: "remedy" }, prose(remedy))],
+    ),
     subject &&
       a({ class: "button", href: objectHref(subject), "aria-label": `Why? ${subject.name}` }, "Why?"),
+  );
+}
+
+/**
+ * @param {number} count
+ * @param {(() => void) | false} showMore
+ */
+function moreProblemsLine(count, showMore) {
+  const hint = showMore ? "" : " Choose a namespace to narrow the list.";
+  return li(
+    null,
+    p(null, `And ${counted(count, "more problem")}.${hint}`),
+    showMore && button({ type: "button", onClick: showMore }, "Show more"),
   );
 }
 
@@ -167,6 +184,7 @@ export function OverviewView() {
   const { namespace } = route.use();
   const [typed, setTyped] = useState("");
   const [offsets, setOffsets] = useState(AT_THE_START);
+  const [isExpanded, setExpanded] = useState(false);
   const search = useSettled(typed, 120);
   useEffect(() => setOffsets(AT_THE_START), [search, namespace]);
   const names = /** @type {(keyof typeof WINDOWS)[]} */ (Object.keys(WINDOWS));
@@ -174,7 +192,8 @@ export function OverviewView() {
     [`${name}.limit`, WINDOWS[name]],
     [`${name}.offset`, offsets[name]],
   ]);
-  const stream = useOverview({ namespace, search, ...Object.fromEntries(windows) });
+  const limit = isExpanded ? PROBLEMS_MAX : 0;
+  const stream = useOverview({ namespace, search, problems: limit, ...Object.fromEntries(windows) });
   const [overview, health] = [stream.value, useHealth(stream, namespace)];
   const claims = (overview?.volumes.keys ?? []).flatMap((key) => overview?.cards.get(key) ?? []);
   const claimUsage = useClaimUsage(claims.map((card) => keyOf(card.ref)));
@@ -212,7 +231,7 @@ export function OverviewView() {
     );
   };
 
-  const { problems = [], hidden = [] } = overview?.summary ?? {};
+  const { problems = [], moreProblems = 0, hidden = [] } = overview?.summary ?? {};
   return group(
     div({ class: "view-head" }, h(Title, { text: "Overview" }), searchField("Find by name", typed, setTyped)),
     section(
@@ -224,7 +243,13 @@ export function OverviewView() {
           div(null, h2(null, health.title), health.detail && p(null, prose(health.detail))),
         ],
       ),
-      problems.length > 0 && !stream.error && ul(null, problems.map(problemLine)),
+      problems.length > 0 &&
+        !stream.error &&
+        ul(
+          null,
+          problems.map(problemLine),
+          moreProblems > 0 && moreProblemsLine(moreProblems, !isExpanded && (() => setExpanded(true))),
+        ),
     ),
     overview
       ? div(

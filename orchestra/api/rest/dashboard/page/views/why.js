@@ -24,7 +24,11 @@ function LastLines({ step }) {
   const path = pathOf(PODS, ref.namespace, ref.name, "log");
   const query = { ...TAIL, container, previous: log === "previous" };
   const load = async (/** @type {AbortSignal} */ signal) => (await send(path, { query, signal })).text();
-  const text = useLoad(load, `${path}/${container}`, { version: step.text }).value?.trimEnd();
+  return logFigure(useLoad(load, `${path}/${container}`, { version: step.text }).value?.trimEnd());
+}
+
+/** @param {string | undefined} text */
+function logFigure(text) {
   return text
     ? figure(null, figcaption(null, "End of its log"), pre({ tabIndex: 0 }, withoutEscapes(text)))
     : null;
@@ -46,7 +50,7 @@ function stepItem(step, index, showsLog) {
   // The scheduler's hint is in the step's own words already.
   const events = (step.events ?? []).filter((event) => event.warning);
   // The step at depth 0 is about the object of this page.
-  const name = depth ? link(ref) : strong(null, ref.name);
+  const name = depth && !step.isDeleted ? link(ref) : strong(null, ref.name);
   return li(
     { key: `${index}/${ref.kind}/${ref.name}/${container}`, class: state },
     span({ class: "sign" }, icon(state)),
@@ -59,6 +63,7 @@ function stepItem(step, index, showsLog) {
       p({ class: "what" }, prose(text)),
       events.length > 0 && ul({ class: "events" }, events.map(eventLine)),
       showsLog && step.log && h(LastLines, { step }),
+      logFigure(step.lastLines?.join("\n")),
       advice.map(({ text, commands = [] }) =>
         div(
           { class: "advice" },
