@@ -1,36 +1,40 @@
 """Implements `orchestra snapshot restore-namespace`, which restores one namespace into a running cluster.
 
-`namespace_plan.py` of the backups' package decides which objects are created. The command first creates the
-objects that start no pods, then the PersistentVolumeClaims ("claims") with their data, then the workloads,
-and at last sets the ownerReferences. It deletes nothing, and changes existing objects only with --overwrite.
-After a failure, the same command continues the restore.
-
-A `Session` is one run of the command, with its flags (`options`), its output streams and its API client.
+It creates the objects that start no pods, then the claims with their data, and then the workloads. It deletes
+nothing, and changes existing objects only with --overwrite. After a failure, the same command continues.
 """
 
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Sequence
 
-from orchestra.base.errors import AlreadyExists, Conflict, Invalid, NotFound, OrchestraError
+from orchestra.base.errors import NotFound, OrchestraError
 from orchestra.cli.session import Session
 from orchestra.cli.verbs import restored_claims
 from orchestra.cli.verbs.restic_backups import check_restic
+from orchestra.cli.verbs.restored_objects import RestoredObjects, restore_managers
 from orchestra.cli.verbs.stored_backups import LocalBackup, volumes_of
 from orchestra.cli.verbs.volume_backups import stored_objects
 from orchestra.cli.verbs.volume_tasks import ClaimedVolume
 from orchestra.master.backups import namespace_plan as plan
 from orchestra.master.backups.namespace_plan import AWAITS_OWNERS, PlannedObject
-from orchestra.master.backups.stored_objects import SavedObject, StoredObjects
+from orchestra.master.backups.stored_objects import StoredObjects
 from orchestra.objects import volumes
-from orchestra.objects.codec import to_json
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, NAMESPACE, PERSISTENT_VOLUME, SERVICE_ACCOUNT
+from orchestra.objects.kinds import (
+    CLUSTER_ROLE_BINDING,
+    CUSTOM_RESOURCE_DEFINITION,
+    NAMESPACE,
+    NODE,
+    PERSISTENT_VOLUME,
+    SERVICE_ACCOUNT,
+    SERVICE_CIDR,
+    Kind,
+)
+from orchestra.objects.network.ranges import service_networks
 from orchestra.objects.volumes import AWAITS_DATA, RESTORING
 from orchestra.objects.volumes.backups import SavedVolume
-from orchestra.pb import core, storage
+from orchestra.pb import storage
 from orchestra.store.replication.backups.backup import check_backup
-
-_UPDATE_ATTEMPTS = 5
 
 
 async def restore_namespace(session: Session, backup: LocalBackup, old_name: str) -> int:
@@ -41,24 +45,41 @@ async def restore_namespace(session: Session, backup: LocalBackup, old_name: str
     if stored.get(NAMESPACE, "", old_name) is None:
         names = ", ".join(each.metadata.name for each in stored.of_kind(NAMESPACE))
         raise OrchestraError(f'this backup holds no namespace "{old_name}", but {names}')
-    return await _NamespaceRestore(session, backup, stored, old_name).run()
+    name = session.options.to_namespace or old_name
+    target = plan.Target(
+        name,
+        is_beside_original=name != old_name and await _exists(session, NAMESPACE, old_name),
+        nodes={each.metadata.name for each in (await session.client.list(NODE)).items},
+        service_networks=service_networks((await session.client.list(SERVICE_CIDR)).items),
+    )
+    return await _NamespaceRestore(session, backup, stored, old_name, target).run()
+
+
+async def _exists(session: Session, kind: Kind, name: str) -> bool:
+    try:
+        await session.client.get(kind, "", name)
+    except NotFound:
+        return False
+    return True
 
 
 class _NamespaceRestore:
     """One run of the command."""
 
-    def __init__(self, session: Session, backup: LocalBackup, stored: StoredObjects, old_name: str) -> None:
+    def __init__(
+        self, session: Session, backup: LocalBackup, stored: StoredObjects, old_name: str, target: plan.Target
+    ) -> None:
         self._session = session
         self._backup = backup
         self._stored = stored
         self._old_name = old_name
-        self._name: str = session.options.to_namespace or old_name
-        self._planned = plan.plan_namespace(stored.in_namespace(old_name), self._name)
+        self._name = target.namespace
+        self._planned, self._warnings = plan.plan_namespace(stored.in_namespace(old_name), target)
         self._volumes = volumes_of(backup.file)
-        # The objects that exist in the cluster, by their uid in the backup.
-        self._live: dict[str, SavedObject] = {}
+        self._objects = RestoredObjects(session, self._name)
         self._is_new_namespace = False
         self._failures = 0
+        self._failed_uids: set[str] = set()
         # The number of objects that existed, and were left as they are.
         self._kept = 0
 
@@ -73,9 +94,11 @@ class _NamespaceRestore:
         await self._create_definitions()
         for each in self._planned:
             await self._attempt(each, self._look_up(each))
+        live = self._objects.live
+        others = [each for each in others if not self._has_own_history(each)]
         # An existing workload is updated before its data. Its newer version might otherwise migrate the data.
-        early = [each for each in others if not each.waits_for_data or each.old_uid in self._live]
-        late = [each for each in others if each.waits_for_data and each.old_uid not in self._live]
+        early = [each for each in others if not each.waits_for_data or each.old_uid in live]
+        late = [each for each in others if each.waits_for_data and each.old_uid not in live]
         for each in early:
             await self._attempt(each, self._restore_object(each))
         nodes = await restored_claims.nodes_for(session, self._stored, list(with_data.values()))
@@ -89,7 +112,10 @@ class _NamespaceRestore:
         for each in late:
             await self._attempt(each, self._restore_object(each))
         for each in self._planned:
-            await self._attempt(each, self._set_owners(each))
+            if each.old_uid not in self._failed_uids:
+                await self._attempt(each, self._objects.finish(each))
+        for warning in (*self._warnings, *await self._missing_cluster_objects()):
+            session.warn(f"Warning: {warning}")
         if self._kept and not session.options.overwrite:
             session.print_line(
                 "Objects and claims that exist are kept as they are. --overwrite replaces them."
@@ -101,6 +127,7 @@ class _NamespaceRestore:
             await step
         except OrchestraError as error:
             self._failures += 1
+            self._failed_uids.add(planned.old_uid)
             self._session.warn(f"error: {planned.title}: {error}")
 
     def _claims_with_data(self, claims: Sequence[PlannedObject]) -> dict[str, SavedVolume]:
@@ -128,11 +155,11 @@ class _NamespaceRestore:
                         "with --at, or set --allow-empty"
                     )
                 plan.unbind(claim, options.storage_class)
-            elif saved.volume:
-                self._session.warn(
-                    f'Warning: backups have no data of claim "{saved.claim}". It will wait for its '
-                    f'persistentvolume "{saved.volume}", which Orchestra has not provisioned.'
-                )
+                if volume.spec.persistentVolumeReclaimPolicy == "Retain":
+                    self._warnings.append(
+                        f'the empty volume of claim "{saved.claim}" gets the reclaim policy of its class. '
+                        f'Its former volume "{saved.volume}" had Retain, and may still have the data'
+                    )
         return found
 
     async def _create_definitions(self) -> None:
@@ -142,106 +169,78 @@ class _NamespaceRestore:
             definition = self._stored.get(CUSTOM_RESOURCE_DEFINITION, "", name)
             served = {each.resource for each in await self._session.custom_kinds()}
             if definition is not None and name not in served:
-                await self._session.client.create(plan.without_assigned_fields(definition, ""))
+                created = await self._session.client.create(plan.without_assigned_fields(definition, ""))
+                await restore_managers(self._session, CUSTOM_RESOURCE_DEFINITION, definition, created)
                 self._session.print_line(f"customresourcedefinition.apiextensions.k8s.io/{name} created")
 
-    async def _get(self, planned: PlannedObject) -> SavedObject:
-        live: SavedObject = await self._session.client.get(
-            planned.kind, self._name, planned.obj.metadata.name
-        )
-        self._live[planned.old_uid] = live
-        return live
+    async def _missing_cluster_objects(self) -> list[str]:
+        """Returns a warning for each cluster-scoped object that the namespace had, and now lacks."""
+        current = (each.obj for each in self._planned if not each.is_history)
+        used = {reference for obj in current for reference in plan.cluster_objects_used(obj)}
+        for binding in self._stored.of_kind(CLUSTER_ROLE_BINDING):
+            if any(each.namespace == self._old_name for each in binding.subjects):
+                used.add((CLUSTER_ROLE_BINDING, binding.metadata.name))
+        missing = [
+            plan.title_of(kind, name)
+            for kind, name in used
+            if self._stored.get(kind, "", name) is not None and not await _exists(self._session, kind, name)
+        ]
+        return [f"the namespace uses {each}, which this cluster lacks: create it" for each in sorted(missing)]
 
     async def _look_up(self, planned: PlannedObject) -> None:
         if not self._is_new_namespace:
             with contextlib.suppress(NotFound):
-                await self._get(planned)
+                await self._objects.get(planned)
+
+    def _has_own_history(self, planned: PlannedObject) -> bool:
+        """Whether the object is history of a workload that exists. An old ReplicaSet would start old pods."""
+        has_owner = any(each.uid in self._objects.live for each in planned.owners)
+        return planned.is_history and has_owner and not self._objects.is_unfinished(planned)
 
     async def _restore_object(self, planned: PlannedObject) -> None:
         """Creates an object, or with --overwrite updates the one that exists."""
         session = self._session
-        if planned.old_uid not in self._live:
-            with contextlib.suppress(AlreadyExists):
-                self._live[planned.old_uid] = await self._create(planned)
-                session.print_line(f"{planned.title} created")
-                return
+        is_missing = planned.old_uid not in self._objects.live
+        if (
+            is_missing
+            and isinstance(planned.obj, storage.PersistentVolumeClaim)
+            and planned.obj.spec.volumeName
+        ):
+            await restored_claims.offer_volume(session, self._stored, planned.obj)
         # A controller gives each new namespace the ServiceAccount `default`, which has none of the settings.
         is_placeholder = self._is_new_namespace and planned.kind is SERVICE_ACCOUNT
-        if planned.can_be_overwritten and (session.options.overwrite or is_placeholder):
-            await self._overwrite(planned)
+        if is_missing and await self._objects.create(planned):
+            session.print_line(f"{planned.title} created")
+        elif planned.can_be_overwritten and (session.options.overwrite or is_placeholder):
+            await self._objects.overwrite(planned)
             session.print_line(f"{planned.title} {'created' if is_placeholder else 'replaced'}")
         else:
-            await self._get(planned)
+            await self._objects.get(planned)
             self._keep(planned)
+        await self._objects.restore_status(planned)
 
     def _keep(self, planned: PlannedObject) -> None:
         self._kept += 1
         self._session.print_line(f"{planned.title} exists, and is kept")
-
-    async def _create(self, planned: PlannedObject) -> SavedObject:
-        obj = planned.obj
-        if planned.owners:
-            obj.metadata.annotations[RESTORING] = AWAITS_OWNERS
-        try:
-            return await self._session.client.create(obj)
-        except Invalid as error:
-            # The node ports may be in use, or outside this cluster's range.
-            if "nodeport" not in str(error).lower() or not (
-                isinstance(obj, core.Service) and plan.clear_node_ports(obj)
-            ):
-                raise
-        self._session.warn(
-            f"Warning: {planned.title} gets other node ports, because its own are not available"
-        )
-        return await self._session.client.create(obj)
-
-    async def _overwrite(self, planned: PlannedObject) -> None:
-        obj = planned.obj
-        for attempts_left in reversed(range(_UPDATE_ATTEMPTS)):
-            live = (await self._get(planned)).metadata
-            obj.metadata.resourceVersion = live.resourceVersion
-            obj.metadata.finalizers[:] = live.finalizers
-            del obj.metadata.ownerReferences[:]
-            obj.metadata.ownerReferences.extend(live.ownerReferences)
-            try:
-                await self._session.client.update(obj)
-            except Conflict:
-                if not attempts_left:
-                    raise
-            else:
-                return
 
     async def _restore_claim(self, planned: PlannedObject, saved: SavedVolume, node: str) -> None:
         session = self._session
         claim = ClaimedVolume(session, self._name, saved.claim)
         assert isinstance(planned.obj, storage.PersistentVolumeClaim)
         is_new = False
-        if planned.old_uid not in self._live:
+        if planned.old_uid not in self._objects.live:
             is_new = await restored_claims.create_claim(session, self._stored, planned.obj)
         # Read the claim again: the claims before this one may have taken hours.
-        live = await self._get(planned)
+        live = await self._objects.get(planned)
         is_unfinished = live.metadata.annotations.get(RESTORING) == AWAITS_DATA
         if not is_unfinished and not session.options.overwrite:
             self._keep(planned)
             return
         volume = await restored_claims.provision(claim, node)
+        await restored_claims.restore_settings(claim, self._stored, saved)
         node = session.options.to or volumes.node_of(volume)
         data = self._volumes[saved]
         next_state = AWAITS_OWNERS if planned.owners else None
         await restored_claims.restore_data(
             claim, self._backup, saved, data, node, is_new=is_new, next_state=next_state
-        )
-        await self._get(planned)
-
-    async def _set_owners(self, planned: PlannedObject) -> None:
-        """Gives a restored object its ownerReferences, with the owners' new uids, once all owners exist."""
-        live = self._live.get(planned.old_uid)
-        is_waiting = live is not None and live.metadata.annotations.get(RESTORING) == AWAITS_OWNERS
-        if is_waiting and all(each.uid in self._live for each in planned.owners):
-            owners = [to_json(each) | {"uid": self._live[each.uid].metadata.uid} for each in planned.owners]
-            await self._patch_metadata(planned, annotations={RESTORING: None}, ownerReferences=owners)
-
-    async def _patch_metadata(self, planned: PlannedObject, **fields: object) -> None:
-        self._live[planned.old_uid] = await self._session.client.patch(
-            planned.kind, self._name, planned.obj.metadata.name, {"metadata": fields}, "merge"
         )

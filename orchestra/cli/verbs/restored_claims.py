@@ -1,13 +1,7 @@
 """Puts a volume's data from a backup into a PersistentVolumeClaim ("claim"), which it creates if necessary.
 
-`orchestra snapshot restore-volumes` and `restore-namespace` call this module. The data is sent to a node as a
-temporary snapshot of the claim's volume, and that snapshot is then restored like any other. So the volume
-changes atomically, and its previous data is kept as another snapshot.
-
-A `ClaimedVolume` reads and changes the PersistentVolume that is bound to a claim. That volume has a JSON
-annotation, called its "record" and parsed as `Copies`, which lists its snapshots (each a `Copy`). A "task",
-the request for a restore, is written into the record, and a controller carries it out. A `Session` is one run
-of the command, with its flags (`options`), its output streams and its API client.
+The data is sent to a node as a temporary snapshot of the claim's volume, and then restored like any other.
+So the volume changes atomically, and its previous data is kept as another snapshot.
 """
 
 import asyncio
@@ -20,12 +14,15 @@ from typing import Final
 from orchestra.base.errors import AlreadyExists, NotFound, OrchestraError
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.restic_backups import open_repository
+from orchestra.cli.verbs.restored_objects import restore_managers
 from orchestra.cli.verbs.stored_backups import LocalBackup
 from orchestra.cli.verbs.volume_tasks import ClaimedVolume
 from orchestra.client.waiting.watches import watch_object_until
 from orchestra.control.controllers.storage.plans.copies.restore_placement import new_nodes
+from orchestra.control.controllers.storage.plans.volumes import CLAIM_DELETED
 from orchestra.master.backups import namespace_plan
 from orchestra.master.backups.restic.layout import VolumeInBackup
+from orchestra.master.backups.restored_state import volume_settings
 from orchestra.master.backups.stored_objects import StoredObjects
 from orchestra.objects import volumes
 from orchestra.objects.kinds import (
@@ -37,6 +34,7 @@ from orchestra.objects.kinds import (
     STORAGE_CLASS,
 )
 from orchestra.objects.volumes import copies as record
+from orchestra.objects.volumes import csi
 from orchestra.objects.volumes.backups import SavedVolume
 from orchestra.objects.volumes.copies import Copies, Copy
 from orchestra.pb import core, storage
@@ -55,7 +53,7 @@ async def create_namespace(session: Session, stored: StoredObjects, old_name: st
         saved = stored.get(NAMESPACE, "", old_name) or core.Namespace()
         namespace = namespace_plan.without_assigned_fields(saved, "")
         namespace.metadata.name = name
-        await session.client.create(namespace)
+        await restore_managers(session, NAMESPACE, saved, await session.client.create(namespace))
         session.print_line(f"namespace/{name} created")
         return True
     if existing.metadata.HasField("deletionTimestamp"):
@@ -151,6 +149,75 @@ async def provision(claim: ClaimedVolume, node: str) -> storage.PersistentVolume
         advice = f"orchestra describe pvc {claim.name} -n {claim.namespace}"
         raise OrchestraError(f"it has got no volume: `{advice}` says why") from None
     return await claim.fetch()
+
+
+async def restore_settings(claim: ClaimedVolume, stored: StoredObjects, saved: SavedVolume) -> None:
+    """Gives a new claim its field managers, and a volume that replaces the saved one its settings."""
+    session = claim.session
+    live = await session.client.get(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name)
+    is_new = bool(volumes.why_awaits_data(live))
+    if is_new and (old_claim := stored.get(PERSISTENT_VOLUME_CLAIM, saved.namespace, saved.claim)):
+        await restore_managers(session, PERSISTENT_VOLUME_CLAIM, old_claim, live)
+    old_volume = stored.get(PERSISTENT_VOLUME, "", saved.volume)
+    if old_volume is not None and live.spec.volumeName != saved.volume:
+        patch = volume_settings(old_volume, await claim.fetch(), is_new=is_new)
+        volume = await session.client.patch(PERSISTENT_VOLUME, "", live.spec.volumeName, patch, "merge")
+        await restore_managers(session, PERSISTENT_VOLUME, old_volume, volume)
+
+
+async def offer_volume(session: Session, stored: StoredObjects, claim: storage.PersistentVolumeClaim) -> None:
+    """Lets a claim that is about to be created have its volume again, which Orchestra has not provisioned."""
+    name = claim.spec.volumeName
+    reference = core.ObjectReference(namespace=claim.metadata.namespace, name=claim.metadata.name)
+    try:
+        live = await session.client.get(PERSISTENT_VOLUME, "", name)
+    except NotFound:
+        obstacle = await _create_volume(session, stored.get(PERSISTENT_VOLUME, "", name), reference)
+    else:
+        obstacle = await _free_volume(session, live, reference)
+    if obstacle:
+        session.warn(
+            f'Warning: backups have no data of claim "{reference.name}". It will wait for its '
+            f'persistentvolume "{name}", which {obstacle}.'
+        )
+
+
+def _ends_with_claim(volume: storage.PersistentVolume) -> bool:
+    has_provisioner = csi.is_csi(volume) or volumes.PROVISIONED_BY in volume.metadata.annotations
+    return has_provisioner and volume.spec.persistentVolumeReclaimPolicy == "Delete"
+
+
+async def _create_volume(
+    session: Session, saved: storage.PersistentVolume | None, claim: core.ObjectReference
+) -> str:
+    # Its storage is gone, or belongs to another cluster, where this one's driver must not erase it.
+    if saved is None or _ends_with_claim(saved):
+        return "you must provide"
+    volume = namespace_plan.without_assigned_fields(saved, "")
+    assert isinstance(volume, storage.PersistentVolume)
+    volume.spec.claimRef.CopyFrom(claim)
+    await restore_managers(session, PERSISTENT_VOLUME, saved, await session.client.create(volume))
+    session.print_line(
+        f"persistentvolume/{volume.metadata.name} created, with the data that its storage has now"
+    )
+    return ""
+
+
+async def _free_volume(
+    session: Session, volume: storage.PersistentVolume, claim: core.ObjectReference
+) -> str:
+    holder = volume.spec.claimRef
+    if holder.name and (holder.namespace, holder.name) != (claim.namespace, claim.name):
+        return f"belongs to the claim {holder.namespace}/{holder.name}"
+    if volume.metadata.HasField("deletionTimestamp") or (holder.uid and _ends_with_claim(volume)):
+        return "is being deleted"
+    if holder.uid:
+        patch = {"metadata": {"annotations": {CLAIM_DELETED: None}}, "spec": {"claimRef": {"uid": None}}}
+        await session.client.patch(PERSISTENT_VOLUME, "", volume.metadata.name, patch, "merge")
+        session.print_line(
+            f"persistentvolume/{volume.metadata.name} is bound again, with the data that it has now"
+        )
+    return ""
 
 
 async def _annotate(claim: ClaimedVolume, annotations: Mapping[str, str | None]) -> None:

@@ -132,6 +132,9 @@ async def _volume_for(
     except NotFound:
         existing = None
     if existing is not None and existing.spec.volumeName:
+        if existing.spec.volumeName != saved.volume:
+            stored = await stored_objects(session, backup, with_secrets=False)
+            await restored_claims.restore_settings(claim, stored, saved)
         return await claim.fetch(), False
     if data.reference:
         # Fail for a wrong password before anything is created.
@@ -148,7 +151,9 @@ async def _volume_for(
         assert isinstance(new, storage.PersistentVolumeClaim)
         is_new = await restored_claims.create_claim(session, stored, new)
     nodes = await restored_claims.nodes_for(session, stored, [saved])
-    return await restored_claims.provision(claim, nodes[saved]), is_new
+    volume = await restored_claims.provision(claim, nodes[saved])
+    await restored_claims.restore_settings(claim, stored, saved)
+    return volume, is_new
 
 
 async def _lost_volume(session: Session, saved: SavedVolume) -> storage.PersistentVolume | None:

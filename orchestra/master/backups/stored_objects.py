@@ -11,6 +11,7 @@ from google.protobuf.message import DecodeError
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.kinds import KINDS, REGISTRY, ApiObject, Kind, ObjectT
 from orchestra.objects.kinds.served import CustomKind, ParsedObject
+from orchestra.objects.ownership.packing import with_expanded_fields
 from orchestra.pb import custom
 from orchestra.pb.api_v1_custom_pb2 import ServedKind
 from orchestra.pb.trust_v1_pb2 import Keyring
@@ -62,7 +63,7 @@ class StoredObjects:
         number = key_number(kv.value)
         try:
             value = decrypt_value(kv, self._keyring.secret_keys[number - 1]) if number else kv.value
-            return message.FromString(value)
+            return with_expanded_fields(message.FromString(value))
         except (IndexError, ValueError, DecodeError):
             cause = "does not decrypt: set --password-file or --key-file" if number else "is damaged"
             raise OrchestraError(f"{kv.key.decode(errors='replace')} in the backup {cause}") from None

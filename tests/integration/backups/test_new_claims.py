@@ -5,10 +5,13 @@ import subprocess
 import sys
 
 from orchestra.cli.main import run
+from orchestra.master.backups.restored_state import RESTORER
 from orchestra.objects import volumes
+from orchestra.objects.codec import to_json
 from orchestra.objects.kinds import EVENT, PERSISTENT_VOLUME
 from tests.integration.backups.restic_clusters import site_of
 from tests.integration.clusters import PATIENT_COMMAND, until_objects
+from tests.released.stored import lost
 from tests.waiting import until
 
 CLAIM = """
@@ -36,7 +39,7 @@ spec:
 """
 
 
-async def back_up_and_delete_claim(site, folder):
+async def back_up_and_delete_claim(site, folder, volume_patch=None):
     """Saves `folder/backup`, in which the claim `data` has the file `rows`."""
     (folder / "claim.yaml").write_text(CLAIM)
     await site.type(f"apply -f {folder}/claim.yaml")
@@ -45,6 +48,9 @@ async def back_up_and_delete_claim(site, folder):
         return any(volumes.PROVIDED in each.metadata.annotations for each in found.values())
 
     await until_objects(site.client, PERSISTENT_VOLUME, "", is_provided)
+    if volume_patch:
+        (volume,) = (await site.client.list(PERSISTENT_VOLUME)).items
+        await site.client.patch(PERSISTENT_VOLUME, "", volume.metadata.name, volume_patch)
     (await site.data("default", "data")).joinpath("rows").write_text("saved")
     await site.type(f"snapshot save {folder}/backup --volumes")
     await site.type("delete pvc/data")
@@ -71,6 +77,21 @@ async def test_pods_wait_for_the_data_of_a_new_claim_even_after_a_failed_restore
         for name in nodes:
             assert await until((data / name).read_text, retry_on=FileNotFoundError) == "saved"
         assert not [path for name in nodes for path in data.parent.glob(f"snapshots/before-*/{name}")]
+
+
+async def test_a_new_volume_gets_the_settings_of_the_saved_one(tmp_path):
+    settings = {
+        "metadata": {"labels": {"tier": "gold"}, "annotations": {"note": "precious"}},
+        "spec": {"persistentVolumeReclaimPolicy": "Retain", "capacity": {"storage": "1100Mi"}},
+    }
+    async with site_of() as site:
+        await back_up_and_delete_claim(site, tmp_path, settings)
+        for namespace, words in (("a", "restore-volumes {} data"), ("b", "restore-namespace {} default")):
+            await site.type(f"snapshot {words.format(tmp_path / 'backup')} --to-namespace {namespace}")
+            claim = await site.client.get("pvc", namespace, "data")
+            volume = await site.client.get(PERSISTENT_VOLUME, "", claim.spec.volumeName)
+            assert list(lost(settings, to_json(volume))) == []
+            assert RESTORER not in {each.manager for each in claim.metadata.managedFields}
 
 
 async def test_a_claim_that_appears_during_the_restore_of_a_namespace_keeps_its_data(tmp_path):

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.objects.times import ns_of
+from orchestra.objects.volumes import RESTORING
 from orchestra.objects.workloads.scale_to_zero import ASLEEP
 from orchestra.objects.workloads.templates import HASH_LABEL, same_template
 from orchestra.pb import apps, core
@@ -32,6 +33,7 @@ _UNCOPIED_ANNOTATIONS = frozenset(
         MAX_REPLICAS,
         # The former replica count of an idle Deployment that Orchestra has scaled to zero.
         ASLEEP,
+        RESTORING,
         "deprecated.deployment.rollback.to",
     )
 )
