@@ -22,7 +22,7 @@ from typing import Final, Protocol, TypeVar
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.supervisor import ActorStatus, Supervisor
 from orchestra.aio.waiting import first_of, follow_clock_jumps
-from orchestra.api.grpc.copy_streams import run_commands
+from orchestra.api.grpc.copy_streams import run_with_claims_limit
 from orchestra.api.grpc.members import Members
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
@@ -113,7 +113,9 @@ class ControlPlane:
             api_endpoints,
             authority,
             # Has the agents copy the data of volumes between nodes.
-            run_commands=None if api_endpoints is None else lambda commands: run_commands(self.hub, commands),
+            run_commands=None
+            if api_endpoints is None
+            else lambda commands: run_with_claims_limit(self.hub, objects, commands),
             # Returns why some pods could not move to a given node, or "" if they could.
             why_unplaced=self.scheduler.why_unplaced,
         )

@@ -11,6 +11,7 @@ import orchestra.aio.rpc  # noqa: F401 - sets the environment that gRPC reads wh
 from orchestra.base import log as logging
 from scripts.benchmarks import (
     autoscaling,
+    backups,
     csi_volumes,
     dashboard,
     definitions,
@@ -112,6 +113,8 @@ BENCHMARKS: dict[str, Benchmark] = {
     "security_cost": security.security_cost,
     "push_ms": push.push_ms,
     "volume_move_ms": volume_move.volume_move_ms,
+    "backup": backups.backup,
+    "backup_with_reflinks": backups.backup_with_reflinks,
     "mirror_write_ratio": mirrors.mirror_write_ratio,
     "mirror_agent_growth_mb": mirrors.mirror_agent_growth_mb,
     "image_pull_ms": image_pull.image_pull_ms,

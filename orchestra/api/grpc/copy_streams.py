@@ -10,14 +10,18 @@ need not reach each other. Only a few chunks are in its memory at a time.
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Final
 
 from orchestra.api.requests.pod_streams import open_stream
-from orchestra.base.errors import BadRequest, Unavailable
+from orchestra.base.errors import BadRequest, NotFound, Unavailable
+from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
+from orchestra.objects.volumes import DATA_FOLDER
+from orchestra.objects.volumes.pauses import max_pause_seconds
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
+from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
     from orchestra.control.agents.hub import AgentHub
@@ -42,6 +46,24 @@ async def run_commands(hub: "AgentHub", commands: Sequence[tuple[str, CopyComman
     except ExceptionGroup as errors:
         raise errors.exceptions[0] from None
     return tasks[0].result()
+
+
+async def run_with_claims_limit(
+    hub: "AgentHub", objects: ObjectStore, commands: Sequence[tuple[str, CopyCommand]]
+) -> CopyResult:
+    """Works like `run_commands`, and pauses pods for no longer than their claim allows."""
+    for _, command in commands:
+        if command.source != DATA_FOLDER or not command.target:
+            continue
+        # A volume without a claim has no pods.
+        with suppress(NotFound):
+            reference = (await objects.get(PERSISTENT_VOLUME, "", command.volume)).spec.claimRef
+            if reference.name:
+                claim = await objects.get(PERSISTENT_VOLUME_CLAIM, reference.namespace, reference.name)
+                command.MergeFrom(
+                    CopyCommand(max_pause_seconds=max_pause_seconds(claim.metadata.annotations))
+                )
+    return await run_commands(hub, commands)
 
 
 async def _run_with_queues(

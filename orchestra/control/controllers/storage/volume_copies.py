@@ -46,6 +46,7 @@ from orchestra.objects import volumes
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.volumes.copies import COPIES, INSTALLING, NO_ROOM
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, REPLICA_STATE
+from orchestra.objects.volumes.pauses import MAX_PAUSE
 from orchestra.objects.volumes.versions import advance
 from orchestra.pb import core, storage
 from orchestra.pb.copies_v1_pb2 import CopyResult
@@ -226,6 +227,7 @@ class VolumeCopiesReconciler:
                     # The planner uses these times to decide when the next replication is due.
                     memory.replicated_ns = self._context.clock.monotonic_ns()
                     memory.replication_begun_ns = observed.now_ns
+                    memory.next_pause_ns = memory.replicated_ns + replicas.rest_ns(results[0].pause_seconds)
                     # The replica's node runs the last command. It evidently has disk space now.
                     replica_node = step.nodes[-1]
                     memory.full_nodes.discard(replica_node)
@@ -269,6 +271,8 @@ class VolumeCopiesReconciler:
             memory.failures[run.job] = ConsecutiveFailures(
                 error.message[:1000], now_ns, before.tries + 1, agent_errors
             )
+            if is_replication and MAX_PAUSE in error.message:
+                memory.next_pause_ns = now_ns + replicas.rest_ns((now_ns - observed.now_ns) / NS_PER_SECOND)
             # An agent's error contains the text NO_ROOM if its node lacks the disk space for the copy. The
             # planner avoids `full_nodes` when it chooses a node for the replica.
             if is_replication and NO_ROOM in error.message:

@@ -57,6 +57,7 @@ class VolumeMemory:
     # The monotonic times at which the last successful replication finished and began.
     replicated_ns: int | None = None
     replication_begun_ns: int | None = None
+    next_pause_ns: int = 0
     # The monotonic time at which a pod of the volume last ended. If that is after `replication_begun_ns`, the
     # replica is out of date. The controller also sets it when a task replaces the volume's data, to force a
     # new replication.
@@ -161,6 +162,7 @@ class VolumeObserver:
             replicated_ns=memory.replicated_ns,
             is_replication_limit_reached=self.running_replications >= CONCURRENT_REPLICATIONS_MAX,
             replication_begun_ns=memory.replication_begun_ns,
+            next_pause_ns=memory.next_pause_ns,
             pod_ended_ns=memory.pod_ended_ns,
             full_nodes=memory.full_nodes,
             is_leaving=self._is_leaving,

@@ -197,6 +197,8 @@ class VolumeObserved:
     is_replication_limit_reached: bool = False
     # When the replication that finished at `replicated_ns` began.
     replication_begun_ns: int | None = None
+    # After a long pause, running pods are not paused for another replication before this time.
+    next_pause_ns: int = 0
     # When a pod that uses the volume last ended, or the volume's data was last replaced. The replica may lack
     # data unless a replication has begun since. None if this leading master has seen neither happen.
     pod_ended_ns: int | None = None

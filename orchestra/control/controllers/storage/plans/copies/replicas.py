@@ -57,6 +57,14 @@ _ZONE: Final = "topology.kubernetes.io/zone"
 # Each pod that ends triggers a final copy. While other pods still use the volume, that copy starts no sooner
 # than this long after the previous one, unless the regular interval is shorter.
 _FINAL_COPY_INTERVAL_NS: Final = 3 * NS_PER_SECOND
+_LONG_PAUSE_SECONDS: Final = 15
+_REST_SECONDS_MAX: Final = 3600
+
+
+def rest_ns(pause_seconds: float) -> int:
+    """Returns how long pods run undisturbed after a pause: ten times as long, if the pause was long."""
+    is_long = pause_seconds > _LONG_PAUSE_SECONDS
+    return int(min(10 * pause_seconds, _REST_SECONDS_MAX) * NS_PER_SECOND) if is_long else 0
 
 
 def _pods_on_node(observed: VolumeObserved) -> list[core.Pod]:
@@ -129,6 +137,8 @@ def plan_copy(observed: VolumeObserved) -> CopyStep:
             pause_ns = min(pause_ns, _FINAL_COPY_INTERVAL_NS) if _pods_on_node(observed) else 0
         if observed.now_ns < observed.replicated_ns + pause_ns:
             return Wait(observed.replicated_ns + pause_ns)
+    if observed.now_ns < observed.next_pause_ns and replica_state(observed) != OWED:
+        return Wait(observed.next_pause_ns)
     if observed.is_replication_limit_reached:
         # Too many other volumes are being replicated at the moment.
         return Wait(observed.now_ns + NS_PER_SECOND)
