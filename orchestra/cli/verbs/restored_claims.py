@@ -256,7 +256,7 @@ async def restore_data(
 
     def add_snapshot(copies: Copies) -> None:
         # This path is relative to the volume's own folder on the node.
-        folder = f"{record.SNAPSHOTS_FOLDER}/{name}"
+        folder = record.SINGLE_USE_PREFIX + name
         copies.snapshots.append(Copy(name=name, node=node, folder=folder, time=int(time.time())))
 
     # The server looks up the snapshot's node and folder in the record.

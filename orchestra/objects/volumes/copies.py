@@ -49,7 +49,10 @@ NO_ROOM: Final = "the copy does not fit"
 COPY_FOLDER: Final = "copy"
 RESTORED_FOLDER: Final = "restored"
 SNAPSHOTS_FOLDER: Final = "snapshots"
-# The subfolder with the point-in-time copy of the data that restic reads for backups.
+# Begins the folder of a snapshot that holds data from a backup. Its restore moves it, and so needs no room
+# for a second copy. No user's snapshot has an underscore.
+SINGLE_USE_PREFIX: Final = f"{SNAPSHOTS_FOLDER}/_"
+# restic's work folder.
 STAGING_FOLDER: Final = "backup"
 
 # The values of Task.verb. REMOVE deletes a snapshot. CONVERT makes the volume a mirrored one.

@@ -17,7 +17,7 @@ folder's files are cached, and let a transfer skip the blocks that the receiver 
     next-copy       a complete draft that is about to become `copy`
     trash           a folder that is being deleted
     hashes/INODE    a folder's cached block hashes, named by its inode so that they survive renames
-    backup          the staging copy of backups with restic (see `restic.py`); it is removed with `data`
+    backup          the work folder of `restic.py`; it is removed with `data`
     installed       a file with the id of the last task that has replaced `data`
 """
 
@@ -123,6 +123,13 @@ class VolumeHome:
         else:
             self._rename(self.draft, self.folder(name))
 
+    def move(self, source: str, target: str) -> None:
+        """Replaces the folder `target` with `source`. A repeat changes nothing."""
+        if self.folder(source).exists():
+            self._remove(self.folder(target))
+            self._rename(self.folder(source), self.folder(target))
+        self.existing(target)
+
     def _promote_next_copy(self) -> None:
         """Promotes `next-copy` to `copy`, if it exists. The previous copy becomes the draft."""
         if self._next_copy.exists():
@@ -188,7 +195,7 @@ class VolumeHome:
         return found
 
     def drop_unused_staging(self) -> None:
-        """Removes the staging copy of backups if the volume's data is not on this node."""
+        """Removes restic's work folder if the volume's data is not on this node."""
         if not self.folder(DATA_FOLDER).exists():
             self._remove(self._path / STAGING_FOLDER)
 

@@ -35,7 +35,11 @@ from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.volumes import DATA_FOLDER
-from orchestra.objects.volumes.copies import STAGING_FOLDER
+from orchestra.objects.volumes.copies import (
+    RESTORED_FOLDER,
+    SINGLE_USE_PREFIX,
+    STAGING_FOLDER,
+)
 from orchestra.objects.volumes.mirrors import MIRRORED_DATA_FOLDER
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 from orchestra_agent.volumes.copier import mirrored
@@ -159,6 +163,9 @@ def _receive(command: CopyCommand, home: VolumeHome, frames: FrameStream) -> Non
 
 def _copy(command: CopyCommand, home: VolumeHome, pause: Pause) -> CopyResult:
     """Copies a folder within this node."""
+    if command.target == RESTORED_FOLDER and command.source.startswith(SINGLE_USE_PREFIX):
+        home.move(command.source, command.target)
+        return CopyResult()
     if command.target == MIRRORED_DATA_FOLDER:
         return mirrored.copy_into_mirror(home, home.existing(command.source), home.mount_point / DATA_FOLDER)
     return transfer_locally(

@@ -266,6 +266,17 @@ def test_a_copy_that_runs_out_of_room_on_the_way_is_removed(small, size, files, 
 
 
 @needs_root
+def test_data_from_a_backup_needs_no_room_for_a_second_copy(small):
+    source = "snapshots/_from-backup"
+    (small / source).mkdir(parents=True)
+    fill(small / source, 7 << 20, 1)
+    before = facts(small / source)
+    for _ in range(2):
+        run(small, "COPY", source=source, target="restored")
+        assert facts(small / "restored") == before
+
+
+@needs_root
 def test_zeros_need_no_room(small):
     (small / "data/log").write_bytes(bytes(7 << 20))
     assert copy(small, "copy").size == 7 << 20

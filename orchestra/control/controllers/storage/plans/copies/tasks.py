@@ -317,7 +317,7 @@ def _is_left_behind(observed: VolumeObserved, task: Task, pod: core.Pod) -> bool
 def _record_copy(observed: VolumeObserved, copies: Copies, task: Task, result: CopyResult) -> Write:
     """Records that the copying of the current stage has finished."""
     task.problem = ""
-    task.summary = f"checksum {result.checksum[:16]}"
+    task.summary = f"checksum {result.checksum[:16]}" if result.checksum else ""
     if task.verb == record.SNAPSHOT:
         snapshot = observed.new_snapshot(task.name, task.node, task.id)
         copies.snapshots.append(replace(snapshot, size=result.size, checksum=result.checksum))
@@ -384,7 +384,7 @@ def _record_install(observed: VolumeObserved, copies: Copies, task: Task, result
     if result.kept:
         aside = _displaced_data_snapshot(observed, task)
         copies.snapshots.append(aside)
-        task.summary += f"; the data that was there is snapshot {aside.name}"
+        task.summary = f"{task.summary}; the data that was there is snapshot {aside.name}".removeprefix("; ")
     if task.verb == record.RESTORE and task.node == observed.node:
         # `new_data` makes the Write note in the PersistentVolume that its data has been replaced.
         return replace(
