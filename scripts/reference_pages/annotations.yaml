@@ -239,6 +239,48 @@ sections:
         the free space. `reserved`: it must also fit into the disk's size minus the declared sizes of the
         `measured` and `reserved` volumes there. `unchecked`: no check.
       see: how-to/volumes.md#free-space
+    orchestra.dev/backup:
+      where: PersistentVolumeClaim, PersistentVolume, Pod
+      by: you
+      means: >-
+        `"true"` or `"false"`: whether backups save the volume, or the pod's writable host paths.
+      see: how-to/backup-contents.md
+    orchestra.dev/backup-command:
+      where: Pod
+      by: you
+      means: >-
+        A command whose standard output each backup saves.
+      see: how-to/backup-contents.md#dumps
+    orchestra.dev/backup-container:
+      where: Pod
+      by: you
+      means: >-
+        The container in which the dump command runs.
+      see: how-to/backup-contents.md#dumps
+    orchestra.dev/backup-exclude:
+      where: PersistentVolumeClaim, PersistentVolume, Pod
+      by: you
+      means: >-
+        Patterns of the files that backups leave out of the volume, or of the pod's host paths.
+      see: how-to/backup-contents.md#leave-files-out
+    orchestra.dev/backup-paths:
+      where: Pod
+      by: you
+      means: >-
+        The pod's writable host paths that backups save.
+      see: how-to/backup-contents.md#host-paths
+    orchestra.dev/backup-skip-paths:
+      where: Pod
+      by: you
+      means: >-
+        The pod's host paths that backups leave out.
+      see: how-to/backup-contents.md#host-paths
+    orchestra.dev/backup-timeout:
+      where: Pod
+      by: you
+      means: >-
+        How long the dump command may take. The default is `1h`.
+      see: how-to/backup-contents.md#dumps
     orchestra.dev/unlimited-size:
       where: PersistentVolumeClaim, PersistentVolume
       by: you, or `orchestra compose`

@@ -38,6 +38,7 @@ _FOLDERS: Final = (
     "held",
     # The folder "kept" has copies of the node's pods and their configuration, to start them while offline.
     "kept",
+    "host-folders",
     # The records of mounted CSI volumes.
     "csi",
     # The manifests of static pods.

@@ -30,6 +30,8 @@ VPN_FOLDER = "vpn"
 VPN_CONFIG_FILE = "config"
 # The folder with the logs of deleted pods.
 DELETED_PODS_FOLDER = "deleted-pods"
+# The records of the host paths that pods have mounted, and the caches of their backups.
+HOST_FOLDERS_FOLDER = "host-folders"
 
 
 @contextlib.contextmanager

@@ -108,6 +108,9 @@ class PodVolumes:
         self._views = access.views
         has_persistent = any(map(is_persistent, pod.spec.volumes))
         self._storage = PodStorage(pod, directory, access, spawner_root, csi) if has_persistent else None
+        self._may_have_host_paths = has_persistent or any(
+            each.volumeSource.HasField("hostPath") for each in pod.spec.volumes
+        )
         self._tokens = tokens
         self.pod = pod
         self._directory = directory
@@ -134,16 +137,33 @@ class PodVolumes:
         Returns False if `close` is called meanwhile. `report_failure` is called with the text of each new
         error.
         """
-        if not await self._retry_until_success(partial(asyncio.to_thread, self._prepare), report_failure):
+        if not await self._retry_until_success(self._prepare_sources, report_failure):
             return False
         if self._storage is None:
             return True
         unsubscribe = self._catalog.subscribe(self._changed.set)
         try:
-            provide = partial(self._storage.provide, self.pod, self._node.name)
-            return await self._retry_until_success(provide, report_failure, repeat_on_change=False)
+            return await self._retry_until_success(
+                self._provide_storage, report_failure, repeat_on_change=False
+            )
         finally:
             unsubscribe()
+
+    async def _prepare_sources(self) -> None:
+        await self._acquire_host_paths()
+        await asyncio.to_thread(self._prepare)
+
+    async def _provide_storage(self) -> None:
+        assert self._storage is not None
+        # The claims' volumes may have been unknown until now.
+        await self._acquire_host_paths()
+        await self._storage.provide(self.pod, self._node.name)
+
+    async def _acquire_host_paths(self) -> None:
+        if self._may_have_host_paths:
+            from orchestra_agent.volumes.persistent_volumes import host_folders
+
+            await host_folders.acquire(self.pod, self._catalog, self._directory.data_dir)
 
     @property
     def has_csi_volumes(self) -> bool:
@@ -189,6 +209,10 @@ class PodVolumes:
         """
         if self._storage is not None:
             self._storage.resume(self.pod, is_running=is_running)
+        if self._may_have_host_paths:
+            from orchestra_agent.volumes.persistent_volumes import host_folders
+
+            host_folders.resume(self.pod, self._catalog, self._directory.data_dir, is_running=is_running)
         if is_running and self.pod.spec.volumes:
             self._views.add(self.pod, self._list_views)
         self._is_populated = True
@@ -426,6 +450,7 @@ class PodVolumes:
 
         It does not wait for CSI drivers, so that a slow one does not keep the pod's resources allocated.
         """
+        self._catalog.release_host_paths(self.pod.metadata.uid)
         await self._views.remove(self.pod.metadata.uid)
         if self._storage is not None:
             await self._storage.release(self.pod)

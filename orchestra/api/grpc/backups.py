@@ -1,21 +1,12 @@
 """The Backups gRPC service, for the data of a cluster backup that is not in the key-value store.
 
-That data consists of *items*, each of which is streamed as a series of *parts*. An item is either a blob of
-an image in the built-in registry of the masters (the control plane servers), or the data of a
-PersistentVolume, which the node agent (like the kubelet) on the volume's node exports. The command line calls
-the service to save and restore backups. The *leader*, the master that runs the controllers, uses
-`BackupsService.parts` for scheduled backups.
-
-Agents connect to the leader, whose *hub* (`AgentHub`) holds a session for each connected node. On other
-masters `AgentsService.hub` is None, and `Forwarding` passes the calls that concern volumes to the leader.
-
-On its node, a volume has one folder for its live data (DATA_FOLDER) and one for each snapshot. A
-`CopyCommand` tells an agent to export, import or look for such a folder.
+That data consists of *items*, which are streamed in *parts*: the blobs of pushed images, volumes, host
+folders and dumps. Only the leader reaches the agents, so other masters forward all but the reading of images.
 """
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from google.protobuf.message import DecodeError
@@ -25,15 +16,23 @@ from orchestra.aio.rpc.services import with_encoded_requests
 from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.grpc.copy_streams import run_commands, stream_command
 from orchestra.api.requests.forwarding import Forwarding
+from orchestra.api.requests.pod_streams import PodStreams, session_of_node
 from orchestra.base.errors import ApiError, BadRequest, NotFound, OrchestraError, Unavailable
 from orchestra.images.registry.service import RegistryService
 from orchestra.objects import volumes
-from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME
-from orchestra.objects.volumes.backups import backup_entry_for
+from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
+from orchestra.objects.selectors import parse_label_selector
+from orchestra.objects.volumes.backups import (
+    EXCLUDE,
+    DataSource,
+    entries_of,
+    parse_volume_item,
+    volume_settings,
+)
 from orchestra.objects.volumes.copies import COPY_FOLDER, Copy, read_copies
 from orchestra.pb import backups_v1_pb2 as pb
 from orchestra.pb import storage
-from orchestra.pb.copies_v1_pb2 import CopyCommand
+from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 from orchestra.store.image_records import BACKUP_ITEM_PREFIX, PREFIX, record_of
 from orchestra.store.objects import ObjectStore
 
@@ -46,6 +45,10 @@ BACKUPS: Final = pb.DESCRIPTOR.services_by_name["Backups"]
 _EXPORT_ATTEMPTS: Final = 5
 _RETRY_SECONDS: Final = 2.0
 _REPORT_ATTEMPTS: Final = 5
+
+# An item's name and its chunks. They may end with a part of another item, which describes this one.
+_Item = tuple[str, AsyncGenerator[bytes | pb.ItemPart, None]]
+_Outputs = AsyncGenerator[bytes | CopyResult, None]
 
 
 class BackupItems(Protocol):
@@ -77,29 +80,31 @@ class BackupsService:
             path = f"/{BACKUPS.full_name}/Read"
             parts = self._forwarding.stream(path, request.SerializeToString(), context)
         else:
-            parts = self.parts(images=request.images, volumes=request.volumes)
+            parts = self.parts(images=request.images, volumes=request.volumes, dump=request.dump)
         async with aclosing(parts):
             async for part in parts:
                 yield part
 
-    async def parts(self, *, images: bool, volumes: bool) -> AsyncGenerator[pb.ItemPart, None]:
+    async def parts(
+        self, *, images: bool, volumes: bool, dump: str = ""
+    ) -> AsyncGenerator[pb.ItemPart, None]:
         """Yields the parts of each item in turn. If an item cannot be read, its last part has a `problem`.
 
         Only the leader can read volumes. Raises: ApiError if the store is unavailable.
         """
         image_items = await self._image_items() if images else []
-        volume_items = await self._volume_items() if volumes else []
+        volume_items = await self._volume_items(dump) if volumes else []
         for item, chunks in image_items + volume_items:
             # The first part has no data. It announces the item, which may be empty.
             yield pb.ItemPart(item=item)
             try:
                 async with aclosing(chunks):
                     async for data in chunks:
-                        yield pb.ItemPart(item=item, data=data)
+                        yield pb.ItemPart(item=item, data=data) if isinstance(data, bytes) else data
             except (OrchestraError, OSError) as error:
                 yield pb.ItemPart(item=item, problem=str(error))
 
-    async def _image_items(self) -> list[tuple[str, AsyncGenerator[bytes, None]]]:
+    async def _image_items(self) -> list[_Item]:
         """Returns the item name and the chunks of each distinct blob in the registry."""
         if self._registry is None:
             return []
@@ -112,47 +117,118 @@ class BackupsService:
             for digest, record in by_digest.items()
         ]
 
-    async def _volume_items(self) -> list[tuple[str, AsyncGenerator[bytes, None]]]:
-        """Returns the item name and the chunks of each volume that belongs in a backup."""
-        # `backup_entry_for` returns None if Orchestra does not store the volume's data, or is about to erase
-        # it. Otherwise `entry.item` is the item's name, and `entry.volume` the PersistentVolume's.
+    async def _volume_items(self, only_dump: str) -> list[_Item]:
+        """Returns the volumes, folders and dumps that belong in a backup."""
+        from orchestra.api.grpc.dumps import dump_chunks
+        from orchestra.objects.volumes.inventory import INVENTORY_KINDS, INVENTORY_LABELS, data_sources
+
+        pod_streams = PodStreams(self._objects, self._require_hub, self._forwarding)
+        if only_dump:
+            if (saved := parse_volume_item(only_dump)) is None:
+                raise BadRequest(f"{only_dump} is no item of a backup")
+            return [(saved.item, dump_chunks(self._objects, pod_streams, saved))]
+        objects = {}
+        for kind in INVENTORY_KINDS:
+            labels = parse_label_selector(INVENTORY_LABELS.get(kind.resource, ""))
+            objects[kind.resource] = (await self._objects.list(kind, labels=labels)).items
         return [
-            (entry.item, self._export(entry.volume))
-            for volume in (await self._objects.list(PERSISTENT_VOLUME, "")).items
-            if (entry := backup_entry_for(volume))
+            (
+                each.saved.item,
+                dump_chunks(self._objects, pod_streams, each.saved)
+                if each.type == "dump"
+                else self._export(each),
+            )
+            for each in await asyncio.to_thread(data_sources, objects)
+            if not each.left_out
         ]
 
-    async def _export(self, name: str) -> AsyncGenerator[bytes, None]:
-        """Yields a point-in-time copy of a volume's data. It retries only before the first chunk."""
+    async def _export(self, source: DataSource) -> AsyncGenerator[bytes | pb.ItemPart, None]:
+        """Yields a full copy of a volume or a folder. It retries only before the first chunk."""
+        request = pb.VolumeInput(volume=source.saved.volume, host_folder=source.folder)
         for tries_left in reversed(range(_EXPORT_ATTEMPTS)):
-            volume = await self._objects.get(PERSISTENT_VOLUME, "", name)
             has_begun = False
             hub = self._require_hub()
-            node = volumes.node_of(volume)
             try:
-                # A non-empty `target` makes the agent pause the volume's pods briefly, to get a consistent
-                # copy. EXPORT writes nothing there, so any folder name would do in place of COPY_FOLDER.
-                command = _copy_command(
-                    volume, CopyCommand.EXPORT, source=volumes.DATA_FOLDER, target=COPY_FOLDER
-                )
-                async with aclosing(stream_command(hub, node, command)) as outputs:
+                async with aclosing(await self._save(hub, request, CopyCommand.EXPORT)) as outputs:
                     async for output in outputs:
+                        has_begun = True
                         if isinstance(output, bytes):
-                            has_begun = True
                             yield output
+                        elif source.folder or output.inconsistency or output.unreadable:
+                            yield pb.ItemPart(item=source.saved.result_item, data=output.SerializeToString())
                 return
-            except ApiError:
-                # True if the node is Ready, and has no session only because the leader is changing.
-                will_reconnect = hub.is_awaiting_new_leader(node)
-                if has_begun or not tries_left or not (hub.session(node) or will_reconnect):
+            except ApiError as error:
+                # Nothing else copies a folder, so its errors last.
+                may_be_busy = (
+                    not source.folder and hub.session(source.node) and not isinstance(error, NotFound)
+                )
+                if (
+                    has_begun
+                    or not tries_left
+                    or not (may_be_busy or hub.is_awaiting_new_leader(source.node))
+                ):
                     raise
             await asyncio.sleep(_RETRY_SECONDS)
+
+    async def _save(
+        self,
+        hub: "AgentHub",
+        request: pb.VolumeInput,
+        verb: CopyCommand.Verb.ValueType,
+        data: AsyncIterator[bytes] | None = None,
+    ) -> _Outputs:
+        """Returns the outputs of an EXPORT or a BACK_UP."""
+        from orchestra.api.grpc import folder_copies
+        from orchestra.objects.volumes.pauses import max_pause_seconds
+
+        if request.HasField("host_folder"):
+            return folder_copies.save(hub, request.host_folder, verb, data)
+        volume = await self._objects.get(PERSISTENT_VOLUME, "", request.volume)
+        reference = volume.spec.claimRef
+        claim = None
+        if reference.namespace and reference.name:
+            with suppress(NotFound):
+                claim = await self._objects.get(PERSISTENT_VOLUME_CLAIM, reference.namespace, reference.name)
+        settings = volume_settings(volume, claim)
+        # Nothing is written to `target`. It only makes the agent pause the pods for a consistent copy.
+        command = _copy_command(
+            volume,
+            verb,
+            source=volumes.DATA_FOLDER,
+            target=COPY_FOLDER,
+            excludes=entries_of(settings, EXCLUDE),
+            max_pause_seconds=max_pause_seconds(settings),
+        )
+        return stream_command(hub, session_of_node(hub, volumes.node_of(volume)).node, command, data)
+
+    async def _restore(
+        self,
+        hub: "AgentHub",
+        request: pb.VolumeInput,
+        verb: CopyCommand.Verb.ValueType,
+        data: AsyncIterator[bytes],
+    ) -> _Outputs:
+        """Returns the outputs of an IMPORT or a RECOVER."""
+        if request.HasField("host_folder"):
+            from orchestra.api.grpc import folder_copies
+
+            return folder_copies.restore(
+                hub, self._objects, request.host_folder, verb, data, force=request.force
+            )
+        volume = await self._objects.get(PERSISTENT_VOLUME, "", request.volume)
+        snapshot = _empty_snapshot(volume, request.snapshot)
+        command = _copy_command(volume, verb, target=snapshot.folder)
+        return stream_command(hub, session_of_node(hub, snapshot.node).node, command, data)
 
     async def HasVolume(self, request: pb.HasVolumeRequest, context: Context) -> pb.HasVolumeResponse | bytes:
         """Asks the volume's nodes whether they still have its data. A deleted node has none."""
         if (hub := self._agents.hub) is None:
             path = f"/{BACKUPS.full_name}/HasVolume"
             return await self._forwarding.unary(path, request.SerializeToString(), context)
+        if request.HasField("host_folder"):
+            from orchestra.api.grpc import folder_copies
+
+            return await folder_copies.has_data(hub, request.host_folder)
         for _ in range(_REPORT_ATTEMPTS):
             volume = await self._objects.get(PERSISTENT_VOLUME, "", request.volume)
             has_data = await self._has_data(hub, volume)
@@ -210,7 +286,7 @@ class BackupsService:
         """Writes a volume's data from a backup into a snapshot, from which the volume can then be restored.
 
         The PersistentVolume must already list the snapshot, but without data. The first message names the
-        volume and the snapshot, and the others carry the data. The only response is an empty one at the end.
+        volume and the snapshot, and the others carry the data. The only response comes at the end.
         """
         if self._agents.hub is None:
             answers = self._forwarding.bidirectional(f"/{BACKUPS.full_name}/PutVolume", requests, context)
@@ -219,13 +295,11 @@ class BackupsService:
                     yield answer
             return
         first = _decode_input(await anext(requests, b""))
-        volume = await self._objects.get(PERSISTENT_VOLUME, "", first.volume)
-        snapshot = _empty_snapshot(volume, first.snapshot)
-        command = _copy_command(volume, CopyCommand.IMPORT, target=snapshot.folder)
-        outputs = stream_command(self._require_hub(), snapshot.node, command, _data_of(requests))
+        outputs = await self._restore(self._require_hub(), first, CopyCommand.IMPORT, _data_of(requests))
         async with aclosing(outputs):
-            async for _ in outputs:
-                yield pb.PutVolumeResponse()
+            async for output in outputs:
+                if isinstance(output, CopyResult):
+                    yield pb.PutVolumeResponse(result=output)
 
     @with_encoded_requests
     async def RunRestic(
@@ -239,21 +313,11 @@ class BackupsService:
                     yield answer
             return
         first = _decode_input(await anext(requests, b""))
-        volume = await self._objects.get(PERSISTENT_VOLUME, "", first.volume)
-        if first.snapshot:
-            snapshot = _empty_snapshot(volume, first.snapshot)
-            node = snapshot.node
-            command = _copy_command(volume, CopyCommand.RECOVER, target=snapshot.folder)
+        if first.snapshot or first.restores_folder:
+            outputs = await self._restore(hub, first, CopyCommand.RECOVER, _data_of(requests))
         else:
-            node = volumes.node_of(volume)
-            # As with EXPORT, `target` only makes the agent pause the volume's pods for the copy.
-            command = _copy_command(
-                volume, CopyCommand.BACK_UP, source=volumes.DATA_FOLDER, target=COPY_FOLDER
-            )
-        if hub.session(node) is None:
-            why = f'the agent of node "{node}" is not connected'
-            raise Unavailable(why, not_done=hub.is_awaiting_new_leader(node))
-        async with aclosing(stream_command(hub, node, command, _data_of(requests))) as outputs:
+            outputs = await self._save(hub, first, CopyCommand.BACK_UP, _data_of(requests))
+        async with aclosing(outputs):
             async for output in outputs:
                 if isinstance(output, bytes):
                     yield pb.ResticOutput(data=output)

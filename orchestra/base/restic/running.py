@@ -63,6 +63,8 @@ class Restic:
     on_line: Callable[[bytes], None] | None = None
     # Is called ten times a second. An exception ends the command.
     check: Callable[[], None] | None = None
+    # Gets the output in chunks, in place of the caller of `run`. An exception ends the command.
+    on_output: Callable[[bytes], None] | None = None
 
     def run(self, arguments: Sequence[str], password: str, stdin: bytes | Iterable[bytes] = b"") -> bytes:
         """Runs a command, and returns its output unless `on_line` has got it.
@@ -121,6 +123,8 @@ class Restic:
         assert process.stdout is not None
         while self.on_line and (line := process.stdout.readline(_LINE_BYTES_MAX)):
             self.on_line(line)
+        while self.on_output and (chunk := process.stdout.read(_LINE_BYTES_MAX)):
+            self.on_output(chunk)
         output = process.stdout.read(_OUTPUT_BYTES_MAX)
         if len(output) == _OUTPUT_BYTES_MAX:
             raise ResticFailed("restic has printed too much")

@@ -20,6 +20,8 @@ from orchestra.master.backups.contents import Contents
 from orchestra.store.persistence.backup_archive import Annex, AnnexWriter
 from orchestra.store.persistence.disk import SystemDisk
 
+_LEFT_OUT_LINES_MAX = 10
+
 
 async def save_images_and_volumes(session: Session, annex: AnnexWriter) -> None:
     """Downloads images and volumes from the running cluster into a backup's annex, as the flags request."""
@@ -63,6 +65,8 @@ def print_contents(session: Session, contents: Contents) -> Contents:
     """
     for problem in contents.problems:
         session.warn(f"Warning: the backup lacks {problem}")
+    for flaw in contents.flaws:
+        session.warn(f"Warning: the backup of {flaw}")
     # Not every command that calls this function has these two flags.
     if getattr(session.options, "output", "") or getattr(session.options, "no_headers", False):
         return contents
@@ -82,6 +86,11 @@ def print_contents(session: Session, contents: Contents) -> Contents:
         elif count.known and not contents.problems:
             # A hint goes to standard error, unless --quiet is given.
             session.hint(f"It holds no {noun}: {advice}")
+    if contents.volumes.held or getattr(session.options, "volumes", False):
+        for text in contents.left_out[:_LEFT_OUT_LINES_MAX]:
+            session.hint(f"It leaves out {text}")
+        if len(contents.left_out) > _LEFT_OUT_LINES_MAX:
+            session.hint(f"It leaves out {len(contents.left_out) - _LEFT_OUT_LINES_MAX} more")
     return contents
 
 

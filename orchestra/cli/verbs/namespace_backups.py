@@ -12,8 +12,10 @@ from orchestra.base.errors import NotFound, OrchestraError
 from orchestra.cli.session import Session
 from orchestra.cli.verbs import restored_claims
 from orchestra.cli.verbs.restic_backups import check_restic
+from orchestra.cli.verbs.restored_folders import FolderRestore
 from orchestra.cli.verbs.restored_objects import RestoredObjects, restore_managers
-from orchestra.cli.verbs.stored_backups import LocalBackup, volumes_of
+from orchestra.cli.verbs.saved_sources import SavedSources
+from orchestra.cli.verbs.stored_backups import LocalBackup
 from orchestra.cli.verbs.volume_backups import stored_objects
 from orchestra.cli.verbs.volume_tasks import ClaimedVolume
 from orchestra.master.backups import namespace_plan as plan
@@ -32,7 +34,7 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.network.ranges import service_networks
 from orchestra.objects.volumes import AWAITS_DATA, RESTORING
-from orchestra.objects.volumes.backups import SavedVolume
+from orchestra.objects.volumes.backups import OPTED_OUT, SavedVolume, choice_of, settings_of
 from orchestra.pb import storage
 from orchestra.store.replication.backups.backup import check_backup
 
@@ -46,13 +48,21 @@ async def restore_namespace(session: Session, backup: LocalBackup, old_name: str
         names = ", ".join(each.metadata.name for each in stored.of_kind(NAMESPACE))
         raise OrchestraError(f'this backup holds no namespace "{old_name}", but {names}')
     name = session.options.to_namespace or old_name
+    sources = SavedSources(session, backup)
+    own_sources = [each for each in sources.all if each.namespace == old_name]
+    folders = FolderRestore(session, sources)
+    await folders.plan(own_sources)
+    if folders.failures:
+        return 1
+    sources.mention_dumps(own_sources)
     target = plan.Target(
         name,
         is_beside_original=name != old_name and await _exists(session, NAMESPACE, old_name),
         nodes={each.metadata.name for each in (await session.client.list(NODE)).items},
         service_networks=service_networks((await session.client.list(SERVICE_CIDR)).items),
+        copied_paths=folders.old_paths(),
     )
-    return await _NamespaceRestore(session, backup, stored, old_name, target).run()
+    return await _NamespaceRestore(session, folders, stored, old_name, target).run()
 
 
 async def _exists(session: Session, kind: Kind, name: str) -> bool:
@@ -67,15 +77,24 @@ class _NamespaceRestore:
     """One run of the command."""
 
     def __init__(
-        self, session: Session, backup: LocalBackup, stored: StoredObjects, old_name: str, target: plan.Target
+        self,
+        session: Session,
+        folders: FolderRestore,
+        stored: StoredObjects,
+        old_name: str,
+        target: plan.Target,
     ) -> None:
         self._session = session
-        self._backup = backup
+        self._folders = folders
+        self._sources = folders.sources
+        self._backup = folders.sources.backup
         self._stored = stored
         self._old_name = old_name
         self._name = target.namespace
         self._planned, self._warnings = plan.plan_namespace(stored.in_namespace(old_name), target)
-        self._volumes = volumes_of(backup.file)
+        for each in self._planned:
+            folders.relocate(each.obj)
+        self._volumes = self._sources.all
         self._objects = RestoredObjects(session, self._name)
         self._is_new_namespace = False
         self._failures = 0
@@ -86,7 +105,8 @@ class _NamespaceRestore:
     async def run(self) -> int:
         session = self._session
         claims = [each for each in self._planned if isinstance(each.obj, storage.PersistentVolumeClaim)]
-        with_data = self._claims_with_data(claims)
+        with_data = await self._claims_with_data(claims)
+        folders = self._folders
         others = [each for each in self._planned if each.old_uid not in with_data]
         self._is_new_namespace = await restored_claims.create_namespace(
             session, self._stored, self._old_name, self._name
@@ -105,8 +125,11 @@ class _NamespaceRestore:
         failures_before = self._failures
         for each in claims:
             if saved := with_data.get(each.old_uid):
-                await self._attempt(each, self._restore_claim(each, saved, nodes[saved]))
-        if self._failures > failures_before:
+                await self._attempt(
+                    each, self._restore_claim(each, saved, folders.new_node() or nodes[saved])
+                )
+        await folders.restore(overwrite=session.options.overwrite, allows_missing=session.options.allow_empty)
+        if self._failures > failures_before or folders.failures:
             session.warn("error: no workload is created while data is missing: fix this, and run it again")
             return 1
         for each in late:
@@ -130,7 +153,7 @@ class _NamespaceRestore:
             self._failed_uids.add(planned.old_uid)
             self._session.warn(f"error: {planned.title}: {error}")
 
-    def _claims_with_data(self, claims: Sequence[PlannedObject]) -> dict[str, SavedVolume]:
+    async def _claims_with_data(self, claims: Sequence[PlannedObject]) -> dict[str, SavedVolume]:
         """Returns the volumes of the claims whose data the backup has, by the claims' uids in the backup.
 
         It prepares the other claims for creation. Raises: OrchestraError if data is missing.
@@ -148,11 +171,16 @@ class _NamespaceRestore:
                 if data.reference:
                     check_restic(self._session)
             elif volume is not None and volumes.is_provisioned(volume):
-                if not options.allow_empty:
+                if (
+                    data is None
+                    and choice_of(settings_of(claim.metadata) | settings_of(volume.metadata)) is False
+                ):
+                    self._session.warn(f'Warning: claim "{saved.claim}" gets no data, because {OPTED_OUT}')
+                elif not options.allow_empty:
                     why = data.problem if data else "it was taken without --backup-volumes or --volumes"
                     raise OrchestraError(
                         f'the backup lacks the data of claim "{saved.claim}": {why}. Choose another backup '
-                        "with --at, or set --allow-empty"
+                        f"with --at, or set --allow-empty. {await self._sources.advice(saved)}"
                     )
                 plan.unbind(claim, options.storage_class)
                 if volume.spec.persistentVolumeReclaimPolicy == "Retain":

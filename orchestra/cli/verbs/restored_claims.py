@@ -5,16 +5,16 @@ So the volume changes atomically, and its previous data is kept as another snaps
 """
 
 import asyncio
-import contextlib
 import secrets
 import time
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from orchestra.base.errors import AlreadyExists, NotFound, OrchestraError
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.restic_backups import open_repository
 from orchestra.cli.verbs.restored_objects import restore_managers
+from orchestra.cli.verbs.saved_sources import full_copy, warn_of_flaws
 from orchestra.cli.verbs.stored_backups import LocalBackup
 from orchestra.cli.verbs.volume_tasks import ClaimedVolume
 from orchestra.client.waiting.watches import watch_object_until
@@ -38,8 +38,7 @@ from orchestra.objects.volumes import csi
 from orchestra.objects.volumes.backups import SavedVolume
 from orchestra.objects.volumes.copies import Copies, Copy
 from orchestra.pb import core, storage
-from orchestra.store.persistence.backup_archive import Annex
-from orchestra.store.persistence.disk import SystemDisk
+from orchestra.pb.backups_v1_pb2 import VolumeInput
 
 # How long a claim may take to get its volume, unless --timeout is set.
 _PROVISIONING_SECONDS: Final = 300
@@ -250,6 +249,7 @@ async def restore_data(
     """
     session = claim.session
     await _check_node(session, node)
+    warn_of_flaws(session, saved, data)
     name = f"from-backup-{secrets.token_hex(4)}"
     # Masters and agents before 0.6 ignore the annotation RESTORING, so a pod may have used a new volume.
     was_unused = is_new and not await _has_scheduled_pods(claim)
@@ -263,10 +263,11 @@ async def restore_data(
     volume_name, _ = await claim.update_record(add_snapshot)
     try:
         if data.reference is None:
-            await session.client.put_volume(volume_name, name, _chunks(backup, saved))
+            await session.client.put_volume(volume_name, name, full_copy(backup, saved))
         else:
             async with open_repository(session, backup, data.reference.repository) as repository:
-                await repository.restore_on_node(session.client, volume_name, name, data.reference.snapshot)
+                target = VolumeInput(volume=volume_name, snapshot=name)
+                await repository.restore_on_node(session.client, target, data.reference)
         was_unused = was_unused and not await _has_scheduled_pods(claim)
         volume_name, task = await claim.request_task(record.RESTORE, node, name)
         # `follow` waits until the task has ended. With `quietly`, it prints only problems, and no progress.
@@ -290,11 +291,3 @@ async def restore_data(
 async def _has_scheduled_pods(claim: ClaimedVolume) -> bool:
     pods = (await claim.session.client.list(POD, claim.namespace)).items
     return any(pod.spec.nodeName and claim.name in volumes.claim_names(pod) for pod in pods)
-
-
-async def _chunks(backup: LocalBackup, saved: SavedVolume) -> AsyncIterator[bytes]:
-    """Yields the data of a volume that is in the backup's file itself, in the archive called the annex."""
-    with contextlib.closing(Annex(SystemDisk(), backup.file)) as annex:
-        reader = annex.chunks(saved.item)
-        while chunk := await asyncio.to_thread(next, reader, b""):
-            yield chunk

@@ -54,6 +54,14 @@ COMMANDS = (
         """,
         commands=(
             Command(
+                "snapshot dump",
+                "Print the saved output of a workload's dump command. It needs no cluster.",
+                "FILE|FOLDER|s3://... NAME [--at=TIME]",
+                (*CHOICE_FLAGS, PASSWORD_FLAG, *S3_FLAGS),
+                "orchestra snapshot dump /mnt/backups db -n shop --password-file password >db.sql",
+                snapshot_commands.dump,
+            ),
+            Command(
                 "snapshot keys",
                 "Save the encryption keys that a restore needs, unless scheduled backups have a password.",
                 "FILE",
@@ -131,9 +139,9 @@ COMMANDS = (
             ),
             Command(
                 "snapshot restore-volumes",
-                "Replace the data of the named claims with that in a backup, and create those that are "
-                "missing. Without CLAIM, restore every claim whose data is missing on its node.",
-                "FILE|FOLDER|s3://... [CLAIM...] [--at=TIME] [--to=NODE]",
+                "Replace the data of the named claims and host paths with that in a backup, and create "
+                "those that are missing. Without names, restore all whose data is lost.",
+                "FILE|FOLDER|s3://... [CLAIM|PATH...] [--at=TIME] [--to=NODE]",
                 _RESTORE_DATA_FLAGS,
                 "orchestra snapshot restore-volumes backup.snapshot",
                 snapshot_commands.restore_volume_data,
@@ -157,7 +165,7 @@ COMMANDS = (
                     Flag("no-images", "Leave out the images that were pushed to the masters.", type="bool"),
                     Flag(
                         "volumes",
-                        "Also save the data of all volumes. Their pods pause briefly.",
+                        "Also save volumes, the folders of Compose projects, and dumps. Pods pause briefly.",
                         type="bool",
                     ),
                     NO_HEADERS,

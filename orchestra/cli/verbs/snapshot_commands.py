@@ -307,6 +307,12 @@ async def restore_volume_data(session: Session) -> int:
         return await restore_volumes(session, backup, session.arguments[1:])
 
 
+async def dump(session: Session) -> int:
+    from orchestra.cli.verbs.saved_dumps import print_dump
+
+    return await print_dump(session)
+
+
 async def restore_one_namespace(session: Session) -> int:
     """Restores a namespace with its data. The arguments are the backup and the namespace."""
     from orchestra.cli.verbs.namespace_backups import restore_namespace

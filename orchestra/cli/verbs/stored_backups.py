@@ -79,14 +79,29 @@ async def print_backups(session: Session, output_format: str) -> None:
         if not session.options.volumes:
             rows.append([backup.name, taken, size_text(backup.size)])
             continue
-        async with _fetched(location, backup.name) as file:
+        async with fetched(location, backup.name) as file:
             saved_volumes = sorted(volumes_of(file).items())
         items[-1]["volumes"] = [
-            {**saved._asdict(), "size": data.size, "problem": data.problem} for saved, data in saved_volumes
+            {
+                **saved._asdict(),
+                "size": data.size,
+                "problem": data.problem,
+                "type": saved.type,
+                "flaws": data.flaws,
+            }
+            for saved, data in saved_volumes
         ]
         for saved, data in saved_volumes:
             state = f"missing: {data.problem}" if data.problem else size_text(data.size)
-            rows.append([backup.series, taken, saved.namespace, saved.claim, state])
+            rows.append(
+                [
+                    backup.series,
+                    taken,
+                    saved.namespace,
+                    data.folder.title if data.folder else saved.claim,
+                    ", ".join([state, *data.flaws]),
+                ]
+            )
     if output_format:
         from orchestra.cli.printing.structured import FORMATTERS
 
@@ -127,12 +142,12 @@ async def stored_backup(
     if must_be_named and not name:
         raise UsageError(f"all masters need the same backup: name one of `orchestra snapshot list {text}`")
     name = name or await _choose_backup(session, location, text)
-    async with _fetched(location, name) as file:
+    async with fetched(location, name) as file:
         yield LocalBackup(file, location, is_named_file=False)
 
 
 @contextlib.asynccontextmanager
-async def _fetched(location: Location, name: str) -> AsyncIterator[Path]:
+async def fetched(location: Location, name: str) -> AsyncIterator[Path]:
     """Yields a backup's file, which for a bucket is a temporary copy."""
     if isinstance(location, Path):
         yield location / name

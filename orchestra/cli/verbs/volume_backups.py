@@ -1,19 +1,15 @@
-"""Implements `orchestra snapshot restore-volumes`, which restores persistent volumes from a backup.
-
-Orchestra's built-in provisioner stores each volume in a folder on one node. This module decides which volumes
-are restored and where, and `restored_claims.py` restores each one. A "claim" is a PersistentVolumeClaim, and
-a `ClaimedVolume` reads and changes the PersistentVolume that is bound to one. A `Session` is one run of the
-command, with its flags (`options`), its output streams and its API client.
-"""
+"""Implements `orchestra snapshot restore-volumes`: decides which volumes and folders are restored."""
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from orchestra.base.errors import NotFound, OrchestraError, UsageError
 from orchestra.cli.session import Session
 from orchestra.cli.verbs import restored_claims
 from orchestra.cli.verbs.restic_backups import check_restic, key_file_of, open_repository
-from orchestra.cli.verbs.stored_backups import LocalBackup, volumes_of
+from orchestra.cli.verbs.restored_folders import FolderRestore
+from orchestra.cli.verbs.saved_sources import NO_VOLUMES, SavedSources
+from orchestra.cli.verbs.stored_backups import LocalBackup
 from orchestra.cli.verbs.volume_tasks import ClaimedVolume
 from orchestra.control.controllers.storage.plans.copies.restore_placement import new_nodes
 from orchestra.master.backups.namespace_plan import without_assigned_fields
@@ -30,21 +26,25 @@ from orchestra.store.replication.backups.backup import check_backup, store_in_ba
 
 
 async def restore_volumes(session: Session, backup: LocalBackup, names: Sequence[str]) -> int:
-    """Restores the volumes of these claims. If no claim is named, restores all volumes whose data is lost.
+    """Restores these claims and folders. If none is named, restores all whose data is lost.
 
     One failure does not stop the others. Returns the exit code.
     """
     if session.options.to_namespace and not names:
-        raise UsageError("--to-namespace needs the names of the claims")
+        raise UsageError("--to-namespace needs the names of the claims or folders")
     # Reads the whole file, and raises if it is damaged.
     await asyncio.to_thread(check_backup, backup.file)
-    in_backup = volumes_of(backup.file)
-    if not in_backup:
-        raise OrchestraError("this backup holds no volumes: `orchestra snapshot save --volumes` saves them")
-    chosen = await _named_volumes(session, backup, in_backup, names) if names else list(in_backup)
+    sources = SavedSources(session, backup)
+    in_backup = sources.all
+    chosen = await _named_sources(session, sources, names) if names else list(in_backup)
+    if not chosen:
+        raise OrchestraError(NO_VOLUMES)
     if any(in_backup[each].reference for each in chosen):
         check_restic(session)
-    failures = 0
+    folders = FolderRestore(session, sources, only_in_use=not names)
+    await folders.plan(chosen)
+    await folders.restore(overwrite=bool(names))
+    failures = folders.failures
 
     def claim_of(saved: SavedVolume) -> ClaimedVolume:
         return ClaimedVolume(session, session.options.to_namespace or saved.namespace, saved.claim)
@@ -56,12 +56,12 @@ async def restore_volumes(session: Session, backup: LocalBackup, names: Sequence
 
     wanted: dict[SavedVolume, storage.PersistentVolume] = {}
     created = set()
-    for saved in chosen:
+    for saved in (each for each in chosen if each.type == "volume"):
         try:
             volume = None if names else await _lost_volume(session, saved)
             if (names or volume is not None) and in_backup[saved].problem:
-                advice = "--at chooses an earlier backup"
-                raise OrchestraError(f"the backup lacks its volume: {in_backup[saved].problem} ({advice})")
+                advice = await sources.advice(saved)
+                raise OrchestraError(f"the backup lacks its volume: {in_backup[saved].problem}. {advice}")
             if names:
                 volume, is_new = await _volume_for(claim_of(saved), backup, saved, in_backup[saved])
                 if is_new:
@@ -72,6 +72,8 @@ async def restore_volumes(session: Session, backup: LocalBackup, names: Sequence
             report_failure(saved, error)
     nodes = (await session.client.list(NODE)).items
     all_pods = (await session.client.list(POD, namespace="")).items
+    for pod in all_pods:
+        folders.relocate(pod)
     # A volume is restored on its old node (`volumes.node_of`) if that still exists. For a deleted node,
     # `new_nodes` picks another one that can run the volumes' pods, or "" if there is none.
     new_node_by_old = new_nodes(list(wanted.values()), nodes, all_pods)
@@ -84,6 +86,8 @@ async def restore_volumes(session: Session, backup: LocalBackup, names: Sequence
             )
         except OrchestraError as error:
             report_failure(saved, error)
+    await folders.move_workloads()
+    sources.mention_dumps(chosen)
     return 1 if failures else 0
 
 
@@ -100,22 +104,14 @@ async def stored_objects(session: Session, backup: LocalBackup, *, with_secrets:
     return StoredObjects(store, keys.keyring if keys else Keyring())
 
 
-async def _named_volumes(
-    session: Session,
-    backup: LocalBackup,
-    in_backup: Mapping[SavedVolume, VolumeInBackup],
-    names: Sequence[str],
-) -> list[SavedVolume]:
-    """Returns the backup's volumes of these claims, which are in the command's namespace."""
+async def _named_sources(session: Session, sources: SavedSources, names: Sequence[str]) -> list[SavedVolume]:
+    """Returns the backup's volumes of these claims, and its folders with these paths."""
     chosen = []
     for name in dict.fromkeys(names):
-        found = [each for each in in_backup if (each.namespace, each.claim) == (session.namespace, name)]
-        if not found:
-            contents = ", ".join(f"{saved.namespace}/{saved.claim}" for saved in in_backup)
-            raise OrchestraError(f'this backup holds no claim "{session.namespace}/{name}", but {contents}')
+        found = await sources.named(name)
         if len(found) > 1:
             # The retained volume of a deleted claim still has that claim's name. Prefer the bound volume.
-            stored = await stored_objects(session, backup, with_secrets=False)
+            stored = await stored_objects(session, sources.backup, with_secrets=False)
             claim = stored.get(PERSISTENT_VOLUME_CLAIM, session.namespace, name)
             found = [each for each in found if claim and each.volume == claim.spec.volumeName] or found
         chosen.append(found[-1])

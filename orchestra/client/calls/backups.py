@@ -16,6 +16,7 @@ from orchestra.aio.rpc.contract import CallError
 from orchestra.aio.rpc.services import stub
 from orchestra.client.connection import Connection, Endpoint
 from orchestra.pb import backups_v1_pb2 as pb
+from orchestra.pb.copies_v1_pb2 import CopyResult, HostFolder
 
 
 def _backups(endpoint: Endpoint) -> Any:
@@ -27,15 +28,18 @@ class BackupCalls:
 
     _connection: Connection
 
-    async def backup_items(self, *, images: bool, volumes: bool) -> AsyncGenerator[pb.ItemPart, None]:
+    async def backup_items(
+        self, *, images: bool, volumes: bool, dump: str = ""
+    ) -> AsyncGenerator[pb.ItemPart, None]:
         """Yields the items of a backup in parts, one item after the other.
 
-        An item is a blob or manifest of a pushed image, or the contents of a volume.
+        An item is a blob or manifest of a pushed image, or the contents of a volume, a host folder or a
+        dump. `dump` restricts `volumes` to the dump with this item name.
 
         Raises: NotSupported if the masters are older than 0.5.0.
         """
         endpoint = await self._connection.endpoint(self._connection.attempts())
-        call = _backups(endpoint).Read(pb.ReadRequest(images=images, volumes=volumes))
+        call = _backups(endpoint).Read(pb.ReadRequest(images=images, volumes=volumes, dump=dump))
         endpoint.call_began()
         try:
             async for part in call:
@@ -69,7 +73,9 @@ class BackupCalls:
         snapshot: the name of the new snapshot.
         chunks: the volume's contents, as `backup_items` has yielded them.
         """
-        async with aclosing(self._volume_call("PutVolume", volume, snapshot, chunks)) as answers:
+        async with aclosing(
+            self._volume_call("PutVolume", pb.VolumeInput(volume=volume, snapshot=snapshot), chunks)
+        ) as answers:
             async for _ in answers:
                 pass
 
@@ -80,10 +86,30 @@ class BackupCalls:
 
         With `snapshot`, which is as for `put_volume`, restic restores. With "" it backs the volume up.
         """
-        return self._volume_call("RunRestic", volume, snapshot, chunks)
+        return self.run_restic_for(pb.VolumeInput(volume=volume, snapshot=snapshot), chunks)
+
+    def run_restic_for(
+        self, target: pb.VolumeInput, chunks: AsyncIterator[bytes]
+    ) -> AsyncGenerator[pb.ResticOutput, None]:
+        """Like `run_restic`, for the volume or the host folder in the call's first message."""
+        return self._volume_call("RunRestic", target, chunks)
+
+    async def has_folder(self, folder: HostFolder) -> pb.HasVolumeResponse:
+        """Like `has_volume`, for a host folder as a backup has recorded it."""
+        request = pb.HasVolumeRequest(host_folder=folder)
+        answer: pb.HasVolumeResponse = await self._connection.unary(
+            lambda endpoint: _backups(endpoint).HasVolume, request, write=False, timeout=None
+        )
+        return answer
+
+    async def put_folder(self, target: pb.VolumeInput, chunks: AsyncIterator[bytes]) -> CopyResult:
+        """Replaces `target.host_folder` with a backup's item, and deletes the pods that mount it."""
+        async with aclosing(self._volume_call("PutVolume", target, chunks)) as answers:
+            results: list[CopyResult] = [answer.result async for answer in answers]
+        return results[-1]
 
     async def _volume_call(
-        self, method: str, volume: str, snapshot: str, chunks: AsyncIterator[bytes]
+        self, method: str, first: pb.VolumeInput, chunks: AsyncIterator[bytes]
     ) -> AsyncGenerator[Any, None]:
         """Makes a call whose requests are VolumeInputs, and yields its responses."""
         endpoint = await self._connection.endpoint(self._connection.attempts())
@@ -92,7 +118,7 @@ class BackupCalls:
         async def send() -> None:
             # If the call has failed, reading its responses raises the error.
             with suppress(CallError):
-                await call.write(pb.VolumeInput(volume=volume, snapshot=snapshot))
+                await call.write(first)
                 async for data in chunks:
                     await call.write(pb.VolumeInput(data=data))
                 await call.done_writing()

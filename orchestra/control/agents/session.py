@@ -69,6 +69,7 @@ class AgentSession:
         self.follows_resources = register.HasField("disk_free_bytes")
         # A slower "pace": large clusters use longer intervals between heartbeats and between keepalive pings.
         self.follows_pace = register.follows_pace
+        self.copies_host_folders = register.copies_host_folders
         # Being a witness of long leases, and whether the last Welcome has said that the node is one.
         self.can_witness = register.can_witness
         self.is_witness = False

@@ -1,15 +1,6 @@
-"""Counts the images, volumes and custom resources in a backup file, and finds missing images and volumes.
+"""Compares the annex of a backup with the images and the persistent data that its store lists. It blocks."""
 
-Unlike Kubernetes, Orchestra has a built-in image registry, and a built-in provisioner that keeps the data of
-volumes on the nodes. A backup is a snapshot of the cluster's key-value store, followed by an optional archive
-(the annex) with those images and that data. The name of an item in the annex begins with BACKUP_ITEM_PREFIX
-for an image's blob or manifest. A volume's item has either its data, or a reference to a restic snapshot (see
-`restic/layout.py`).
-
-This module compares the annex with the images and volumes that the snapshot lists. It is called after a
-scheduled backup, and by the `orchestra snapshot` commands. It does blocking I/O.
-"""
-
+from collections.abc import Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -18,11 +9,18 @@ from google.protobuf.message import DecodeError
 
 from orchestra.images.registry.backups import image_records_in
 from orchestra.master.backups.restic.layout import KEYS_ITEM, volumes_in
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, NODE, PERSISTENT_VOLUME, REGISTRY
+from orchestra.objects.kinds import (
+    CUSTOM_RESOURCE_DEFINITION,
+    NODE,
+    PERSISTENT_VOLUME,
+    REGISTRY,
+    Kind,
+    ObjectT,
+)
 from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.objects.volumes import is_mirrored
-from orchestra.objects.volumes.backups import backup_entry_for
-from orchestra.pb import core, storage
+from orchestra.objects.volumes.backups import describe
+from orchestra.objects.volumes.inventory import INVENTORY_KINDS, data_sources
 from orchestra.store.image_records import BACKUP_ITEM_PREFIX, TAGS
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import KvStateMachine
@@ -35,7 +33,7 @@ from orchestra.store.replication.backups.backup import store_in_backup
 
 
 class Count(NamedTuple):
-    """How many images (one for each tag), or how many volumes, a backup contains."""
+    """How many images (one for each tag), or how many volumes, folders and dumps, a backup contains."""
 
     # How many of them the annex has.
     held: int
@@ -61,6 +59,9 @@ class Contents(NamedTuple):
     has_restic_volumes: bool = False
     # Whether any PersistentVolume is mirrored, so that the nodes of a restored cluster need DRBD.
     has_mirrored_volumes: bool = False
+    # Messages about the data that is saved but doubtful, and about the data that no backup includes.
+    flaws: Sequence[str] = ()
+    left_out: Sequence[str] = ()
 
 
 def contents_of(file: Path) -> Contents:
@@ -87,13 +88,13 @@ def contents_of(file: Path) -> Contents:
             problem_by_repository[record.repository] = problem
     problems = [f"a part of the image {name}: {why}" for name, why in problem_by_repository.items()]
     problems += [f"the cluster's keys: {each.problem}" for each in key_items if each.problem]
+    sources = data_sources({kind.resource: _readable_objects(store, kind) for kind in INVENTORY_KINDS})
+    descriptions = {saved: describe(saved, data.folder) for saved, data in saved_volumes.items()}
+    descriptions |= {each.saved: each.description for each in sources}
     for saved, data in saved_volumes.items():
         if data.problem:
-            problems.append(f"the volume of claim {saved.namespace}/{saved.claim}: {data.problem}")
-    stored_volumes = _stored_volumes(store)
-    # `backup_entry_for` returns None for a volume that backups leave out, such as one that the built-in
-    # provisioner did not create. Otherwise the result's `item` is the volume's name in the annex.
-    volume_names = {saved.item for saved in (*map(backup_entry_for, stored_volumes), *saved_volumes) if saved}
+            problems.append(f"{descriptions[saved]}: {data.problem}")
+    volume_names = {each.saved for each in sources if not each.left_out} | saved_volumes.keys()
     volume_bytes = sum(each.size for each in saved_volumes.values())
     held_tags = sum(each.repository not in incomplete for each in tags)
     held_volumes = sum(not each.problem for each in saved_volumes.values())
@@ -105,18 +106,20 @@ def contents_of(file: Path) -> Contents:
         has_several_sites=len(_site_names(store)) > 1,
         has_keys=any(not each.problem for each in key_items),
         has_restic_volumes=any(each.reference for each in saved_volumes.values()),
-        has_mirrored_volumes=any(map(is_mirrored, stored_volumes)),
+        has_mirrored_volumes=any(map(is_mirrored, _readable_objects(store, PERSISTENT_VOLUME))),
+        flaws=[
+            f"{descriptions[saved]} {flaw}" for saved, data in saved_volumes.items() for flaw in data.flaws
+        ],
+        left_out=[
+            f"{each.description}: {each.left_out}"
+            for each in sources
+            if each.left_out and each.saved not in saved_volumes
+        ],
     )
 
 
 def _site_names(store: KvStateMachine) -> set[str]:
-    prefix = NODE.prefix.encode()
-    names = set()
-    for kv in store.range(Range(prefix, prefix_end(prefix))).kvs:
-        # A Node that is encrypted or damaged is skipped, because the sites matter only for a warning.
-        with suppress(UnreadableObject, DecodeError):
-            names.add(core.Node.FromString(encode_for_client(NODE, kv)).metadata.labels.get(SITE_LABEL, ""))
-    return names - {""}
+    return {node.metadata.labels.get(SITE_LABEL, "") for node in _readable_objects(store, NODE)} - {""}
 
 
 def _custom_objects(store: KvStateMachine) -> dict[str, int]:
@@ -135,11 +138,14 @@ def _custom_objects(store: KvStateMachine) -> dict[str, int]:
     return counts
 
 
-def _stored_volumes(store: KvStateMachine) -> list[storage.PersistentVolume]:
-    prefix = PERSISTENT_VOLUME.prefix.encode()
-    stored = store.range(Range(prefix, prefix_end(prefix))).kvs
-    # `encode_for_client` returns a stored object as protobuf bytes.
-    return [storage.PersistentVolume.FromString(encode_for_client(PERSISTENT_VOLUME, kv)) for kv in stored]
+def _readable_objects(store: KvStateMachine, kind: Kind[ObjectT]) -> list[ObjectT]:
+    """Skips encrypted and damaged objects, since the result only feeds counts and warnings."""
+    prefix = kind.prefix.encode()
+    found = []
+    for kv in store.range(Range(prefix, prefix_end(prefix))).kvs:
+        with suppress(UnreadableObject, DecodeError):
+            found.append(kind.message.FromString(encode_for_client(kind, kv)))
+    return found
 
 
 def _bytes(items: list[AnnexItem]) -> int:

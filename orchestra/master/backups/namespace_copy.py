@@ -1,10 +1,12 @@
 """Adapts objects to another namespace, so that they take nothing from their originals. It does no I/O."""
 
+from collections.abc import Sequence
 from typing import Final
 
 from orchestra.master.backups.stored_objects import SavedObject
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds.served import ParsedObject
+from orchestra.objects.volumes.host_paths import is_within, normalized
 from orchestra.objects.workloads.scale_to_zero import ASLEEP
 from orchestra.pb import apps, batch, core, rbac
 
@@ -41,13 +43,14 @@ def pod_spec_of(obj: SavedObject) -> core.PodSpec:
     return core.PodSpec() if template is None else template.spec
 
 
-def shared_path(obj: SavedObject) -> str:
+def shared_path(obj: SavedObject, copied_paths: Sequence[str]) -> str:
     """Returns a host path or an NFS share to which an object's pods would write in any namespace, or ""."""
     spec = pod_spec_of(obj)
     containers = (*spec.initContainers, *spec.containers)
     written = {mount.name for each in containers for mount in each.volumeMounts if not mount.readOnly}
     for source in (each.volumeSource for each in spec.volumes if each.name in written):
-        if source.hostPath.path:
+        is_copied = any(is_within(normalized(source.hostPath.path), each) for each in copied_paths)
+        if source.hostPath.path and not is_copied:
             return source.hostPath.path
         if source.nfs.path and not source.nfs.readOnly:
             return f"{source.nfs.server}:{source.nfs.path}"

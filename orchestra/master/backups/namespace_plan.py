@@ -91,6 +91,8 @@ class Target(NamedTuple):
     is_beside_original: bool = False
     nodes: Collection[str] = ()
     service_networks: Sequence[IPv4Network | IPv6Network] = ()
+    # The host paths of which the restored pods get their own copies.
+    copied_paths: Sequence[str] = ()
 
 
 class PlannedObject(NamedTuple):
@@ -229,7 +231,7 @@ def _make_harmless(planned: PlannedObject, target: Target) -> tuple[bool, str]:
         if obj.spec.type == "ClusterIP":
             obj.spec.ClearField("externalTrafficPolicy")
         return True, f'{title} gets no externalIPs, because they belong to namespace "{original}"'
-    if path := namespace_copy.shared_path(obj):
+    if path := namespace_copy.shared_path(obj, target.copied_paths):
         state = namespace_copy.stop(obj)
         why = f'it would write to {path}, as namespace "{original}" does'
         return bool(state), f"{title} is {state or 'left out'}, because {why}"

@@ -94,7 +94,9 @@ def encode_summary(summary: Summary) -> bytes:
     """Returns the content of the summary's item."""
     info, contents = summary
     counts = {"images": contents.images, "volumes": contents.volumes}
-    return json.dumps({"store": asdict(info), **counts, "problems": contents.problems}).encode()
+    return json.dumps(
+        {"store": asdict(info), **counts, "problems": contents.problems, "flaws": contents.flaws}
+    ).encode()
 
 
 def decode_summary(content: bytes) -> Summary:
@@ -103,7 +105,8 @@ def decode_summary(content: bytes) -> Summary:
         fields = json.loads(content)
         images, volumes = (Count(*map(int, fields[name])) for name in ("images", "volumes"))
         problems = [str(each) for each in fields["problems"]]
+        flaws = [str(each) for each in fields.get("flaws", ())]
         info = BackupInfo(**fields["store"])
     except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
         raise OrchestraError("the backup's summary is damaged: set --password-file or --key-file") from None
-    return Summary(info, Contents(images=images, volumes=volumes, problems=problems, custom={}))
+    return Summary(info, Contents(images=images, volumes=volumes, problems=problems, custom={}, flaws=flaws))

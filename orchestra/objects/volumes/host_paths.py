@@ -20,7 +20,7 @@ def is_within(path: str, folder: str) -> bool:
 
 
 def can_hold_data(path: str) -> bool:
-    return not _NEVER_DATA.fullmatch(path)
+    return "\0" not in path and not _NEVER_DATA.fullmatch(path)
 
 
 def host_path_of(source: core.HostPathVolumeSource) -> str:

@@ -73,6 +73,7 @@ from orchestra_agent.network.load_balancer import advertisements
 from orchestra_agent.network.load_balancer.election import Advertisement, Election
 from tests.signing_requests import signing_request
 from tests.unit.fuzz import (
+    backup_settings,
     compose_files,
     dns_messages,
     go_templates,
@@ -420,6 +421,7 @@ TARGETS = {
         (nginx_snippets.nginx_snippets, nginx_snippets.SNIPPETS),
         (rest_requests.rest_heads, rest_requests.HEADS),
         (rest_requests.rest_bodies, rest_requests.BODIES),
+        (backup_settings.backup_settings, backup_settings.SEEDS),
         (restic_messages.restic_messages, restic_messages.SEEDS),
         (vpn_settings.vpn_settings, vpn_settings.SEEDS),
         (wal_files, [WAL]),

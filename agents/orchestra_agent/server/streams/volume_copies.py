@@ -26,9 +26,6 @@ not at all times. Commands that use it wait for the mount.
 
 import asyncio
 import contextlib
-import json
-import socket
-import sys
 from pathlib import Path
 from typing import Final
 
@@ -37,19 +34,17 @@ from orchestra.objects import volumes
 from orchestra.objects.volumes import mirrors
 from orchestra.objects.volumes.copies import COPY_FOLDER
 from orchestra.pb import storage
-from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra_agent.node.data_dir import DATA_DIR_MODE
 from orchestra_agent.node.pressure import disk_thresholds
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.server.streams.call import StreamCall
-from orchestra_agent.volumes import freezer
+from orchestra_agent.server.streams.copier_process import Pause, run_copier
 from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED_MESSAGE, VolumeCatalog
 
 # How long a command waits to become safe, or for deleted pods to stop, before it fails.
 _WAIT_S: Final = 60.0
-_PIECE_BYTES: Final = 256 << 10
 _INSTALLS: Final = (CopyCommand.INSTALL, CopyCommand.INSTALL_MIRRORED)
 
 
@@ -154,32 +149,6 @@ def _make_home(home: Path, data_dir: Path) -> None:
         SystemDisk().sync_directory(folder)
 
 
-class _Pause:
-    """The agent's part in pausing a volume's pods for a consistent copy.
-
-    The copier freezes the containers. This class finds their processes, and records the pause so that probes
-    which fail meanwhile do not count.
-    """
-
-    def __init__(self, context: WorkerContext, volume: str) -> None:
-        self._context = context
-        self._volume = volume
-        self._paused = contextlib.ExitStack()
-        # The copier locks this file during a pause, and lists in it what it has frozen.
-        self.lock = context.settings.data_dir / freezer.LOCK_FILE
-
-    async def begin(self) -> list[int]:
-        """Records the pause, and returns a pid of each container to pause."""
-        pods = self._context.volumes.users(self._volume)
-        self._paused.enter_context(self._context.volumes.pausing(pods))
-        return await self._context.runtime.pids(pods)
-
-    def close(self) -> None:
-        """Ends the pause. It also thaws the containers if the copier was killed before it could do that."""
-        freezer.thaw_abandoned(self.lock)
-        self._paused.close()
-
-
 async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) -> None:
     """Waits until an encoded CopyCommand is safe, runs a copier for it, and sends the result on `call`.
 
@@ -187,8 +156,18 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
     Raises: OrchestraError.
     """
     command = CopyCommand.FromString(encoded)
+    if command.HasField("host_folder"):
+        from orchestra_agent.server.streams import folder_copies
+
+        await folder_copies.run_command(call, command, context)
+        return
     catalog = context.volumes
     settings = context.settings
+
+    async def writers() -> tuple[set[str], list[int]]:
+        pods = catalog.users(command.volume)
+        return pods, await context.runtime.pids(pods)
+
     # This is a copy of the live data for a replica, a move or a backup, which must not miss the last writes
     # of a deleted pod. A SEND's `target` is the receiver's folder. An EXPORT sets it too, but writes nothing.
     if (command.source, command.target) == (volumes.DATA_FOLDER, COPY_FOLDER):
@@ -206,86 +185,8 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
             await asyncio.to_thread(_make_home, home, settings.data_dir)
         # The kubelet-style eviction thresholds: the bytes and inodes that the copier must leave free.
         thresholds = disk_thresholds(home, settings.eviction) if home.is_dir() else ()
-        with contextlib.closing(_Pause(context, command.volume)) as pause:
-            result = await _run(call, home, [encoded.hex(), *map(str, thresholds)], pause)
+        with contextlib.closing(Pause(context, writers)) as pause:
+            result = await run_copier(call, home, command, thresholds, pause)
     except OSError as error:
         raise OrchestraError(f"{error.filename or 'the copier'}: {error.strerror}") from error
     await call.send(result=result)
-
-
-async def _run(call: StreamCall, home: Path, arguments: list[str], pause: _Pause) -> bytes:
-    """Runs the copier, and returns its serialized CopyResult. See `copier/__main__.py` for the protocol."""
-    async with contextlib.AsyncExitStack() as stack:
-        control, copier_control = map(stack.enter_context, socket.socketpair())
-        data, copier_data = map(stack.enter_context, socket.socketpair())
-        process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-P", "-X", "utf8", "-m", "orchestra_agent.volumes.copier"),
-            *(str(home), str(pause.lock), str(copier_control.fileno()), *arguments),
-            stdin=copier_data.fileno(),
-            stdout=copier_data.fileno(),
-            pass_fds=[copier_control.fileno()],
-            start_new_session=True,
-        )
-        stack.push_async_callback(_kill, process)
-        copier_control.close()
-        copier_data.close()
-        control_task = asyncio.create_task(_handle_control_messages(*await _streams(control, stack), pause))
-        stack.callback(control_task.cancel)
-        await _relay_data(call, *await _streams(data, stack))
-        return await control_task
-
-
-async def _streams(
-    link: socket.socket, stack: contextlib.AsyncExitStack
-) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    reader, writer = await asyncio.open_unix_connection(
-        sock=socket.socket(fileno=link.detach()), limit=_PIECE_BYTES
-    )
-    stack.callback(writer.transport.abort)
-    return reader, writer
-
-
-async def _kill(process: asyncio.subprocess.Process) -> None:
-    with contextlib.suppress(ProcessLookupError):
-        process.kill()
-    await process.wait()
-
-
-async def _relay_data(call: StreamCall, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Passes bytes between the call and the copier in both directions, until the copier ends.
-
-    A failed write is ignored: if the copier stops reading, it reports the reason on the control socket.
-    """
-
-    async def write(message: streams.StreamInput) -> None:
-        with contextlib.suppress(ConnectionError):
-            if not writer.is_closing():
-                writer.write(message.data)
-                await writer.drain()
-                if message.end:
-                    writer.write_eof()
-
-    # This starts a task that calls `write` with each message from the master.
-    call.receive(write)
-    with contextlib.suppress(ConnectionError):
-        while data := await reader.read(_PIECE_BYTES):
-            await call.send(data=data)
-
-
-async def _handle_control_messages(
-    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, pause: _Pause
-) -> bytes:
-    """Handles the copier's JSON messages on the control socket, and returns its result."""
-    with contextlib.closing(writer):
-        async for line in reader:
-            message = json.loads(line)
-            if "result" in message:
-                return bytes.fromhex(message["result"])
-            if "error" in message:
-                raise OrchestraError(message["error"])
-            if message.get("pause"):
-                writer.write(json.dumps(await pause.begin()).encode() + b"\n")
-            elif "pause" in message:
-                # {"pause": false}: the copier has thawed the containers.
-                pause.close()
-    raise OrchestraError("the process that copies has died: see the agent's log")

@@ -3,7 +3,7 @@
 Orchestra can move a node-local volume to another node, replicate it, snapshot it and back it up. A command is
 one step of such an operation, such as sending the volume's files.
 
-`server/streams/volume_copies.py` starts the copier. The arguments are the volume's directory, a lock file
+`server/streams/copier_process.py` starts the copier. The arguments are the volume's directory, a lock file
 that lets only one copier of the node pause containers at a time, the file descriptor of a socket to the
 agent, the serialized `CopyCommand` in hex, and two thresholds: how many bytes and inodes must stay free on
 the disk while the copier writes. If less were free, the agent would evict pods for disk pressure.

@@ -61,6 +61,10 @@ def run_command(
     volume's pods. `thresholds` are the free bytes and inodes below which the node evicts pods. A received
     copy must leave that much free.
     """
+    if command.HasField("host_folder"):
+        from orchestra_agent.volumes.copier import host_folder
+
+        return host_folder.run_command(command, path, frames, copy_policy(command, pause), thresholds)
     if command.verb == CopyCommand.LOOK:
         return CopyResult(kept=(path / DATA_FOLDER).is_dir())
     if not path.is_dir():

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator
 from orchestra.objects.volumes import are_bound
 from orchestra.objects.volumes.versions import version_of
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra.pb import storage
+from orchestra.pb import core, storage
 
 OUTDATED_MESSAGE = "the masters' store is older than this node's disk, as after restoring a backup"
 _ERASED_MESSAGE = (
@@ -53,6 +53,10 @@ class VolumeCatalog:
         # The mirrored volumes that are mounted and writable on this node, by name. The value is the size in
         # bytes that the file system is known to have. The package `volumes.mirrors` maintains it.
         self.usable_mirrors: dict[str, int] = {}
+        # By uid, the pods that may have a path of the node open, as a hostPath or through a claim.
+        self.host_path_users: dict[str, core.Pod] = {}
+        # The real paths of the host folders that are being restored. No pod starts with one.
+        self.held_folders: set[str] = set()
         # Collects the initial list of a new session with a master. None once that list is complete.
         self._initial_list: VolumeCatalog | None = None
         # The names of the volumes that each pod uses, by the pod's uid.
@@ -231,6 +235,11 @@ class VolumeCatalog:
         if before != volumes:
             self._notify()
 
+    def release_host_paths(self, uid: str) -> None:
+        """Removes a pod from `host_path_users`."""
+        if self.host_path_users.pop(uid, None) is not None:
+            self._notify()
+
     @contextlib.contextmanager
     def pausing(self, pods: set[str]) -> Iterator[None]:
         """Records that a volume copy pauses the pods with these uids during a `with` block."""
@@ -240,7 +249,9 @@ class VolumeCatalog:
         finally:
             self._pauses.remove(pods)
             ends = self._paused_until | dict.fromkeys(pods, asyncio.get_running_loop().time())
-            self._paused_until = {uid: end for uid, end in ends.items() if uid in self._used}
+            self._paused_until = {
+                uid: end for uid, end in ends.items() if uid in self._used or uid in self.host_path_users
+            }
 
     def was_paused(self, uid: str, since: float) -> bool:
         """Returns whether a volume copy has paused a pod since a time on the event loop's clock.

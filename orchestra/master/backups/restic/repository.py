@@ -8,7 +8,8 @@ credentials and the user's password. A node gets a random password, whose key fi
 import asyncio
 import contextlib
 import secrets
-from collections.abc import AsyncIterator, Callable, Sequence
+import time
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -22,6 +23,8 @@ from orchestra.base.restic.running import Restic, ResticFailed
 from orchestra.master.backups.destinations import BackupDestination
 from orchestra.master.backups.job import Traffic
 from orchestra.master.backups.restic.gateway import Access, Gateway
+from orchestra.master.backups.restic.layout import DUMP_FILE, SnapshotReference
+from orchestra.pb.backups_v1_pb2 import VolumeInput
 from orchestra.pb.copies_v1_pb2 import CopyResult
 from orchestra.pb.restic_v1_pb2 import Progress, ResticTask, RestRequest, RestResponse
 
@@ -92,24 +95,47 @@ class Repository:
         return await self._run(self._gateway(Access.READ), arguments)
 
     async def back_up_on_node(
-        self, client: "Client", volume: str, task: ResticTask, on_progress: OnProgress | None = None
+        self, client: "Client", target: VolumeInput, task: ResticTask, on_progress: OnProgress | None = None
     ) -> tuple[str, CopyResult]:
-        """Has the node of a PersistentVolume add a snapshot. Returns its ID, and the node's result."""
+        """Has the node of a volume or a folder add a snapshot. Returns its ID, and the node's result."""
         if await self.destination.sizes_below(f"{self.path}/locks"):
             await self._remove_stale_locks()
         gateway = self._gateway(Access.APPEND, await self._key_for_node(task))
-        result = await self._serve_node(gateway, client, volume, "", task, on_progress)
+        result = await self._serve_node(gateway, client, target, task, on_progress)
         if not gateway.new_snapshot:
             raise OrchestraError("the node's restic has written no snapshot")
         return gateway.new_snapshot, result
 
-    async def restore_on_node(self, client: "Client", volume: str, into: str, snapshot: str) -> None:
-        """Fills the empty snapshot `into` of a PersistentVolume with the restic snapshot of this ID."""
+    async def restore_on_node(
+        self, client: "Client", target: VolumeInput, reference: SnapshotReference
+    ) -> CopyResult:
+        """Fills an empty snapshot of a PersistentVolume, or replaces a folder."""
+        snapshot = reference.snapshot
         if await self.destination.size(f"{self.path}/snapshots/{snapshot}") is None:
             raise OrchestraError(f"its data is missing: {self.path} has no restic snapshot {snapshot[:8]}")
-        task = ResticTask(snapshot=snapshot)
+        task = ResticTask(snapshot=snapshot, size=reference.size)
         gateway = self._gateway(Access.READ, await self._key_for_node(task))
-        await self._serve_node(gateway, client, volume, into, task)
+        return await self._serve_node(gateway, client, target, task)
+
+    async def back_up_dump(self, chunks: AsyncIterator[bytes], task: ResticTask) -> str:
+        """Adds a snapshot with one file, and returns its ID. If `chunks` raises, none is added."""
+        # Unlike `run`, this cannot retry after a stale lock: a part of the input would be gone.
+        if await self.destination.sizes_below(f"{self.path}/locks"):
+            await self._remove_stale_locks()
+        taken = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(task.time))
+        labels = f"--host={task.host}", f"--tag={task.tag}", f"--time={taken}"
+        gateway = self._gateway(Access.FULL)
+        async with _for_thread(chunks) as stdin:
+            await self._run(
+                gateway, ["backup", "--quiet", "--stdin", f"--stdin-filename={DUMP_FILE}", *labels], stdin
+            )
+        if not gateway.new_snapshot:
+            raise OrchestraError("restic has written no snapshot")
+        return gateway.new_snapshot
+
+    async def read_dump(self, snapshot: str, write: Callable[[bytes], None]) -> None:
+        """Passes the file of `back_up_dump` to `write`, in another thread."""
+        await self._run(self._gateway(Access.READ), ["dump", "--quiet", snapshot, DUMP_FILE], on_output=write)
 
     def _gateway(self, access: Access, keys: dict[str, bytes] | None = None) -> Gateway:
         return Gateway(self.destination, self.path, access, self.traffic, keys)
@@ -125,7 +151,13 @@ class Repository:
         await self._run(gateway, ["key", "add"], stdin=task.password.encode())
         return gateway.new_keys
 
-    async def _run(self, gateway: Gateway, arguments: Sequence[str], stdin: bytes = b"") -> bytes:
+    async def _run(
+        self,
+        gateway: Gateway,
+        arguments: Sequence[str],
+        stdin: bytes | Iterable[bytes] = b"",
+        on_output: Callable[[bytes], None] | None = None,
+    ) -> bytes:
         loop = asyncio.get_running_loop()
         has_ended = False
 
@@ -135,7 +167,7 @@ class Repository:
                 raise OrchestraError("the command was interrupted")
             return asyncio.run_coroutine_threadsafe(gateway.handle(request), loop).result()
 
-        restic = Restic(self.program, handle, self.cache, work_folder=self.cache)
+        restic = Restic(self.program, handle, self.cache, work_folder=self.cache, on_output=on_output)
         async with _releasing_locks(gateway):
             try:
                 return await in_daemon_thread(lambda: restic.run(arguments, self.password, stdin))
@@ -150,8 +182,7 @@ class Repository:
         self,
         gateway: Gateway,
         client: "Client",
-        volume: str,
-        into: str,
+        target: VolumeInput,
         task: ResticTask,
         on_progress: OnProgress | None = None,
     ) -> CopyResult:
@@ -170,7 +201,7 @@ class Repository:
                     yield message[start : start + _CHUNK_BYTES]
 
         received = bytearray()
-        outputs = client.run_restic(volume, into, chunks())
+        outputs = client.run_restic_for(target, chunks())
         async with _releasing_locks(gateway), contextlib.aclosing(outputs):
             async for output in outputs:
                 if output.HasField("size"):
@@ -219,3 +250,26 @@ async def _releasing_locks(gateway: Gateway) -> AsyncIterator[None]:
         # A failure must not hide the block's error. A later backup removes the lock once it is stale.
         with contextlib.suppress(OrchestraError, OSError):
             await gateway.release_locks()
+
+
+@contextlib.asynccontextmanager
+async def _for_thread(chunks: AsyncIterator[bytes]) -> AsyncIterator[Iterator[bytes]]:
+    """Lets another thread read `chunks` during a block. Afterwards its reads raise."""
+    loop = asyncio.get_running_loop()
+    reading: asyncio.Task[object] | None = None
+    has_ended = False
+
+    async def read() -> bytes | None:
+        nonlocal reading
+        if has_ended:
+            raise OrchestraError("the command was interrupted")
+        reading = asyncio.current_task()
+        return await anext(chunks, None)
+
+    try:
+        yield iter(lambda: asyncio.run_coroutine_threadsafe(read(), loop).result(), None)
+    finally:
+        has_ended = True
+        if reading is not None:
+            reading.cancel()
+            await asyncio.wait([reading])

@@ -1,0 +1,158 @@
+"""Serves the `CopyCommand`s that back up and restore a host folder."""
+
+import asyncio
+import contextlib
+import os
+from pathlib import Path
+
+from orchestra.base.errors import OrchestraError
+from orchestra.objects.volumes.host_paths import can_hold_data, is_within, normalized
+from orchestra.pb import core
+from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult, HeldPods, HostFolder
+from orchestra_agent.node.pressure import disk_thresholds
+from orchestra_agent.node.tree_removal import remove_tree
+from orchestra_agent.pods.context import WorkerContext
+from orchestra_agent.runtime.spawner.linux import mountinfo, process_tags
+from orchestra_agent.server.streams.call import StreamCall
+from orchestra_agent.server.streams.copier_process import Pause, run_copier
+from orchestra_agent.volumes.copier.folder_names import work_folder_of
+from orchestra_agent.volumes.persistent_volumes.host_folders import FolderRecords, Record, is_empty, mounts_of
+
+
+async def run_command(call: StreamCall, command: CopyCommand, context: WorkerContext) -> None:
+    """Runs a command with a `host_folder`, and sends its result. Raises: OrchestraError."""
+    try:
+        folder = await asyncio.to_thread(_Folder, command.host_folder, context)
+        result = CopyResult()
+        match command.verb:
+            case CopyCommand.LOOK:
+                result = await asyncio.to_thread(folder.look)
+            case CopyCommand.HOLD:
+                await folder.hold(call)
+            case CopyCommand.MARK_RESTORED:
+                await asyncio.to_thread(folder.mark_restored)
+            case CopyCommand.EXPORT | CopyCommand.BACK_UP:
+                result = await folder.save(call, command)
+            case CopyCommand.IMPORT | CopyCommand.RECOVER:
+                result = await folder.restore(call, command)
+            case _:
+                raise OrchestraError("this agent does not know the command: upgrade it")
+    except OSError as error:
+        raise OrchestraError(f"{command.host_folder.path}: {error.strerror}") from error
+    await call.send(result=result.SerializeToString())
+
+
+class _Folder:
+    """A host folder during one command. The constructor and the synchronous methods block."""
+
+    def __init__(self, folder: HostFolder, context: WorkerContext) -> None:
+        self._folder = folder
+        self._context = context
+        self._records = FolderRecords(context.settings.data_dir, folder.namespace)
+        self._record = self._records.get(folder.path)
+        self._is_allowed = bool(self._record or folder.is_volume or folder.is_approved)
+        self._data_dir = os.path.realpath(context.settings.data_dir)
+        self._real = self._records.resolve(normalized(folder.path))
+        if not can_hold_data(self._real) or is_within(self._real, self._data_dir):
+            raise OrchestraError(f"{folder.path} belongs to the system or to the agent")
+
+    def look(self) -> CopyResult:
+        result = CopyResult()
+        if self._is_allowed:
+            result.kept = os.path.exists(self._real)
+            result.is_empty = not result.kept or is_empty(self._real)
+            result.host_folder.path = self._folder.path
+            if self._record and self._record.origin:
+                result.host_folder.origins.append(self._record.origin)
+        return result
+
+    def mark_restored(self) -> None:
+        if self._is_allowed:
+            self._records.put(self._folder.path, Record(self._real))
+
+    async def _users(self, *, only_writers: bool = False) -> list[core.Pod]:
+        catalog = self._context.volumes
+        mounts = [
+            (pod, [each for each in mounts_of(pod, catalog) if each.is_writable or not only_writers])
+            for pod in catalog.host_path_users.values()
+        ]
+        return await asyncio.to_thread(
+            lambda: [pod for pod, of_pod in mounts if any(each.uses(self._real) for each in of_pod)]
+        )
+
+    async def hold(self, call: StreamCall) -> None:
+        """Keeps new pods from the folder, until the master closes the stream."""
+        catalog = self._context.volumes
+        if is_within(self._data_dir, self._real):
+            raise OrchestraError(f"{self._folder.path} cannot be replaced: it has the agent's data directory")
+        if any(is_within(self._real, each) or is_within(each, self._real) for each in catalog.held_folders):
+            raise OrchestraError(f"another restore uses {self._folder.path}")
+        catalog.held_folders.add(self._real)
+        try:
+            held = HeldPods()
+            for pod in await self._users():
+                held.pods.add(namespace=pod.metadata.namespace, name=pod.metadata.name, uid=pod.metadata.uid)
+            await call.send(data=held.SerializeToString())
+            await catalog.wait_for(lambda: all(pod.uid not in catalog.host_path_users for pod in held.pods))
+            await call.send(data=b"stopped")
+            await asyncio.Event().wait()
+        finally:
+            catalog.held_folders.remove(self._real)
+
+    async def save(self, call: StreamCall, command: CopyCommand) -> CopyResult:
+        if is_within(self._data_dir, self._real):
+            command.excludes.append(self._data_dir.removeprefix(self._real))
+        result = await self._run_copier(call, command, self._data_dir)
+        if outside := await asyncio.to_thread(self._nested_links):
+            problem = f"{', '.join(outside)} is saved only as a symbolic link: mount its target instead"
+            result.unreadable = "; ".join(filter(None, (result.unreadable, problem)))
+        return result
+
+    def _nested_links(self) -> list[str]:
+        return [each for each in self._folder.nested if not is_within(os.path.realpath(each), self._real)]
+
+    async def restore(self, call: StreamCall, command: CopyCommand) -> CopyResult:
+        if self._real not in self._context.volumes.held_folders or await self._users():
+            raise OrchestraError(f"pods may still use {self._folder.path}: try again")
+        path = Path(self._real)
+        existing = await asyncio.to_thread(next, filter(Path.exists, (path, *path.parents)))
+        try:
+            return await self._run_copier(call, command, str(existing))
+        finally:
+            await asyncio.to_thread(lambda: remove_tree(work_folder_of(path)))
+
+    async def _run_copier(self, call: StreamCall, command: CopyCommand, written: str) -> CopyResult:
+        """`written` is a path on the disk to which the copier writes."""
+        if not self._is_allowed:
+            raise OrchestraError(f"no pod of the namespace has mounted {self._folder.path}")
+        if self._record is None:
+            await asyncio.to_thread(self._records.put, self._folder.path, Record(self._real))
+        # The copier follows no link in this path.
+        command.source = self._real
+        thresholds = await asyncio.to_thread(disk_thresholds, Path(written), self._context.settings.eviction)
+        with contextlib.closing(Pause(self._context, self._writers)) as pause:
+            home = self._records.home(self._folder.path)
+            return CopyResult.FromString(await run_copier(call, home, command, thresholds, pause))
+
+    async def _writers(self) -> tuple[set[str], list[int]]:
+        uids = {pod.metadata.uid for pod in await self._users(only_writers=True)}
+        pids = await self._context.runtime.pids(uids)
+        if len(self._folder.nodes) > 1:
+            pids += await asyncio.to_thread(_containers_with, self._real)
+        return uids, pids
+
+
+def _containers_with(folder: str) -> list[int]:
+    """Returns a pid of each container that mounts a folder or a part of it, on all nodes of this machine."""
+    own = mountinfo.mount_of(folder)
+    if own is None:
+        return []
+    root = normalized(f"{own.root}/{os.path.relpath(folder, own.point)}")
+    found: dict[int, int] = {}
+    for pid, tag in process_tags.tagged_processes():
+        # The process may have ended, or belong to another user.
+        with contextlib.suppress(OSError):
+            mounts = [] if tag in found else mountinfo.read(f"/proc/{pid}/mountinfo")
+            if any(each.device == own.device and is_within(each.root, root) for each in mounts):
+                found[tag] = pid
+    return list(found.values())

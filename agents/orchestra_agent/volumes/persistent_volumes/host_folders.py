@@ -1,0 +1,167 @@
+"""Remembers which namespaces' pods have mounted which host paths for writing.
+
+Only admitted pods reach a node, so a record proves that the namespace may use the path, even while its pods
+are stopped.
+"""
+
+import asyncio
+import hashlib
+import json
+import os
+import threading
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from orchestra.base.errors import OrchestraError
+from orchestra.base.log import get_logger
+from orchestra.objects.volumes import claim_name, host_paths
+from orchestra.pb import core
+from orchestra.store.persistence.disk import SystemDisk, replace_file
+from orchestra_agent.node.data_dir import HOST_FOLDERS_FOLDER
+from orchestra_agent.volumes.failures import VolumeFailure
+from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+
+log = get_logger("agent.volumes")
+
+_RECORD_FILE: Final = "record.json"
+# As in Linux.
+_LINKS_MAX: Final = 40
+# Pods that share a folder start in different threads, and would use the same temporary file.
+_WRITING: Final = threading.Lock()
+
+
+class HostMount(NamedTuple):
+    path: str
+    is_writable: bool
+
+    def uses(self, folder: str) -> bool:
+        """Whether the pod can change a folder, or would keep seeing its old files after a restore."""
+        real = os.path.realpath(self.path)
+        return host_paths.is_within(real, folder) or (self.is_writable and host_paths.is_within(folder, real))
+
+
+class Record(NamedTuple):
+    # The path with its symbolic links resolved, when a pod last mounted it.
+    real_path: str
+    # See `HostFolder.origins`. It is "" for a folder that had its data before the first pod, or was restored.
+    origin: str = ""
+
+
+def mounts_of(pod: core.Pod, catalog: VolumeCatalog) -> list[HostMount]:
+    """Returns the paths with data that a pod mounts, directly or through a claim."""
+    found = []
+    for volume in pod.spec.volumes:
+        bound = catalog.volume_of(pod.metadata.namespace, claim_name(pod, volume))
+        path = (
+            host_paths.path_of_volume(bound)
+            if bound
+            else host_paths.host_path_of(volume.volumeSource.hostPath)
+        )
+        if path:
+            found.append(HostMount(path, bool(host_paths.writable_targets(pod.spec, volume.name))))
+    return found
+
+
+async def acquire(pod: core.Pod, catalog: VolumeCatalog, data_dir: Path) -> None:
+    """Registers a starting pod, before its paths are created. Raises: VolumeFailure during their restore."""
+    mounts = mounts_of(pod, catalog)
+    if not mounts:
+        return
+    checked: set[str] = set()
+    # Another restore may begin during a check.
+    while unchecked := catalog.held_folders - checked:
+        folder = unchecked.pop()
+        for mount in mounts:
+            if await asyncio.to_thread(mount.uses, folder):
+                raise VolumeFailure(f"{mount.path} is being restored from a backup")
+        checked.add(folder)
+    catalog.host_path_users[pod.metadata.uid] = pod
+    await asyncio.to_thread(FolderRecords(data_dir, pod.metadata.namespace).note, mounts, is_starting=True)
+
+
+def resume(pod: core.Pod, catalog: VolumeCatalog, data_dir: Path, *, is_running: bool) -> None:
+    """Registers a pod that was started by an earlier agent, which may have kept no records."""
+    if is_running:
+        catalog.host_path_users[pod.metadata.uid] = pod
+    FolderRecords(data_dir, pod.metadata.namespace).note(mounts_of(pod, catalog), is_starting=False)
+
+
+def is_empty(path: str) -> bool:
+    """Whether a directory or a file has no content. Raises: OSError."""
+    if not os.path.isdir(path):
+        return not os.path.getsize(path)
+    with os.scandir(path) as entries:
+        return all(each.name == "lost+found" for each in entries)
+
+
+class FolderRecords:
+    """The records of one namespace. The methods block."""
+
+    def __init__(self, data_dir: Path, namespace: str) -> None:
+        self._top = data_dir / HOST_FOLDERS_FOLDER
+        self._namespace = namespace
+
+    def home(self, path: str) -> Path:
+        """Returns the directory with a folder's record and the caches of its backups."""
+        return self._top / hashlib.sha256(f"{self._namespace} {path}".encode()).hexdigest()[:32]
+
+    def get(self, path: str) -> Record | None:
+        return _read(self.home(path))
+
+    def put(self, path: str, record: Record) -> None:
+        """Raises: OSError."""
+        self._top.mkdir(mode=0o700, exist_ok=True)
+        self.home(path).mkdir(mode=0o700, exist_ok=True)
+        with _WRITING:
+            replace_file(SystemDisk(), self.home(path) / _RECORD_FILE, json.dumps(record).encode())
+
+    def note(self, mounts: Iterable[HostMount], *, is_starting: bool) -> None:
+        """Records a pod's mounts. Unless the pod is starting, the paths are not touched: they may hang."""
+        for path in (each.path for each in mounts if each.is_writable):
+            try:
+                old = self.get(path)
+                new = old or Record(path)
+                if is_starting:
+                    is_new = not os.path.exists(path) or (old is None and is_empty(path))
+                    new = Record(os.path.realpath(path), os.urandom(8).hex() if is_new else new.origin)
+                if new != old:
+                    self.put(path, new)
+            except OSError as error:
+                # The pod starts all the same, and the folder's backup reports the missing record.
+                log.warning("cannot record a host path for backups", path=path, why=error)
+
+    def resolve(self, path: str) -> str:
+        """Resolves a folder's symbolic links. Raises: OrchestraError, OSError.
+
+        A link that a pod may have made is followed only to what the namespace has mounted through it.
+        """
+        record = self.get(path)
+        real = os.path.realpath(path)
+        if real == path or (record and real == record.real_path):
+            return real
+        writable = [each.real_path for each in map(_read, self._top.glob("*")) if each]
+        resolved = "/"
+        names = path.split("/")
+        links = 0
+        while names:
+            step = os.path.normpath(os.path.join(resolved, names.pop(0)))
+            if not os.path.islink(step):
+                resolved = step
+                continue
+            links += 1
+            if links > _LINKS_MAX:
+                raise OrchestraError(f"{path} has too many levels of symbolic links")
+            if any(host_paths.is_within(resolved, each) for each in writable):
+                raise OrchestraError(f"{path} leads through a symbolic link that a pod may have made")
+            names[:0] = os.path.join(resolved, os.readlink(step)).split("/")
+            resolved = "/"
+        return resolved
+
+
+def _read(home: Path) -> Record | None:
+    """Returns None for a missing or damaged record, which the next pod writes again."""
+    try:
+        return Record(*map(str, json.loads((home / _RECORD_FILE).read_bytes())))
+    except (FileNotFoundError, NotADirectoryError, ValueError, TypeError):
+        return None

@@ -1,0 +1,177 @@
+"""Backs up and restores host folders, on the leader. The functions raise ApiError.
+
+With `orchestra up`, several nodes share a machine's folders, and each knows only its own pods.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncGenerator, AsyncIterator
+from typing import TYPE_CHECKING, Final
+
+from orchestra.api.grpc.copy_streams import run_commands, stream_command
+from orchestra.api.requests.pod_streams import session_of_node
+from orchestra.base.errors import BadRequest, NotFound, PreconditionFailed
+from orchestra.objects.kinds import NODE, POD
+from orchestra.objects.pods.static_pods import MIRROR
+from orchestra.objects.volumes.pauses import MAX_PAUSE, max_pause_seconds
+from orchestra.pb import core, meta
+from orchestra.pb.backups_v1_pb2 import HasVolumeResponse
+from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult, HeldPods, HostFolder
+from orchestra.store.objects import ObjectStore
+
+if TYPE_CHECKING:
+    from orchestra.control.agents.hub import AgentHub
+
+# How long pods may take to stop, beyond their grace periods.
+_STOP_SECONDS: Final = 60
+
+
+def _command(verb: CopyCommand.Verb.ValueType, folder: HostFolder, node: str) -> CopyCommand:
+    command = CopyCommand(verb=verb, host_folder=folder)
+    command.host_folder.is_approved &= node == folder.nodes[0]
+    return command
+
+
+async def _look(hub: "AgentHub", folder: HostFolder) -> dict[str, CopyResult]:
+    """Returns the answers of the connected nodes that accept the folder. There is at least one."""
+    found = {}
+    for node in folder.nodes:
+        if (session := hub.session(node)) is None:
+            continue
+        if not session.copies_host_folders:
+            raise BadRequest(f'the agent of node "{node}" is too old to copy host paths: upgrade it')
+        result = await run_commands(hub, [(node, _command(CopyCommand.LOOK, folder, node))])
+        if result.HasField("host_folder"):
+            found[node] = result
+    if not found:
+        for node in folder.nodes:
+            # This raises for a node that is not connected.
+            session_of_node(hub, node)
+        raise BadRequest(f"no pod of the namespace has mounted {folder.path} on its node yet: start one once")
+    return found
+
+
+async def has_data(hub: "AgentHub", folder: HostFolder) -> HasVolumeResponse:
+    """Finds out whether a folder is still the one that a backup has recorded."""
+    answers = list((await _look(hub, folder)).values())
+    is_same = all(origin in folder.origins for each in answers for origin in each.host_folder.origins)
+    return HasVolumeResponse(has_data=answers[0].kept and is_same, is_empty=answers[0].is_empty)
+
+
+async def save(
+    hub: "AgentHub",
+    folder: HostFolder,
+    verb: CopyCommand.Verb.ValueType,
+    data: AsyncIterator[bytes] | None = None,
+) -> AsyncGenerator[bytes | CopyResult, None]:
+    """Runs EXPORT or BACK_UP, and yields like `stream_command`."""
+    answers = await _look(hub, folder)
+    node = next(iter(answers))
+    command = CopyCommand(
+        verb=verb,
+        host_folder=folder,
+        excludes=folder.excludes,
+        max_pause_seconds=max_pause_seconds({MAX_PAUSE: folder.max_pause} if folder.max_pause else {}),
+    )
+    command.host_folder.ClearField("excludes")
+    # A restore trusts the recorded path, so it must not come from the node.
+    recorded = HostFolder(
+        namespace=folder.namespace,
+        path=folder.path,
+        nodes=dict.fromkeys([node, *folder.nodes]).keys(),
+        title=folder.title,
+        is_volume=folder.is_volume,
+        was_empty=answers[node].is_empty,
+        origins=[origin for each in answers.values() for origin in each.host_folder.origins],
+    )
+    async with contextlib.aclosing(stream_command(hub, node, command, data)) as outputs:
+        async for output in outputs:
+            if isinstance(output, CopyResult):
+                recorded.is_file = output.host_folder.is_file
+                output.host_folder.CopyFrom(recorded)
+            yield output
+
+
+async def restore(
+    hub: "AgentHub",
+    objects: ObjectStore,
+    folder: HostFolder,
+    verb: CopyCommand.Verb.ValueType,
+    data: AsyncIterator[bytes],
+    *,
+    force: bool,
+) -> AsyncGenerator[bytes | CopyResult, None]:
+    """Runs IMPORT or RECOVER while no pod has the folder, and yields like `stream_command`.
+
+    The holds end with their streams, so the pods start again whatever interrupts the restore.
+    """
+    node = next(iter(await _look(hub, folder)))
+    nodes = await _nodes_of_machine(hub, objects, folder, node)
+    async with contextlib.AsyncExitStack() as stack:
+        holds = {each: stream_command(hub, each, _command(CopyCommand.HOLD, folder, each)) for each in nodes}
+        pods = []
+        for each, hold in holds.items():
+            stack.push_async_callback(hold.aclose)
+            pods += await _held_pods(objects, each, await anext(hold))
+        await _delete_pods(objects, pods, force=force)
+        seconds = _STOP_SECONDS + max((pod.spec.terminationGracePeriodSeconds for pod in pods), default=0)
+        try:
+            async with asyncio.timeout(seconds):
+                for hold in holds.values():
+                    await anext(hold)
+        except TimeoutError:
+            raise BadRequest(
+                f"the pods that mount {folder.path} have not stopped within {seconds} s"
+            ) from None
+        outputs = stream_command(hub, node, _command(verb, folder, node), data)
+        stack.push_async_callback(outputs.aclose)
+        while isinstance(output := await anext(outputs), bytes):
+            yield output
+        for each in nodes:
+            await run_commands(hub, [(each, _command(CopyCommand.MARK_RESTORED, folder, each))])
+    output.host_folder.CopyFrom(HostFolder(path=folder.path, nodes=[node]))
+    yield output
+
+
+async def _nodes_of_machine(
+    hub: "AgentHub", objects: ObjectStore, folder: HostFolder, node: str
+) -> list[str]:
+    """Returns the folder's nodes that are on the machine of `node`. A tenant may have listed others."""
+    boot_ids = {}
+    for each in folder.nodes:
+        with contextlib.suppress(NotFound):
+            boot_ids[each] = (await objects.get(NODE, "", each)).status.nodeInfo.bootID
+    nodes = [each for each, boot_id in boot_ids.items() if boot_id == boot_ids.get(node)]
+    for each in nodes:
+        # Fail before any pod is deleted: the pods of an absent agent may still run.
+        session_of_node(hub, each)
+    return nodes
+
+
+async def _held_pods(objects: ObjectStore, node: str, message: bytes | CopyResult) -> list[core.Pod]:
+    if not isinstance(message, bytes):
+        raise BadRequest(f'node "{node}" has not listed the pods of the folder')
+    pods = []
+    for held in HeldPods.FromString(message).pods:
+        with contextlib.suppress(NotFound):
+            pod = await objects.get(POD, held.namespace, held.name)
+            if pod.spec.nodeName == node and held.uid in (
+                pod.metadata.uid,
+                pod.metadata.annotations.get(MIRROR),
+            ):
+                pods.append(pod)
+    return pods
+
+
+async def _delete_pods(objects: ObjectStore, pods: list[core.Pod], *, force: bool) -> None:
+    for metadata in (pod.metadata for pod in pods):
+        name = f"{metadata.namespace}/{metadata.name}"
+        if MIRROR in metadata.annotations:
+            raise BadRequest(f"the static pod {name} mounts it: move its manifest away first")
+        is_recreated = any(each.controller for each in metadata.ownerReferences)
+        if not (force or is_recreated or metadata.HasField("deletionTimestamp")):
+            raise BadRequest(f"pod {name} mounts it, and no controller would recreate it: --force deletes it")
+    for metadata in (pod.metadata for pod in pods):
+        options = meta.DeleteOptions(preconditions=meta.Preconditions(uid=metadata.uid))
+        with contextlib.suppress(NotFound, PreconditionFailed):
+            await objects.delete(POD, metadata.namespace, metadata.name, options)

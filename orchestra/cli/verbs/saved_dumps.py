@@ -1,0 +1,35 @@
+"""Implements `orchestra snapshot dump`, which prints the saved output of a dump command."""
+
+from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.cli.session import Session
+from orchestra.cli.standard_output import ByteWriter
+from orchestra.cli.verbs.restic_backups import open_repository
+from orchestra.cli.verbs.saved_sources import SavedSources, full_copy
+from orchestra.cli.verbs.stored_backups import stored_backup
+from orchestra.objects.volumes.backups import describe
+
+
+async def print_dump(session: Session) -> int:
+    if len(session.arguments) != 2:
+        raise UsageError(
+            "exactly two arguments are required: the backup or its folder, and a workload's NAME"
+        )
+    async with stored_backup(session, text=session.arguments[0]) as backup:
+        sources = SavedSources(session, backup)
+        (saved,) = await sources.named(session.arguments[1], is_dump=True)
+        data = sources.all[saved]
+        if data.problem:
+            raise OrchestraError(
+                f"the backup lacks {describe(saved)}: {data.problem}. {await sources.advice(saved)}"
+            )
+        out = ByteWriter(session.out)
+        if data.reference:
+            async with open_repository(session, backup, data.reference.repository) as repository:
+                await repository.read_dump(data.reference.snapshot, out.write)
+            return 0
+        # The checksum is compared only at the end, and a database must not get a damaged dump.
+        async for _ in full_copy(backup, saved):
+            pass
+        async for chunk in full_copy(backup, saved):
+            out.write(chunk)
+    return 0

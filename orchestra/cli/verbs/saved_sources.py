@@ -1,0 +1,150 @@
+"""Finds a volume, a folder or a dump in a backup, or else the newest backup that has it."""
+
+import asyncio
+import contextlib
+import shlex
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from orchestra.base.errors import OrchestraError
+from orchestra.cli.session import Session
+from orchestra.cli.verbs.stored_backups import LocalBackup, access_flags, fetched, volumes_of
+from orchestra.master.backups.destinations import open_destination
+from orchestra.master.backups.plan import backups_among
+from orchestra.master.backups.restic.layout import VolumeInBackup
+from orchestra.objects.volumes.backups import SavedVolume, describe
+from orchestra.store.persistence.backup_archive import Annex
+from orchestra.store.persistence.disk import SystemDisk
+
+NO_VOLUMES: Final = "this backup holds no volumes: `orchestra snapshot save --volumes` saves them"
+# How much the search of earlier backups may download from a bucket.
+_DOWNLOAD_BYTES_MAX: Final = 2 << 30
+
+
+class Earlier(NamedTuple):
+    address: str
+    saved: SavedVolume
+    data: VolumeInBackup
+
+
+def names_of(saved: SavedVolume, data: VolumeInBackup) -> list[str]:
+    """Returns what users may call a source. The first name is for display."""
+    if saved.type == "dump":
+        return [saved.workload, saved.workload.partition("/")[2], saved.claim]
+    return [data.folder.title, data.folder.path, saved.claim] if data.folder else [saved.claim]
+
+
+def warn_of_flaws(session: Session, saved: SavedVolume, data: VolumeInBackup) -> None:
+    for flaw in data.flaws:
+        session.warn(f"Warning: the backup of {describe(saved, data.folder)} {flaw}")
+
+
+async def full_copy(backup: LocalBackup, saved: SavedVolume) -> AsyncIterator[bytes]:
+    """Yields the data of a source that is in the backup's file itself."""
+    with contextlib.closing(Annex(SystemDisk(), backup.file)) as annex:
+        reader = annex.chunks(saved.item)
+        while chunk := await asyncio.to_thread(next, reader, b""):
+            yield chunk
+
+
+class SavedSources:
+    """The sources of one backup. The methods raise OrchestraError."""
+
+    def __init__(self, session: Session, backup: LocalBackup) -> None:
+        self._session = session
+        self.backup = backup
+        self.all = volumes_of(backup.file)
+        self._by_earlier_name: dict[str, Mapping[SavedVolume, VolumeInBackup]] = {}
+
+    async def named(self, name: str, *, is_dump: bool = False) -> list[SavedVolume]:
+        """Returns the source in the command's namespace. A claim that was recreated may have several."""
+        namespace = self._session.namespace
+
+        def matches(saved: SavedVolume, data: VolumeInBackup) -> bool:
+            is_candidate = saved.namespace == namespace and (saved.type == "dump") == is_dump
+            return is_candidate and name.rstrip("/") in names_of(saved, data)
+
+        found = [saved for saved, data in self.all.items() if matches(saved, data)]
+        if len({each.claim for each in found}) > 1:
+            raise OrchestraError(f'"{name}" is ambiguous: name {" or ".join(map(self._choice, found))}')
+        if found:
+            return found
+        noun = "dump" if is_dump else "path" if name.startswith((".", "/")) else "claim"
+        wanted = f'"{namespace}/{name}"' if noun == "claim" else f'"{name}" in namespace {namespace}'
+        problem = f"this backup holds no {noun} {wanted}"
+        if earlier := await self._search(matches):
+            raise OrchestraError(f"{problem}. {self._advice(earlier)}")
+        if not self.all:
+            raise OrchestraError(NO_VOLUMES)
+        held = (
+            f"{saved.namespace}/{saved.claim}" if saved.type == "volume" else describe(saved, data.folder)
+            for saved, data in self.all.items()
+            if not data.problem
+        )
+        raise OrchestraError(f"{problem}, but {', '.join(held) or 'nothing else either'}")
+
+    def mention_dumps(self, chosen: Iterable[SavedVolume]) -> None:
+        """Reminds the user of the dumps, which a restore does not load."""
+        for saved in chosen:
+            if saved.type == "dump" and not self.all[saved].problem:
+                self._session.hint(
+                    f"The backup also has {describe(saved)}: `orchestra snapshot dump` prints it"
+                )
+
+    def _choice(self, saved: SavedVolume) -> str:
+        folder = self.all[saved].folder
+        return f"{saved.claim} ({folder.path} on {folder.nodes[0]})" if folder else saved.claim
+
+    async def earlier(self, wanted: SavedVolume) -> Earlier | None:
+        """Returns the newest of the earlier backups that has a source."""
+        return await self._search(
+            lambda saved, _: (saved.namespace, saved.claim) == (wanted.namespace, wanted.claim)
+        )
+
+    async def advice(self, saved: SavedVolume) -> str:
+        """Returns a sentence on where to find a source that this backup lacks."""
+        earlier = await self.earlier(saved)
+        return self._advice(earlier) if earlier else "No earlier backup with it was found"
+
+    def _advice(self, earlier: Earlier) -> str:
+        session = self._session
+        verb = "dump" if earlier.saved.type == "dump" else "restore-volumes"
+        name = names_of(earlier.saved, earlier.data)[0]
+        words = ["orchestra", "snapshot", verb, earlier.address, name, "-n", earlier.saved.namespace]
+        for flag in ("to-namespace", "to", "storage-class", "key-file"):
+            if flag in session.given_flags:
+                words.append(f"--{flag}={getattr(session.options, flag.replace('-', '_'))}")
+        command = shlex.join([*words, *access_flags(session), *session.cluster_flags])
+        return f"To get it from the newest earlier backup that has it, run:\n  {command}"
+
+    async def _search(self, matches: Callable[[SavedVolume, VolumeInBackup], bool]) -> Earlier | None:
+        location = self.backup.location
+        # A file of `snapshot save` belongs to no series.
+        own = next(iter(backups_among({self.backup.file.name: 0})), None)
+        if own is None:
+            return None
+        async with open_destination(location) as destination:
+            stored = backups_among(await destination.sizes())
+        downloaded = 0
+        for each in reversed(stored):
+            if each.series != own.series or each.taken >= own.taken:
+                continue
+            downloaded += 0 if isinstance(location, Path) else each.size
+            if downloaded > _DOWNLOAD_BYTES_MAX:
+                self._session.warn(f"Warning: {each.name} and older backups are not searched: try --at")
+                break
+            for saved, data in (await self._sources_of(each.name)).items():
+                if not data.problem and matches(saved, data):
+                    return Earlier(f"{location}/{each.name}", saved, data)
+        return None
+
+    async def _sources_of(self, name: str) -> Mapping[SavedVolume, VolumeInBackup]:
+        if name not in self._by_earlier_name:
+            self._by_earlier_name[name] = {}
+            try:
+                async with fetched(self.backup.location, name) as file:
+                    self._by_earlier_name[name] = volumes_of(file)
+            except OrchestraError as error:
+                self._session.warn(f"Warning: {error}")
+        return self._by_earlier_name[name]

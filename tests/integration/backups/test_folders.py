@@ -1,0 +1,141 @@
+"""The bind mounts and the dumps of Compose projects, through backups and back."""
+
+import os
+import shutil
+
+import pytest
+import pytest_asyncio
+
+from orchestra.objects.kinds import POD
+from tests.integration.backups import restic_clusters
+from tests.integration.compose.site import open_site
+from tests.needs import needs, needs_root
+from tests.waiting import until
+
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), needs_root, needs("nft", "busybox", "restic")]
+
+VAULT = """
+services:
+  app:
+    image: busybox
+    restart: always
+    stop_grace_period: 1s
+    command: [sh, -c, 'cat /data/rows >/data/seen; exec sleep 999']
+    volumes: ["./data:/data", "./state.json:/state.json"]
+    labels:
+      orchestra.dev/backup-exclude: "*.tmp"
+      orchestra.dev/backup-command: cat /data/dump | cat
+  worker:
+    image: busybox
+    stop_grace_period: 1s
+    command: [sleep, "999"]
+    volumes: ["./data/inner:/inner", "./data/cache:/cache"]
+    labels: {orchestra.dev/backup-skip-paths: /cache}
+"""
+FILES = {
+    "data/rows": "saved",
+    "data/inner/a": "inner",
+    "data/b.tmp": "junk",
+    "data/dump": "rows",
+    "state.json": "{}",
+}
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def site(tmp_path_factory):
+    async with open_site(tmp_path_factory.mktemp("site"), nodes=2) as opened:
+        yield opened
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def vault(site):
+    project = site.project(f"vault{len(os.listdir(site.root))}", VAULT, FILES)
+    await project.type("compose up -d")
+    yield project
+    await project.type("compose down")
+
+
+async def running_pods(site, namespace):
+    async def uids():
+        pods = (await site.client.list(POD, namespace)).items
+        alive = [each for each in pods if not each.metadata.HasField("deletionTimestamp")]
+        return {each.metadata.uid for each in alive if each.status.phase == "Running"}
+
+    return await until(uids, lambda found: len(found) == 2)
+
+
+async def test_a_full_copy_restores_folders_and_files_and_keeps_what_was_there(site, vault, tmp_path):
+    name, data, file = vault.path.name, vault.path / "data", tmp_path / "backup"
+    said = await vault.type(f"snapshot save {file} --volumes")
+    assert "3 of 3 volumes" in said.out
+    assert f"It leaves out the path ./data/cache in namespace {name}" in said.err
+    assert (await vault.type(f"snapshot dump {file} app -n {name}")).out == "rows"
+
+    vault.write("data/rows", "newer")
+    vault.write("state.json", "newer")
+    assert (await vault.type(f"snapshot restore-volumes {file}")).out.count("keeps the data") == 2
+    before = await running_pods(site, name)
+    await vault.type(f"snapshot restore-volumes {file} ./data ./state.json -n {name}")
+    assert before.isdisjoint(await running_pods(site, name))
+    assert (await vault.type("compose exec -T app cat /data/rows /state.json")).out == "saved{}"
+    assert (await vault.type("compose exec -T worker cat /inner/a")).out == "inner"
+    assert not (data / "b.tmp").exists()
+    assert [each.read_text() for each in vault.path.glob("data.before-restore-*/rows")] == ["newer"]
+    assert not list(vault.path.glob("*restoring"))
+
+    # A stopped service is saved too. After the loss of the disk, it starts and writes new files.
+    await vault.type("compose stop")
+    assert "2 of 2 volumes" in (await vault.type(f"snapshot save {file} --volumes")).out
+    shutil.rmtree(data)
+    (vault.path / "state.json").unlink()
+    await vault.type("compose start")
+    await until((data / "seen").exists)
+    assert (await vault.type(f"snapshot restore-volumes {file}")).out.count("is restored") == 2
+    assert ((data / "rows").read_text(), (vault.path / "state.json").read_text()) == ("saved", "{}")
+    assert (await vault.type(f"snapshot restore-volumes {file}")).out.count("keeps the data") == 2
+
+
+async def test_restic_saves_folders_and_exact_dumps_and_a_failed_dump_leads_to_the_last_good_one(
+    site, vault, folder, tmp_path
+):
+    name = vault.path.name
+    backups = restic_clusters.Backups(folder, tmp_path)
+    cluster = restic_clusters.Site(site.cluster, site.client)
+    content = bytes(range(256)) * 20_000
+    (vault.path / "data/dump").write_bytes(content)
+    await backups.take(cluster, restic_clusters.DAYS[0])
+
+    vault.write("data/rows", "newer")
+    await vault.type(f"snapshot restore-namespace {backups.words} {name} --to-namespace copy")
+    await running_pods(site, "copy")
+    assert (await vault.type("exec -n copy app-0 -- cat /data/rows /state.json")).out == "saved{}"
+    assert (vault.path / "data/rows").read_text() == "newer"
+    assert not (vault.path / "data.copy/b.tmp").exists()
+    await vault.type("delete namespace copy")
+
+    await vault.type(
+        f"annotate -n {name} pod app-0 --overwrite 'orchestra.dev/backup-command=cat /data/dump /gone | cat'"
+    )
+    await vault.type(
+        f"annotate -n {name} pods --all orchestra.dev/backup-skip-paths=/data,/inner,/state.json"
+    )
+    await backups.take(cluster, restic_clusters.DAYS[1])
+    assert sum("dump_service.app/snapshots/" in each for each in await backups.files()) == 1
+    said = await vault.type(f"snapshot dump {backups.words} app -n {name}", code=1)
+    assert "exited with code 1: cat: can't open '/gone'" in said.err
+    async with vault.start(said.err.splitlines()[-1].strip().removeprefix("orchestra ")) as process:
+        assert (await process.communicate())[0] == content
+
+
+async def test_a_slow_dump_and_a_path_that_no_pod_may_mount_are_failed_sources(site, vault, tmp_path):
+    settings = "'orchestra.dev/backup-command=echo begun; sleep 999' orchestra.dev/backup-timeout=1s"
+    await vault.type(f"annotate -n {vault.path.name} pod app-0 --overwrite {settings}")
+    tenant = site.project("tenant", VAULT, FILES | {"data/rows": "not the tenant's"})
+    await tenant.type("create namespace tenant")
+    await tenant.type("label namespace tenant pod-security.kubernetes.io/enforce=baseline")
+    await tenant.type("apply -f compose.yaml")
+    said = await tenant.type(f"snapshot save {tmp_path}/backup --volumes", code=1)
+    await tenant.type("delete namespace tenant")
+    assert "its command took more than 1 s" in said.err
+    assert "lacks the path ./data in namespace tenant: no pod of the namespace has mounted" in said.err
+    assert b"not the tenant's" not in (tmp_path / "backup").read_bytes()

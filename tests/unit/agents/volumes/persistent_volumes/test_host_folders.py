@@ -1,0 +1,28 @@
+import pytest
+
+from orchestra.base.errors import OrchestraError
+from orchestra_agent.volumes.persistent_volumes.host_folders import FolderRecords, HostMount
+
+
+def test_only_a_writable_mount_of_the_same_namespace_is_recorded(tmp_path):
+    written, read = str(tmp_path / "written"), str(tmp_path / "read")
+    records = FolderRecords(tmp_path, "shop")
+    records.note([HostMount(written, True), HostMount(read, False)], is_starting=True)
+    assert records.get(written).real_path == written
+    assert records.get(read) is None
+    assert FolderRecords(tmp_path, "other").get(written) is None
+
+
+def test_the_owners_link_is_followed_but_not_one_that_a_pod_can_have_made(tmp_path):
+    data, private = tmp_path / "data", tmp_path / "private"
+    data.mkdir()
+    private.mkdir()
+    records = FolderRecords(tmp_path, "shop")
+    records.note([HostMount(str(data), True), HostMount(str(data / "inner"), True)], is_starting=True)
+    (tmp_path / "own").symlink_to("private")
+    assert records.resolve(str(tmp_path / "own/file")) == str(private / "file")
+    (data / "inner").symlink_to(private)
+    (tmp_path / "chained").symlink_to("data/inner")
+    for path in ("data/inner", "data/inner/file", "chained"):
+        with pytest.raises(OrchestraError, match="that a pod may have made"):
+            records.resolve(str(tmp_path / path))

@@ -1,0 +1,148 @@
+"""Which data backups include, and where a folder is restored."""
+
+from collections import defaultdict
+
+import pytest
+
+from orchestra.base.errors import BadRequest, OrchestraError
+from orchestra.master.backups.folder_plan import plan_folder, relocate
+from orchestra.objects import volumes
+from orchestra.objects.kinds import kind_of
+from orchestra.objects.volumes import backups
+from orchestra.objects.volumes.dumps import command_of, dumping_pods
+from orchestra.objects.volumes.inventory import data_sources
+from orchestra.pb import core, storage
+from orchestra.pb.copies_v1_pb2 import HostFolder
+from tests.unit.compose.conversion.converting import NODES, node, run, service
+
+
+def sources_of(objects):
+    by_kind = defaultdict(list)
+    for each in objects:
+        by_kind[kind_of(each).resource].append(each)
+    return data_sources(by_kind)
+
+
+def project(text, **options):
+    return run(text, local_nodes=["n1"], **options).stored
+
+
+def folders(objects):
+    return {each.folder.title: each for each in sources_of(objects)}
+
+
+def test_only_a_projects_writable_mounts_are_saved_and_the_systems_are_not_listed():
+    mounts = (
+        "./data:/d, ./conf:/c:ro, ../up:/u, /mnt/a:/a, /mnt/b:/b, /etc/localtime:/t, /run/x:/x, /var/log:/l"
+    )
+    found = folders(project(service(f"volumes: [{mounts}], labels: {{{backups.PATHS}: /b}}")))
+    assert {title: not each.left_out for title, each in found.items()} == {
+        "./data": True,
+        "../up": False,
+        "/mnt/a": False,
+        "/mnt/b": True,
+    }
+    assert f"{backups.PATHS}=/mnt/a" in found["/mnt/a"].left_out
+
+
+def test_shared_and_nested_mounts_are_saved_once_with_their_exclusions():
+    found = folders(
+        project(f"""
+        services:
+          a: {{image: a, volumes: [./data:/d, ./data/tmp:/t], labels: {{{backups.SKIP_PATHS}: ./data/tmp}}}}
+          b: {{image: a, volumes: [./data/db:/d], labels: {{{backups.EXCLUDE}: "*.log, /wal"}}}}
+          c: {{image: a, volumes: [./data:/d, ./data2:/e], labels: {{{backups.BACKUP}: "false"}}}}
+        """)
+    )
+    assert [title for title, each in found.items() if not each.left_out] == ["./data"]
+    assert found.keys() == {"./data", "./data/tmp", "./data2"}
+    assert found["./data"].folder.excludes == ["/db/**/*.log", "/db/wal", "/tmp"]
+
+
+def test_a_folder_keeps_its_name_when_its_project_moves_or_is_down():
+    text = service("volumes: [./data:/d]")
+    (first,) = sources_of(project(text))
+    (moved,) = sources_of(project(text, directory="/srv/shop"))
+    (down,) = sources_of(each for each in project(text) if isinstance(each, core.ConfigMap))
+    assert first.saved == moved.saved == down.saved
+    assert "is down" in down.left_out
+
+
+@pytest.mark.parametrize(
+    ("source", "choice", "why"),
+    [
+        (None, "", ""),
+        (None, "false", '"false"'),
+        ({"csi": {"driver": "disks"}}, "true", "CSI driver disks"),
+        ({"nfs": {"server": "nas"}}, "", "NFS server nas"),
+        ({"local": {"path": "/dev/sdb"}}, "true", "on a device"),
+        ({"hostPath": {"path": "/srv"}}, "", "orchestra.dev/backup=true"),
+        ({"local": {"path": "/srv"}}, "true", ""),
+    ],
+)
+def test_each_volume_is_saved_or_says_why_not(source, choice, why):
+    reference = {"namespace": "shop", "name": "data", "uid": "1"}
+    volume = storage.PersistentVolume(
+        metadata={"name": "pv"}, spec={"claimRef": reference, "persistentVolumeSource": source}
+    )
+    volumes.set_node(volume, "n1")
+    if source is None:
+        volumes.set_home(volume, "volumes")
+        volume.metadata.annotations.update(
+            {volumes.PROVISIONED_BY: volumes.PROVISIONER, volumes.PROVIDED: "1Gi"}
+        )
+    claim = storage.PersistentVolumeClaim(metadata=reference, spec={"volumeName": "pv"})
+    claim.metadata.annotations[backups.BACKUP] = choice
+    (found,) = sources_of([volume, claim])
+    assert (found.description, found.node) == ("the volume of claim shop/data", "n1")
+    assert (bool(found.left_out), why in found.left_out) == (bool(why), True)
+
+
+def dumping(name, kind="StatefulSet", owner="db", phase="Running", annotations=None):
+    pod = core.Pod(
+        metadata={"name": name, "annotations": annotations or {backups.COMMAND: "dump"}},
+        status={"phase": phase},
+    )
+    pod.metadata.labels["pod-template-hash"] = owner[-1]
+    pod.metadata.ownerReferences.add(kind=kind, name=owner, controller=True)
+    pod.spec.containers.add(name="main")
+    return pod
+
+
+def test_a_deployment_has_one_dump_across_rollouts_and_a_stateful_set_one_for_each_pod():
+    pods = [
+        dumping("a", "ReplicaSet", "web-1", "Pending"),
+        dumping("b", "ReplicaSet", "web-2"),
+        dumping("db-0"),
+        dumping("db-1"),
+    ]
+    found = {saved.workload: pod.metadata.name for saved, pod in dumping_pods(pods).items()}
+    assert found == {"deployment/web": "b", "pod/db-0": "db-0", "pod/db-1": "db-1"}
+
+
+def test_the_forms_of_a_dump_command():
+    for annotations in ({"k8up.io/backupcommand": 'dump "a b"'}, {backups.COMMAND: '["dump", "a b"]'}):
+        assert command_of(dumping("a", annotations=annotations)) == ("main", ["dump", "a b"], 3600)
+    for annotations in ({backups.COMMAND: "[1]"}, {backups.COMMAND: "dump", backups.TIMEOUT: "soon"}):
+        with pytest.raises(BadRequest):
+            command_of(dumping("a", annotations=annotations))
+
+
+def test_a_place_that_only_a_tenants_objects_name_is_not_approved():
+    saved = HostFolder(namespace="shop", path="/srv/data", nodes=["n1"])
+    assert plan_folder(saved, None, "shop", NODES, "").target.is_approved
+    for live in (HostFolder(path="/srv/other", nodes=["n1"]), HostFolder(path="/srv/data", nodes=["n2"])):
+        assert not plan_folder(saved, live, "shop", NODES, "").target.is_approved
+
+
+def test_a_project_follows_its_folder_to_a_new_node():
+    text = service("volumes: [./data:/d]")
+    objects = project(text)
+    saved = folders(objects)["./data"].folder
+    others = [node("n2"), node("n3")]
+    with pytest.raises(OrchestraError, match="set --to"):
+        plan_folder(saved, saved, "shop", others, "")
+    for each in objects:
+        relocate(each, plan_folder(saved, saved, "shop", others, "n3"))
+    assert b"n1" not in b"".join(each.SerializeToString() for each in objects)
+    assert run(text, after=objects, nodes=others).nodes("app") == ["n3"]
