@@ -100,7 +100,7 @@ ADVICE: Final = {
     "context": (
         "`orchestra config get-contexts` lists your clusters, and `orchestra config use-context` selects one"
     ),
-    "backup, restore, etcd-snapshot": (
+    "restore, etcd-snapshot": (
         "`orchestra snapshot save FILE` backs the cluster up, and `orchestra snapshot restore FILE` "
         "restores it"
     ),

@@ -35,6 +35,7 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import autoscaling, meta
 
 if TYPE_CHECKING:
+    from orchestra.client.calls.backup_ledger import BackupLedgerCalls
     from orchestra.client.calls.vpn import VpnCalls
     from orchestra.pb import insight_v1_pb2 as insight_pb
 
@@ -101,6 +102,13 @@ class Client(
     def target(self) -> str:
         """The masters' addresses, separated by commas."""
         return self._connection.target
+
+    @property
+    def backups(self) -> "BackupLedgerCalls":
+        """The calls that report on scheduled backups, and ask for one."""
+        from orchestra.client.calls.backup_ledger import BackupLedgerCalls
+
+        return BackupLedgerCalls(self._connection)
 
     @property
     def vpn(self) -> "VpnCalls":

@@ -80,20 +80,20 @@ class BackupsService:
             path = f"/{BACKUPS.full_name}/Read"
             parts = self._forwarding.stream(path, request.SerializeToString(), context)
         else:
-            parts = self.parts(images=request.images, volumes=request.volumes, dump=request.dump)
+            parts = self.parts(images=request.images, volumes=request.volumes, only=request.only)
         async with aclosing(parts):
             async for part in parts:
                 yield part
 
     async def parts(
-        self, *, images: bool, volumes: bool, dump: str = ""
+        self, *, images: bool, volumes: bool, only: str = ""
     ) -> AsyncGenerator[pb.ItemPart, None]:
         """Yields the parts of each item in turn. If an item cannot be read, its last part has a `problem`.
 
         Only the leader can read volumes. Raises: ApiError if the store is unavailable.
         """
         image_items = await self._image_items() if images else []
-        volume_items = await self._volume_items(dump) if volumes else []
+        volume_items = await self._volume_items(only) if volumes else []
         for item, chunks in image_items + volume_items:
             # The first part has no data. It announces the item, which may be empty.
             yield pb.ItemPart(item=item)
@@ -117,15 +117,16 @@ class BackupsService:
             for digest, record in by_digest.items()
         ]
 
-    async def _volume_items(self, only_dump: str) -> list[_Item]:
+    async def _volume_items(self, only: str) -> list[_Item]:
         """Returns the volumes, folders and dumps that belong in a backup."""
         from orchestra.api.grpc.dumps import dump_chunks
         from orchestra.objects.volumes.inventory import INVENTORY_KINDS, INVENTORY_LABELS, data_sources
 
         pod_streams = PodStreams(self._objects, self._require_hub, self._forwarding)
-        if only_dump:
-            if (saved := parse_volume_item(only_dump)) is None:
-                raise BadRequest(f"{only_dump} is no item of a backup")
+        saved = parse_volume_item(only)
+        if only and saved is None:
+            raise BadRequest(f"{only} is no item of a backup")
+        if saved and saved.type == "dump":
             return [(saved.item, dump_chunks(self._objects, pod_streams, saved))]
         objects = {}
         for kind in INVENTORY_KINDS:
@@ -139,7 +140,7 @@ class BackupsService:
                 else self._export(each),
             )
             for each in await asyncio.to_thread(data_sources, objects)
-            if not each.left_out
+            if not each.left_out and saved in (None, each.saved)
         ]
 
     async def _export(self, source: DataSource) -> AsyncGenerator[bytes | pb.ItemPart, None]:

@@ -21,6 +21,7 @@ from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, USER_KEEPALIVE, Keepaliv
 from orchestra.aio.rpc.server import RpcServer
 from orchestra.aio.rpc.web import HttpHandler
 from orchestra.api.grpc.agent_service import AgentsService
+from orchestra.api.grpc.backup_ledger import BACKUP_LEDGER, BackupLedgerService
 from orchestra.api.grpc.backups import BACKUPS, BackupsService
 from orchestra.api.grpc.cluster_info import ClusterService, MasterInfo
 from orchestra.api.grpc.images import IMAGES, ImagesService
@@ -145,6 +146,8 @@ class ApiServer:
         )
         self.images = ImagesService(objects, self._agents, self._forwarding)
         add(IMAGES, self.images)
+        self.backup_ledger = BackupLedgerService(self._agents, self._forwarding)
+        add(BACKUP_LEDGER, self.backup_ledger)
         self.sites = SitesService(self._agents, self._forwarding)
         add(SITES, self.sites)
         self.add(

@@ -12,7 +12,13 @@ from typing import TYPE_CHECKING, Any
 from orchestra.base.errors import UsageError
 from orchestra.cli.flags import Flag
 from orchestra.master.backups.credentials import load_credentials
-from orchestra.master.backups.settings import BackupSettings, BucketAddress, Location
+from orchestra.master.backups.settings import (
+    KEEP_DELETED_SECONDS,
+    BackupSettings,
+    BucketAddress,
+    Location,
+    looks_like_address,
+)
 
 if TYPE_CHECKING:
     from orchestra.objects.schedules import Schedule
@@ -50,6 +56,12 @@ FLAGS = (
     Flag("backup-schedule", 'When to back up: "30 2 * * *", @hourly or "@every 6h".', default="@daily"),
     Flag("backup-time-zone", "The time zone of --backup-schedule, such as Europe/Berlin (default: UTC)."),
     Flag("backup-keep", "How many scheduled backups to keep; 0 keeps all.", type="int", default=7),
+    Flag(
+        "backup-keep-deleted",
+        "How long the last good backup of deleted or replaced data stays.",
+        type="duration",
+        default=float(KEEP_DELETED_SECONDS),
+    ),
     Flag("backup-images", "Scheduled backups also hold the images in the masters' registry.", type="bool"),
     Flag("backup-volumes", "Scheduled backups also hold the data of all volumes.", type="bool"),
     Flag(
@@ -68,11 +80,19 @@ def backup_settings(options: Any) -> BackupSettings | None:
         return None
     if options.backup_keep < 0:
         raise UsageError("--backup-keep must not be negative; 0 keeps all")
+    if options.backup_keep_deleted < 0:
+        raise UsageError("--backup-keep-deleted must not be negative")
     location = location_of(options.backup_to, options)
     # The file is read for each backup. A missing file must not keep the master from starting, or from backing
     # up its store.
     password_file = str(Path(options.backup_password_file).absolute()) if options.backup_password_file else ""
     if isinstance(location, Path):
+        # A master that has used such a folder before must still start. `orchestra status` then warns.
+        if looks_like_address(options.backup_to) and not location.is_dir():
+            raise UsageError(
+                "--backup-to takes a folder's path, without ~ or variables, or s3://BUCKET/FOLDER. Mount "
+                "another machine's folder first, and reach B2 and the like through --s3-endpoint"
+            )
         _reject_flags(options, S3_FLAGS, "--backup-to s3://BUCKET/FOLDER")
         location = location.absolute()
         # Anyone who can read the backup folder could decrypt the backups' Secrets if it also had the master's
@@ -92,6 +112,7 @@ def backup_settings(options: Any) -> BackupSettings | None:
         options.backup_images,
         options.backup_volumes,
         password_file,
+        int(options.backup_keep_deleted),
     )
 
 

@@ -24,7 +24,7 @@ from orchestra.cli.why.problems import problem_findings
 from orchestra.client import Client
 from orchestra.client.waiting.routes import why_unreached
 from orchestra.hosts.doctor import edge
-from orchestra.hosts.doctor.backups import backup_findings
+from orchestra.hosts.doctor.backups import backup_findings, finding_of
 from orchestra.hosts.doctor.facts import ClockOffset
 from orchestra.hosts.doctor.versions import version_findings
 from orchestra.objects.findings import cluster, masters
@@ -78,7 +78,7 @@ class ClusterChecks:
         self.has_routes = False
         # Whether a program that scrapes the kubelet's port is installed, which the firewall must let in.
         self.has_scrapers = False
-        # Whether an Event says that a recent backup lacks something, because some machine has no restic.
+        # Whether the newest backup lacks something, because some machine has no restic.
         self.lacks_restic = False
         # Whether a claim has a class of mirrored volumes. If so, this machine is checked for their needs.
         self.uses_mirrors = False
@@ -204,9 +204,13 @@ class ClusterChecks:
             self.skipped += (f"the sign-in provider from {each}" for each in silent_masters)
 
     async def _check_backups(self) -> None:
-        # Masters record the Events of scheduled backups for this placeholder object.
-        events = await self._session.client.list(EVENT, "default", fields="involvedObject.name=backups")
-        found = list(backup_findings(events.items))
+        client = self._session.client
+        try:
+            found = list(map(finding_of, (await client.backups.report()).problems))
+        except NotSupported:
+            # Masters before 0.7.0 report only with Events.
+            events = await client.list(EVENT, "default", fields="involvedObject.name=backups")
+            found = list(backup_findings(events.items))
         self.findings += found
         self.lacks_restic = any(NO_RESTIC in each.problem for each in found)
 

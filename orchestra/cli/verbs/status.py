@@ -11,7 +11,15 @@ from functools import partial
 from typing import Final
 
 from orchestra.base.addresses import is_loopback
-from orchestra.base.errors import ApiError, DeadlineExceeded, NotSupported, Unauthorized, Unavailable
+from orchestra.base.errors import (
+    ApiError,
+    DeadlineExceeded,
+    Forbidden,
+    NotSupported,
+    Unauthorized,
+    Unavailable,
+)
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
 from orchestra.cli.errors import format_error
 from orchestra.cli.flags import Flag
@@ -23,12 +31,14 @@ from orchestra.cli.no_cluster import (
     own_command,
 )
 from orchestra.cli.printing import status as printing
+from orchestra.cli.printing.backups import headline, note_lines, summary_data
 from orchestra.cli.printing.tabs import align
 from orchestra.cli.session import Session
 from orchestra.client.contexts import load_config
 from orchestra.hosts.local.records import ClusterRecord
 from orchestra.hosts.services.layout import MASTER
 from orchestra.pb import insight_v1_pb2 as pb
+from orchestra.pb.ledger_v1_pb2 import Report
 
 # The exit codes. The last one is that of `systemctl status` for a service that is not running.
 _HEALTHY: Final = 0
@@ -65,12 +75,15 @@ async def _status(session: Session) -> int:
         _print(session, heading, format_error(error), [f"For details: {_command(session, 'cluster-info')}"])
         return _UNHEALTHY
     result = printing.verdict_of(overview)
+    backups = await _fetch_backups(session) or Report()
+    now = session.now_ns() // NS_PER_SECOND
     heading = _table(
         f"Cluster:\t{result.text}",
         address,
         f"Version:\t{version}",
         *([f"Data:\t{record.data_dir}"] if record else []),
         *printing.member_lines(overview),
+        *([f"Backups:\t{headline(backups, now)}"] if backups.destination else []),
     )
     problems = list(printing.problem_lines(overview.summary.problems, session.cluster_flags))
     next_steps = _next_steps(session, overview, record)
@@ -79,6 +92,7 @@ async def _status(session: Session) -> int:
         heading,
         printing.application_lines(overview),
         problems,
+        note_lines(backups),
         _other_clusters(local, record),
         next_steps,
     )
@@ -100,6 +114,7 @@ async def _print_as_data(session: Session) -> int:
     else:
         verdict = printing.verdict_of(overview)
         code = _HEALTHY if verdict.is_healthy else _UNHEALTHY
+    backups = await _fetch_backups(session) if overview.HasField("summary") else None
     data = {
         "ok": verdict.is_healthy,
         "reachable": code != _NOT_RUNNING,
@@ -107,9 +122,18 @@ async def _print_as_data(session: Session) -> int:
         "server": session.settings.server,
         "version": version,
         **printing.overview_as_data(overview),
+        "backups": summary_data(backups) if backups else None,
     }
     session.write(FORMATTERS[session.options.output](data))
     return code
+
+
+async def _fetch_backups(session: Session) -> Report | None:
+    """Returns None if the masters do not tell. The backups' problems are in the overview anyway."""
+    try:
+        return await session.client.backups.report()
+    except (Forbidden, NotSupported, Unavailable, DeadlineExceeded):
+        return None
 
 
 async def _fetch_overview(session: Session) -> pb.OverviewUpdate:

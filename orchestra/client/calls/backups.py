@@ -29,17 +29,17 @@ class BackupCalls:
     _connection: Connection
 
     async def backup_items(
-        self, *, images: bool, volumes: bool, dump: str = ""
+        self, *, images: bool, volumes: bool, only: str = ""
     ) -> AsyncGenerator[pb.ItemPart, None]:
         """Yields the items of a backup in parts, one item after the other.
 
         An item is a blob or manifest of a pushed image, or the contents of a volume, a host folder or a
-        dump. `dump` restricts `volumes` to the dump with this item name.
+        dump. `only` restricts `volumes` to the one with this item name.
 
         Raises: NotSupported if the masters are older than 0.5.0.
         """
         endpoint = await self._connection.endpoint(self._connection.attempts())
-        call = _backups(endpoint).Read(pb.ReadRequest(images=images, volumes=volumes, dump=dump))
+        call = _backups(endpoint).Read(pb.ReadRequest(images=images, volumes=volumes, only=only))
         endpoint.call_began()
         try:
             async for part in call:

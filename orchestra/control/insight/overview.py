@@ -222,6 +222,7 @@ class _Viewer:
         self._namespace = namespace
         self._listable = listable
         self._sees_masters = sees_masters
+        self._sees_all_pods = sees_all_pods
         self._hidden = hidden
         self.has_built_first_update = False
         self._summary: pb.Summary | None = None
@@ -238,6 +239,7 @@ class _Viewer:
         self._summary_key = (
             namespace,
             frozenset(listable),
+            sees_all_pods,
             sees_masters,
             tuple(hidden),
             frozenset(granted),
@@ -405,6 +407,9 @@ class _Viewer:
             is_bad = any(each.state == pb.BAD for each in publisher.masters)
             yield from (_problem_of_finding(each, is_bad=is_bad) for each in publisher.master_findings)
             yield from map(_problem_of_finding, publisher.destination_findings)
+            # They name the data of all namespaces.
+            if self._sees_all_pods and kinds.PERSISTENT_VOLUME in self._listable:
+                yield from publisher.backup_problems
         if kinds.NODE in self._listable:
             yield from self._problems_of_entries(index.nodes, lambda name: True, summary)
             # Nodes that are not ready are listed as BAD entries, so skip the finding that would repeat them.

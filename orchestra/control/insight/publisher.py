@@ -109,6 +109,7 @@ class OverviewPublisher:
         self.mesh_findings: Sequence[Finding] = ()
         # The Unix time of the last scheduled backup: 0 before the first, and None if none are scheduled.
         self.backup_time: int | None = None
+        self.backup_problems: Sequence[pb.Problem] = ()
         # The wall time of the last publication, in seconds.
         self.now = 0.0
         # The total usage of all nodes, refreshed every _USAGE_SECONDS, and a counter of those refreshes.
@@ -270,6 +271,7 @@ class OverviewPublisher:
             self.master_findings,
             self.mesh_findings,
             self.backup_time,
+            self.backup_problems,
             self.site_problems,
             self.route_rates,
         )
@@ -338,9 +340,18 @@ class OverviewPublisher:
             )
             for each in sorted(members, key=lambda member: member.name)
         ] or [pb.Master(name=self._masters.own_name, leads=True, state=pb.WELL)]
-        # `last_backup` is None if no backups are scheduled.
-        if self._masters.last_backup is not None:
-            self.backup_time = await self._masters.last_backup()
+        if self._masters.backups is not None:
+            report = await self._masters.backups()
+            self.backup_time = report.last_time
+            self.backup_problems = [
+                pb.Problem(
+                    state=pb.BUSY if each.is_warning else pb.BAD,
+                    text=each.text,
+                    remedy=each.remedy,
+                    id=each.id,
+                )
+                for each in report.problems
+            ]
 
     def used_on(self, node: str) -> pb.Amounts | None:
         """Returns a node's usage from its last heartbeat, or None if it sends none."""

@@ -13,6 +13,7 @@ from orchestra.base.records import dataclass
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.controllers.framework.selector_index import PodSelectorIndex
 from orchestra.pb import api_v1_pb2 as api
+from orchestra.pb.ledger_v1_pb2 import Report
 
 if TYPE_CHECKING:
     from orchestra.control.edge.context import Edge
@@ -27,9 +28,8 @@ class MastersInfo:
     # Returns the members of the masters' Raft group. By default it returns an empty tuple, because masters
     # that use an external etcd form no such group.
     members: Callable[[], Sequence[api.ClusterMember]] = tuple
-    # None if no backups are scheduled. Otherwise a function that returns the Unix time of the last scheduled
-    # backup, or 0 if there has been none.
-    last_backup: Callable[[], Awaitable[int]] | None = None
+    # None if no backups are scheduled.
+    backups: Callable[[], Awaitable[Report]] | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,12 +11,19 @@ from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings.finding import Finding
 from orchestra.pb import core
+from orchestra.pb.ledger_v1_pb2 import Problem
 
 # The command that installs restic, by package manager.
 _INSTALL_COMMANDS: Final = {
     "apt-get": "apt-get update && apt-get install -y restic",
     "apk": "apk add restic",
 }
+
+
+def finding_of(problem: Problem) -> Finding:
+    """Converts a problem that the leader reports."""
+    text, remedy = (each[:1].lower() + each[1:].removesuffix(".") for each in (problem.text, problem.remedy))
+    return Finding(text, remedy, is_fatal=False)
 
 
 def backup_findings(events: Iterable[core.Event]) -> Iterator[Finding]:

@@ -70,6 +70,10 @@ class LocalFolder:
     def __init__(self, path: Path) -> None:
         self._path = path
 
+    def path_of(self, name: str) -> Path:
+        """Returns where a file is, to read it in place."""
+        return self._path / name
+
     async def sizes(self) -> dict[str, int]:
         """Returns the size of each file in the folder, by name."""
         found = {}

@@ -3,13 +3,14 @@
 The trial restore loads all of the cluster's objects into memory, and the backup folder may be on a network
 mount that hangs. Neither may affect the master (the control plane server), hence the child process.
 `scheduled.py` calls `run_in_child`. The child runs `worker.py`, which reads the pickled job from stdin and
-writes the pickled outcome to stdout.
+writes its activities and then the outcome to stdout, each pickled and preceded by its length.
 """
 
 import asyncio
 import contextlib
 import pickle
 import sys
+from collections.abc import Callable
 from dataclasses import field
 from pathlib import Path
 
@@ -17,7 +18,9 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 from orchestra.client.credentials import Credentials
 from orchestra.master.backups.plan import Backup
-from orchestra.master.backups.settings import Location
+from orchestra.master.backups.settings import KEEP_DELETED_SECONDS, Location
+from orchestra.objects.volumes.backups import SavedVolume
+from orchestra.pb.ledger_v1_pb2 import Activity, BackUpRequest, Ledger
 
 # How long to wait for a killed child to exit.
 _EXIT_SECONDS = 5.0
@@ -31,6 +34,16 @@ class Traffic:
     from_destination: int = 0
     from_nodes: int = 0
     to_nodes: int = 0
+    # Old data that was read again from the destination, besides `from_destination`.
+    scrubbed: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class MasterAccess:
+    """The address of this master's API, through which the child reaches the nodes, and its identity."""
+
+    server: str
+    credentials: Credentials
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +54,7 @@ class ResticJob:
     # The folder for restic's cache, which outlasts the job.
     cache: Path
     volumes: bool
-    # The address of this master's API, through which the child reaches the nodes, and the master's identity.
+    # As in `MasterAccess`.
     server: str
     credentials: Credentials
 
@@ -65,6 +78,18 @@ class BackupJob:
     key_file: Path
     # None if the master has no --backup-password-file.
     restic: ResticJob | None = None
+    # Set if the file gets a full copy of each source.
+    full_copies: MasterAccess | None = None
+    ledger: Ledger = field(default_factory=Ledger)
+    keep_deleted_seconds: int = KEEP_DELETED_SECONDS
+    # The name of this master.
+    master: str = ""
+    request: BackUpRequest = field(default_factory=BackUpRequest)
+    # For a retry: the sources to save, and the next scheduled time.
+    retried: frozenset[SavedVolume] = frozenset()
+    next_round: int = 0
+    # Only compare the ledger with the destination. `file` does not exist then.
+    is_survey: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,9 +110,14 @@ class BackupOutcome:
     has_keys: bool = False
     # The bytes that were transferred for the restic repositories.
     traffic: Traffic = field(default_factory=Traffic)
+    ledger: Ledger = field(default_factory=Ledger, compare=False)
+    # False after a survey, and after a retry that has saved nothing.
+    is_stored: bool = True
 
 
-async def run_in_child(job: BackupJob) -> BackupOutcome:
+async def run_in_child(
+    job: BackupJob, on_activity: Callable[[Activity], None] = lambda _: None
+) -> BackupOutcome:
     """Runs a job in a child process. Cancelling kills the child. Raises: OrchestraError, OSError."""
     pipe = asyncio.subprocess.PIPE
     child = await asyncio.create_subprocess_exec(
@@ -101,7 +131,7 @@ async def run_in_child(job: BackupJob) -> BackupOutcome:
     assert child.stdout is not None
     try:
         child.stdin.write(pickle.dumps(job))
-        answer = await child.stdout.read()
+        outcome = await _read_outcome(child.stdout, on_activity)
         code = await child.wait()
     finally:
         child.stdin.close()
@@ -110,11 +140,24 @@ async def run_in_child(job: BackupJob) -> BackupOutcome:
             with contextlib.suppress(ProcessLookupError, TimeoutError):
                 child.kill()
                 await asyncio.wait_for(child.communicate(), _EXIT_SECONDS)
-    if code:
+    if code or outcome is None:
         why = "was killed, perhaps for lack of memory" if code < 0 else "has failed: see the master's log"
         raise OrchestraError(f"the process that stores and verifies the backup {why}")
-    # A string is the error message of a job that has failed.
-    outcome: BackupOutcome | str = pickle.loads(answer)
     if isinstance(outcome, str):
         raise OrchestraError(outcome)
     return outcome
+
+
+async def _read_outcome(
+    stream: asyncio.StreamReader, on_activity: Callable[[Activity], None]
+) -> BackupOutcome | str | None:
+    """Returns the child's outcome, its error message, or None if it has ended without either."""
+    while True:
+        try:
+            encoded = await stream.readexactly(int.from_bytes(await stream.readexactly(4)))
+        except asyncio.IncompleteReadError:
+            return None
+        message: Activity | BackupOutcome | str = pickle.loads(encoded)
+        if not isinstance(message, Activity):
+            return message
+        on_activity(message)

@@ -1,4 +1,4 @@
-"""Pure functions that decide when a scheduled backup is due, and which old backups are deleted.
+"""Pure functions that decide when a scheduled backup is due, and which restic snapshots are deleted.
 
 `scheduled.py` and `worker.py` call them. A series is the set of backups of one cluster; several clusters may
 share a folder. A backup is "good" once it has been read back and restored as a test. Times are whole seconds
@@ -75,13 +75,9 @@ def stored_for(due: int, new: Backup, stored: Iterable[Backup]) -> Backup | None
     return max((each for each in own if due <= each.taken <= new.taken + SKEW_SECONDS), default=None)
 
 
-def expired(good: Backup, stored: Iterable[Backup], keep: int) -> list[Backup]:
-    """Returns the backups to delete once the backup `good` has passed its test restore.
-
-    Only older backups of the same series expire. `keep` backups remain, including `good`; 0 keeps all.
-    """
-    older = [each for each in stored if each.series == good.series and each.taken < good.taken]
-    return sorted(older, reverse=True)[keep - 1 :] if keep else []
+def time_for_next(newest: int, now: int) -> int:
+    """Returns the time of a new backup, which must sort after the newest unless that is far in the future."""
+    return newest + 1 if now <= newest < now + SKEW_SECONDS else now
 
 
 def newest_until(stored: Iterable[Backup], moment: int) -> Backup | None:

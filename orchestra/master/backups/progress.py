@@ -1,28 +1,41 @@
-"""Records the last scheduled backup in the store, so that the next leader continues the schedule.
+"""The store's records of scheduled backups, with which the next leader continues.
 
-The masters (control plane servers) elect one leader, which runs the controllers and takes the backups. The
-store is the cluster's key-value store, with etcd's API (`Range`, `Put`, `Txn`). `guards` are the comparisons
-of a transaction that make a write fail once this master no longer leads.
-
-`scheduled.py` reads and writes the record. A series is the set of backups of one cluster. Its random name is
-part of each file name, so that a cluster deletes only its own old backups.
+`guards` make a write fail once this master no longer leads. All functions raise StoreUnavailable.
 """
 
-import contextlib
 import json
 import re
 import secrets
+import zlib
 from collections.abc import Sequence
 from dataclasses import asdict
 
+from google.protobuf.message import DecodeError
+
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
+from orchestra.pb.ledger_v1_pb2 import Activity, BackUpRequest, Ledger
 from orchestra.store.kv.contract import Store, StoreUnavailable
-from orchestra.store.mvcc.model import Compare, Put, Range, Txn
+from orchestra.store.mvcc.model import (
+    Compare,
+    CompareResult,
+    CompareTarget,
+    DeleteRange,
+    KeyValue,
+    Op,
+    Put,
+    Range,
+    Txn,
+)
 
 log = get_logger("backups")
 
 KEY = b"/orchestra/backups"
+LEDGER_KEY = KEY + b"/ledger"
+# Exists while a backup runs.
+_ACTIVITY_KEY = KEY + b"/activity"
+# The last request for a backup. Its revision is its ticket.
+REQUEST_KEY = KEY + b"/request"
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,35 +56,105 @@ class BackupProgress:
     keyring_version: int = 0
 
 
-async def load_progress(store: Store, cluster: str, guards: Sequence[Compare]) -> BackupProgress:
-    """Reads the progress from the store. In a new or a restored cluster it begins a new series.
+async def _read(store: Store, key: bytes) -> KeyValue | None:
+    # Only the leader reads and writes these keys, so its own copy is current.
+    return next(iter((await store.range(Range(key, serializable=True))).kvs), None)
 
-    Raises: StoreUnavailable.
-    """
+
+async def _write(store: Store, guards: Sequence[Compare], *operations: Op) -> None:
+    if not (await store.txn(Txn(guards, operations))).succeeded:
+        raise StoreUnavailable("another master leads")
+
+
+def _decode_progress(value: bytes, cluster: str) -> BackupProgress | None:
+    try:
+        fields = json.loads(value)
+        if fields["cluster"] == cluster and re.fullmatch("[0-9a-f]{12}", fields["series"]):
+            numbers = (int(fields[name]) for name in ("taken", "size", "keyring_version"))
+            return BackupProgress(cluster, fields["series"], *numbers)
+    except (ValueError, KeyError, TypeError) as error:
+        log.warning("cannot read the record of backups: a new series begins", why=error)
+    return None
+
+
+def _put_progress(progress: BackupProgress) -> Put:
+    return Put(KEY, json.dumps(asdict(progress)).encode())
+
+
+async def load_progress(store: Store, cluster: str, guards: Sequence[Compare]) -> BackupProgress:
+    """Reads the progress. In a new or a restored cluster it begins a new series."""
     for kv in (await store.range(Range(KEY))).kvs:
-        try:
-            fields = json.loads(kv.value)
-            if fields["cluster"] == cluster and re.fullmatch("[0-9a-f]{12}", fields["series"]):
-                numbers = (int(fields[name]) for name in ("taken", "size", "keyring_version"))
-                return BackupProgress(cluster, fields["series"], *numbers)
-        except (ValueError, KeyError, TypeError) as error:
-            log.warning("cannot read the record of backups: a new series begins", why=error)
+        if progress := _decode_progress(kv.value, cluster):
+            return progress
     progress = BackupProgress(cluster, secrets.token_hex(6))
-    await save_progress(store, progress, guards)
+    await _write(store, guards, _put_progress(progress), DeleteRange(REQUEST_KEY))
     return progress
 
 
-async def last_taken(store: Store, cluster: str) -> int:
-    """Returns the Unix time of the last successful backup, or 0, from this master's copy of the store."""
-    for kv in (await store.range(Range(KEY, serializable=True))).kvs:
-        # The leader replaces a record that cannot be read, and warns of it.
-        with contextlib.suppress(ValueError, KeyError, TypeError):
-            fields = json.loads(kv.value)
-            return int(fields["taken"]) if fields["cluster"] == cluster else 0
-    return 0
+async def read_ledger(store: Store, cluster: str) -> Ledger:
+    """Returns the ledger of the cluster's series, which is empty if there is none."""
+    record = await _read(store, KEY)
+    progress = _decode_progress(record.value, cluster) if record else None
+    if progress is None:
+        return Ledger()
+    if stored := await _read(store, LEDGER_KEY):
+        try:
+            ledger = Ledger.FromString(zlib.decompress(stored.value))
+            if ledger.series == progress.series:
+                return ledger
+        except (zlib.error, DecodeError) as error:
+            log.warning("cannot read the ledger of backups: it is rebuilt from the destination", why=error)
+    return Ledger(series=progress.series)
 
 
-async def save_progress(store: Store, progress: BackupProgress, guards: Sequence[Compare]) -> None:
-    """Writes the progress. Raises: StoreUnavailable, also if this master no longer leads."""
-    if not (await store.txn(Txn(guards, [Put(KEY, json.dumps(asdict(progress)).encode())]))).succeeded:
-        raise StoreUnavailable("another master leads")
+async def save_result(
+    store: Store, progress: BackupProgress, ledger: Ledger, guards: Sequence[Compare]
+) -> None:
+    """Records the end of an attempt."""
+    put_ledger = Put(LEDGER_KEY, zlib.compress(ledger.SerializeToString()))
+    await _write(store, guards, _put_progress(progress), put_ledger, DeleteRange(_ACTIVITY_KEY))
+
+
+async def read_activity(store: Store) -> Activity | None:
+    """Returns what the running backup does."""
+    stored = await _read(store, _ACTIVITY_KEY)
+    return Activity.FromString(stored.value) if stored else None
+
+
+async def save_activity(store: Store, activity: Activity | None, guards: Sequence[Compare]) -> None:
+    """Publishes what the running backup does, or that none runs."""
+    operation = (
+        DeleteRange(_ACTIVITY_KEY) if activity is None else Put(_ACTIVITY_KEY, activity.SerializeToString())
+    )
+    await _write(store, guards, operation)
+
+
+async def read_request(store: Store, ledger: Ledger) -> tuple[int, BackUpRequest | None]:
+    """Returns the last ticket, and its request unless that is answered."""
+    stored = await _read(store, REQUEST_KEY)
+    if stored is None:
+        return 0, None
+    is_open = stored.mod_revision > ledger.answered_ticket
+    return stored.mod_revision, BackUpRequest.FromString(stored.value) if is_open else None
+
+
+async def add_request(store: Store, request: BackUpRequest, ledger: Ledger) -> int:
+    """Merges a request with any that is open, and returns the ticket."""
+    while True:
+        ticket, waiting = await read_request(store, ledger)
+        waiting = waiting or BackUpRequest()
+        merged = BackUpRequest(
+            accepted_sources=sorted({*waiting.accepted_sources, *request.accepted_sources}),
+            accepts_destination=waiting.accepts_destination or request.accepts_destination,
+        )
+        is_unchanged = Compare(REQUEST_KEY, CompareTarget.MOD, CompareResult.EQUAL, ticket)
+        result = await store.txn(Txn([is_unchanged], [Put(REQUEST_KEY, merged.SerializeToString())]))
+        if result.succeeded:
+            return result.revision
+
+
+async def wait_for_request(store: Store, ledger: Ledger) -> None:
+    """Returns once a request is open."""
+    with store.watch(REQUEST_KEY) as watch:
+        while (await read_request(store, ledger))[1] is None:
+            await anext(watch)

@@ -1,41 +1,47 @@
-"""Takes backups on a schedule, while this master is the elected leader of the control plane.
+"""Takes backups on the leader: on schedule, on request, and to retry the sources that the last one lacks.
 
-`embedded_backend.py` starts it for each term, which is one period of leadership. An attempt writes a snapshot
-of the store to a scratch file. If the settings ask for them, it appends the "items": the images in the
-cluster's built-in registry, and the data of volumes. A child process (`job.py`) then stores the file,
-restores it as a test (the trial restore), and deletes old backups. With a password, that process saves the
-volumes, in restic repositories. Results are reported as Events and metrics.
-
-A "series" is the set of backups of one cluster. It has a random name, which is part of each backup's file
-name. `BackupProgress` is the stored record of the series and of its last good backup, whose time is `taken`.
+An attempt writes the store and the images to a scratch file, and a child process does the rest. Only this
+loop writes the ledger, once after each attempt.
 """
 
 import asyncio
 import shutil
 from collections import Counter
 from collections.abc import Callable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import asdict, replace
 from pathlib import Path
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.prometheus import Metrics
-from orchestra.aio.waiting import in_thread
+from orchestra.aio.waiting import first_of, in_thread
 from orchestra.api.grpc.backups import BackupItems
 from orchestra.base.clock import Clock
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
-from orchestra.base.system.disk_space import DiskBudget, format_mebibytes
+from orchestra.base.system.disk_space import format_mebibytes
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.client.credentials import Credentials
-from orchestra.master.backups import plan
-from orchestra.master.backups.job import BackupJob, BackupOutcome, ResticJob, Traffic, run_in_child
-from orchestra.master.backups.progress import BackupProgress, load_progress, save_progress
+from orchestra.master.backups import plan, progress
+from orchestra.master.backups.job import (
+    BackupJob,
+    BackupOutcome,
+    MasterAccess,
+    ResticJob,
+    Traffic,
+    run_in_child,
+)
+from orchestra.master.backups.ledger import entries, turns
+from orchestra.master.backups.ledger.problems import find_problems
+from orchestra.master.backups.progress import BackupProgress
+from orchestra.master.backups.scratch import check_room
 from orchestra.master.backups.settings import BackupSettings
 from orchestra.pb import coordination
 from orchestra.pb.backups_v1_pb2 import ItemPart
+from orchestra.pb.ledger_v1_pb2 import Activity, BackUpRequest, Ledger
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.events import EventType, Recorder
+from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.mvcc.model import Compare
 from orchestra.store.persistence.backup_archive import AnnexWriter
 from orchestra.store.replication.member import Member
@@ -50,8 +56,8 @@ _LARGE_ATTEMPT_HOURS = 20
 _RETRY_BACKOFF_MS = (2_000, 900_000)
 # The time is checked this often, because the wall clock may jump, for example when NTP sets it after a boot.
 _SLEEP_SECONDS_MAX = 60
-# The trial restore runs on the store's disk, and must leave at least this much of it free.
-_SPARE_BYTES = 128 << 20
+# Progress is published this often. Each time is a write to the store.
+_ACTIVITY_SECONDS = 3
 
 
 class ScheduledBackups:
@@ -85,70 +91,189 @@ class ScheduledBackups:
         self._attempts = {"success": 0, "failure": 0}
         # The bytes that this master's successful backups have transferred for restic, by direction.
         self._traffic = Counter(asdict(Traffic()))
-        # How many parts the last backup of this term lacks, or None before the first.
-        self._missing: int | None = None
         # None while another master leads.
         self._progress: BackupProgress | None = None
+        self._ledger = Ledger()
+        self._guards: Sequence[Compare] = ()
+        self._activity = Activity()
+        self._backoff = Backoff(*_RETRY_BACKOFF_MS)
+        # Whether this attempt has begun to save sources, and how many such attempts failed in a row.
+        self._has_paused_pods = False
+        self._costly_failures = 0
 
     async def run(self, recorder: Recorder, items: BackupItems | None = None) -> None:
-        """Takes backups as they become due, until it is cancelled at the end of the term.
-
-        `items` supplies the images and the data of volumes. Without it, a backup has only the snapshot.
-        """
+        """Takes backups until it is cancelled at the end of the term. `items` supplies the images."""
         self._items = items
-        term = await self._member.election.won()
-        # Preconditions for transactions, which make a write fail once this master no longer leads.
-        guards = term.guards
+        self._guards = (await self._member.election.won()).guards
         keys = self._keys
-        # If the cluster requires authentication (`is_secure`), wait until its keyring has been created. An
-        # earlier backup would be restored as a cluster without authentication.
+        # A backup from before the keyring's creation would be restored as a cluster without authentication.
         await keys.wait_until(lambda: keys.has_keyring or not keys.is_secure)
-        backoff = Backoff(*_RETRY_BACKOFF_MS)
         try:
             while True:
                 try:
-                    await self._take_next(recorder, guards)
-                    backoff.reset()
-                except (OrchestraError, OSError) as error:
-                    self._attempts["failure"] += 1
-                    # Only the TimeoutError of the attempt has no message.
-                    why = str(error) or f"it took more than {self._timeout_hours} h"
-                    _report(
-                        recorder, "Warning", "BackupFailed", f"the backup failed, and is tried again: {why}"
-                    )
-                    await asyncio.sleep(backoff.next_ms() / 1000)
+                    await self._take_next(recorder)
+                except OrchestraError as error:
+                    # The store has refused a record. The destination still has any backup that was taken.
+                    self._report_failure(recorder, str(error))
+                    await asyncio.sleep(self._backoff.next_ms() / 1000)
         finally:
             self._progress = None
-            self._missing = None
 
-    async def _take_next(self, recorder: Recorder, guards: Sequence[Compare]) -> None:
-        """Waits until a backup is due, takes it, and records it."""
+    async def _take_next(self, recorder: Recorder) -> None:
+        """Waits until an attempt is due, makes it, and records it."""
         store = self._member.store
-        before = self._progress = await load_progress(store, self._member.cluster_id, guards)
-        due = await self._wait_until_due(before.taken)
-        async with asyncio.timeout(self._timeout_hours * 3600):
-            outcome = await self._attempt(before.series, due)
-        backup = outcome.backup
-        # The keyring's version changes with the cluster's keys. An Event below then asks to export them.
-        version = self._keys.keyring.version
-        after = replace(before, taken=backup.taken, size=backup.size, keyring_version=version)
-        await save_progress(store, after, guards)
+        before = await progress.load_progress(store, self._member.cluster_id, self._guards)
+        self._ledger = await progress.read_ledger(store, self._member.cluster_id)
+        self._progress = before
+        if await progress.read_activity(store) is not None:
+            await progress.save_activity(store, None, self._guards)
+        job, ticket = await self._wait_for_job(before)
+        try:
+            outcome = await self._run_job(job)
+        except (OrchestraError, OSError) as error:
+            self._ledger.answered_ticket = ticket
+            # Only the TimeoutError of the attempt has no message.
+            await self._fail(
+                recorder, job, before, str(error) or f"it took more than {self._timeout_hours} h"
+            )
+            return
+        if outcome is None:
+            return
+        after = before
+        if outcome.is_stored:
+            # A retry does not count for the schedule.
+            taken = before.taken if job.retried else outcome.backup.taken
+            after = replace(
+                before, taken=taken, size=outcome.backup.size, keyring_version=self._keys.keyring.version
+            )
+        ledger = outcome.ledger
+        ledger.synced = after.taken
+        ledger.answered_ticket = ticket
+        ledger.failure = ""
+        ledger.last_was_retry = bool(job.retried)
+        await progress.save_result(store, after, ledger, self._guards)
         self._progress = after
-        self._attempts["success"] += 1
+        self._ledger = ledger
+        self._backoff.reset()
+        self._costly_failures = 0
         self._traffic.update(asdict(outcome.traffic))
-        self._missing = outcome.missing
-        where = f"{self._settings.location}/{backup.name}"
-        # `left_out` names the data that the settings exclude, such as "2 volumes (--backup-volumes)".
+        if outcome.is_stored:
+            self._report_saved(recorder, outcome, before)
+        self._report_changes(recorder, job)
+
+    async def _wait_for_job(self, last: BackupProgress) -> tuple[BackupJob, int]:
+        """Returns the next job once it is due, and the ticket of the last request before it."""
+        while True:
+            ticket, request = await progress.read_request(self._member.store, self._ledger)
+            now = self._now()
+            if job := self._due_job(last, request, now):
+                return job, ticket
+            times = [turns.retry_time(each, now) for each in self._ledger.sources if each.error]
+            latest = now + _SLEEP_SECONDS_MAX
+            await self._sleep(min(latest, self._settings.schedule.next_after(now) or latest, *times) - now)
+
+    async def _sleep(self, seconds: float) -> None:
+        """Sleeps, unless a user asks for a backup."""
+        await first_of(asyncio.sleep(seconds), progress.wait_for_request(self._member.store, self._ledger))
+
+    def _due_job(self, last: BackupProgress, request: BackUpRequest | None, now: int) -> BackupJob | None:
+        ledger = self._ledger
+        schedule = self._settings.schedule
+        newest = ledger.backups[-1].taken if ledger.backups else last.taken
+        job = self._job(plan.Backup(plan.time_for_next(newest, now), last.series))
+        due = plan.due_time(schedule, last.taken, now)
+        if request is not None:
+            return replace(job, request=request)
+        if ledger.failure:
+            return replace(job, due=last.taken + 1 if due is None else due)
+        if ledger.synced != last.taken:
+            return replace(job, is_survey=True)
+        if due is None and (not ledger.backups or ledger.destination.location != str(job.location)):
+            return job
+        if retried := turns.to_retry(ledger, now, is_round_due=due is not None):
+            next_round = due or schedule.next_after(now) or now
+            return replace(job, retried=frozenset(map(entries.saved_as, retried)), next_round=next_round)
+        return None if due is None else replace(job, due=due)
+
+    async def _run_job(self, job: BackupJob) -> BackupOutcome | None:
+        """Returns None if a user's request has interrupted a retry, which might have taken hours."""
+        outcome = None
+
+        async def attempt() -> None:
+            nonlocal outcome
+            async with asyncio.timeout(self._timeout_hours * 3600):
+                outcome = await self._attempt(job)
+
+        self._has_paused_pods = False
+        self._activity = Activity(step="saving the store")
+        requests = [progress.wait_for_request(self._member.store, self._ledger)] if job.retried else []
+        await first_of(attempt(), self._publish_activity(), *requests)
+        return outcome
+
+    def _on_activity(self, activity: Activity) -> None:
+        self._activity = activity
+        self._has_paused_pods |= bool(activity.source)
+
+    async def _publish_activity(self) -> None:
+        published = None
+        while True:
+            current = self._activity
+            if current != published:
+                stamped = Activity(changed=self._now())
+                stamped.MergeFrom(current)
+                # A store that is full or overloaded must still be backed up.
+                with suppress(StoreUnavailable):
+                    await progress.save_activity(self._member.store, stamped, self._guards)
+                    published = current
+            await asyncio.sleep(_ACTIVITY_SECONDS)
+
+    async def _fail(self, recorder: Recorder, job: BackupJob, last: BackupProgress, why: str) -> None:
+        """Records an attempt that has stored nothing, and waits out the back-off."""
+        self._report_failure(recorder, why)
+        ledger = self._ledger
+        for source in ledger.sources:
+            if entries.saved_as(source) in job.retried:
+                entries.note_failure(source, why, self._now())
+        if not job.retried:
+            ledger.failure = entries.shortened(why)
+        await progress.save_result(self._member.store, last, ledger, self._guards)
+        seconds = self._backoff.next_ms() / 1000
+        if self._has_paused_pods and not job.retried:
+            self._costly_failures += 1
+            seconds = turns.retry_delay(self._costly_failures)
+        now = self._now()
+        coming = self._settings.schedule.next_after(now)
+        await self._sleep(min(seconds, coming - now) if coming else seconds)
+
+    def _report_failure(self, recorder: Recorder, why: str) -> None:
+        self._attempts["failure"] += 1
+        _report(recorder, "Warning", "BackupFailed", f"the backup failed, and is tried again: {why}")
+
+    def _report_saved(self, recorder: Recorder, outcome: BackupOutcome, before: BackupProgress) -> None:
+        self._attempts["success"] += 1
+        where = f"{self._settings.location}/{outcome.backup.name}"
         without = f"; it is without {outcome.left_out}" if outcome.left_out else ""
         message = f"saved {where}, and restored it on trial{self._volumes_text(outcome)}{without}"
         _report(recorder, "Normal", "BackupSaved", message)
-        # `warning` is why old backups were not deleted, or "".
         if outcome.warning:
             _report(recorder, "Warning", "BackupsNotPruned", f"older backups stay: {outcome.warning}")
-        if version != before.keyring_version and not outcome.has_keys:
+        if self._keys.keyring.version != before.keyring_version and not outcome.has_keys:
             which = "new keys" if before.keyring_version else "keys"
             advice = f"a restore needs the cluster's {which}: save them with `orchestra snapshot keys FILE`"
             _report(recorder, "Warning" if before.keyring_version else "Normal", "BackupNeedsKeys", advice)
+
+    def _report_changes(self, recorder: Recorder, job: BackupJob) -> None:
+        """Logs the problems that a job has found, and the repositories that it has repaired."""
+        schedule = self._settings.schedule
+        now = self._now()
+        known = {each.id for each in find_problems(job.ledger, None, schedule, now)}
+        for problem in find_problems(self._ledger, None, schedule, now):
+            if problem.id not in known:
+                log.warning(problem.text)
+        for source in self._ledger.sources:
+            if source.repaired == job.backup.taken:
+                message = f"the backups of {source.description} were damaged, and are sound again"
+                _report(recorder, "Warning", "BackupRepaired", message)
 
     def _volumes_text(self, outcome: BackupOutcome) -> str:
         """Returns the part of the Event's message about the volumes."""
@@ -159,78 +284,64 @@ class ScheduledBackups:
             return f"; it has {volumes}, and uploaded {format_mebibytes(outcome.traffic.to_destination)}"
         return f"; it has a full, unencrypted copy of {volumes}: --backup-password-file saves only changes"
 
-    def _restic_job(self) -> ResticJob | None:
+    def _job(self, backup: plan.Backup) -> BackupJob:
+        """Returns the job for a new round that no stored backup can stand in for."""
         settings = self._settings
-        if not settings.password_file:
-            return None
         server = self._own_address()
         # This has the master's own certificate. It is None in a cluster without authentication.
         tls = self._keys.dial_tls(server)
         credentials = Credentials(tls.authorities, tls.certificate, tls.key) if tls else Credentials()
-        return ResticJob(settings.password_file, self._restic_cache, settings.volumes, server, credentials)
+        restic = None
+        if settings.password_file:
+            restic = ResticJob(
+                settings.password_file, self._restic_cache, settings.volumes, server, credentials
+            )
+        return BackupJob(
+            self._scratch / "backup",
+            backup,
+            due=backup.taken,
+            location=settings.location,
+            keep=settings.keep,
+            key_file=self._key_file,
+            restic=restic,
+            full_copies=MasterAccess(server, credentials) if settings.volumes and not restic else None,
+            ledger=self._ledger,
+            keep_deleted_seconds=settings.keep_deleted_seconds,
+            master=self._member.name,
+        )
 
     def _now(self) -> int:
         return self._clock.wall_ns() // NS_PER_SECOND
 
-    async def _wait_until_due(self, last_taken: int) -> int:
-        """Waits until a backup is due, and returns its scheduled time. All times are in Unix seconds."""
-        schedule = self._settings.schedule
-        while True:
-            now = self._now()
-            due = plan.due_time(schedule, last_taken, now)
-            if due is not None:
-                return due
-            coming = schedule.next_after(now)
-            await asyncio.sleep(min(coming - now, _SLEEP_SECONDS_MAX) if coming else _SLEEP_SECONDS_MAX)
-
-    async def _attempt(self, series: str, due: int) -> BackupOutcome:
-        settings = self._settings
-        file = self._scratch / "backup"
-        taken = self._now()
-        size = 0
+    async def _attempt(self, job: BackupJob) -> BackupOutcome:
         try:
             # Unlike with `asyncio.to_thread`, a cancellation waits for the thread, so the clean-up is safe.
             await in_thread(_make_empty, self._scratch)
-            async for part in self._member.snapshot_chunks():
-                size += len(part)
-                await in_thread(_append, file, part, size)
-            await self._append_items(file, size)
-            size = file.stat().st_size
-            # The trial restore reads the keyring from this master's key file, so bring that file up to date.
-            await self._keys.save()
-            backup = plan.Backup(taken, series, size)
-            # An interrupted attempt may already have stored a backup for the scheduled time `due`. The child
-            # process then tests that backup, and does not store this file.
-            # `location` is a local folder or an S3 bucket, and `keep` is the number of backups to keep there.
-            return await run_in_child(
-                BackupJob(
-                    file, backup, due, settings.location, settings.keep, self._key_file, self._restic_job()
-                )
-            )
+            if not job.is_survey:
+                size = 0
+                async for part in self._member.snapshot_chunks():
+                    size += len(part)
+                    await in_thread(_append, job.file, part, size)
+                await self._append_images(job.file, size)
+                # The trial restore reads the keyring from this master's key file.
+                await self._keys.save()
+            return await run_in_child(job, self._on_activity)
         finally:
             # If something cannot be removed, the next attempt fails in `_make_empty` and reports the error.
             await asyncio.to_thread(shutil.rmtree, self._scratch, ignore_errors=True)
 
-    async def _append_items(self, file: Path, store_bytes: int) -> None:
-        """Appends images and volumes to the file, as an archive (the "annex") after the store's snapshot.
-
-        `store_bytes` is the size of that snapshot.
-        """
+    async def _append_images(self, file: Path, store_bytes: int) -> None:
         if self._items is None:
             return
-        settings = self._settings
         archive = AnnexWriter(file)
 
         def write(part: ItemPart) -> None:
             # The trial restore needs room for a second copy of the snapshot.
-            _check_room(file, len(part.data) + store_bytes)
-            # `item` identifies the data's image or volume. `problem` is why it could not be read, or "".
+            check_room(file, len(part.data) + store_bytes)
             archive.write(part.item, part.data, part.problem)
 
-        # With a password, the child process saves the volumes with restic instead.
-        volumes = settings.volumes and not settings.password_file
         try:
-            async with aclosing(self._items.parts(images=settings.images, volumes=volumes)) as parts:
+            async with aclosing(self._items.parts(images=self._settings.images, volumes=False)) as parts:
                 async for part in parts:
                     await in_thread(write, part)
         finally:
@@ -243,9 +354,11 @@ class ScheduledBackups:
         for direction, count in self._traffic.items():
             text = "Bytes that restic has transferred for successful backups."
             metrics.counter("orchestra_backup_transferred_bytes_total", text, count, direction=direction)
-        if self._missing is not None:
+        ledger = self._ledger
+        if self._progress is not None and ledger.backups:
+            missing = len(ledger.backups[-1].lacks) + sum(bool(source.error) for source in ledger.sources)
             text = "The volumes, images and keys that the last backup should have, but lacks."
-            metrics.gauge("orchestra_backup_missing_items", text, self._missing)
+            metrics.gauge("orchestra_backup_missing_items", text, missing)
         if (last := self._progress) is not None:
             name = "orchestra_backup_last_success_timestamp_seconds"
             metrics.gauge(name, "Unix time of the last successful backup, or 0.", last.taken)
@@ -263,21 +376,9 @@ def _append(file: Path, part: bytes, size: int) -> None:
 
     `size` is the file's size with this chunk. The trial restore needs as much again.
     """
-    _check_room(file, len(part) + size)
+    check_room(file, len(part) + size)
     with file.open("ab") as writer:
         writer.write(part)
-
-
-def _check_room(file: Path, needed: int) -> None:
-    """Raises OrchestraError unless `needed` bytes can be written, and enough of the disk stays free."""
-    free = shutil.disk_usage(file.parent).free
-    # `DiskBudget` keeps a part of the disk in reserve, and returns the free bytes and inodes beyond it.
-    usable_bytes, _ = DiskBudget(file.parent).remaining()
-    spare = max(_SPARE_BYTES, free - usable_bytes)
-    if free < needed + spare:
-        raise OrchestraError(
-            f"{file.parent}: a trial needs room for the backup, the store again, and {spare >> 20} MiB"
-        )
 
 
 def _report(recorder: Recorder, type_: EventType, reason: str, message: str) -> None:

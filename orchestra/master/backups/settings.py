@@ -3,6 +3,7 @@
 `cli/daemons/backup_flags.py` creates them from the command line of a master (a control plane server).
 """
 
+import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -33,6 +34,13 @@ class BucketAddress:
 
 Location = Path | BucketAddress
 
+KEEP_DELETED_SECONDS = 30 * 86400
+
+
+def looks_like_address(path: str) -> bool:
+    """Whether a path begins like `s3:/x`, `user@host:dir`, `//nas/share`, `~/x` or `$HOME/x`."""
+    return bool(re.match(r"[^/]*:|[~$\\]|//|s3//", path))
+
 
 @dataclass(frozen=True, slots=True)
 class BackupSettings:
@@ -49,3 +57,5 @@ class BackupSettings:
     # The file with the password of the restic repositories. With one, the cluster's keys are saved in such a
     # repository, and so are the volumes. With "", each backup's file has a full copy of the volumes.
     password_file: str = ""
+    # How long the last good backup of deleted or replaced data stays.
+    keep_deleted_seconds: int = KEEP_DELETED_SECONDS

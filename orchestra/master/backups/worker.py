@@ -1,9 +1,4 @@
-"""The child process that finishes a scheduled backup of the cluster.
-
-A master (a control plane server) writes the backup to a local file, and starts this process from `job.py`.
-With a password, the process first saves the keys and the volumes with restic (`restic/saving.py`). It then
-stores the file at its destination, reads it back, restores it as a test, and deletes old backups.
-"""
+"""The child process that finishes a scheduled backup, whose file has the store and the images so far."""
 
 import asyncio
 import contextlib
@@ -11,83 +6,139 @@ import os
 import pickle
 import sys
 import threading
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.startup.garbage_collection import skip_last_collections
-from orchestra.master.backups import plan
+from orchestra.master.backups import plan, survey
 from orchestra.master.backups.contents import Contents, contents_of
 from orchestra.master.backups.destinations import BackupDestination, open_destination
 from orchestra.master.backups.job import BackupJob, BackupOutcome, Traffic
+from orchestra.master.backups.ledger import entries, retention
 from orchestra.master.backups.stored_file import read_back, store_file
 from orchestra.master.backups.trial_restore import restore_on_trial
+from orchestra.pb.ledger_v1_pb2 import Activity, Ledger, StoredBackup
 
 if TYPE_CHECKING:
     from orchestra.master.backups.restic.saving import ResticBackup
 
 
-async def run_job(job: BackupJob) -> BackupOutcome:
+async def run_job(job: BackupJob, on_activity: Callable[[Activity], None] = lambda _: None) -> BackupOutcome:
     """Stores a backup, reads it back, restores it as a test, and only then deletes old backups.
-
-    The outcome's `warning` says why old backups were not deleted: the new one has a defect, or the deletion
-    failed. Its `left_out` names the data that is not backed up, and the master's flag that would include it,
-    as in "2 volumes (--backup-volumes)".
 
     Raises: OrchestraError, in which case no earlier backup has been deleted.
     """
+    ledger = Ledger(series=job.backup.series)
+    ledger.MergeFrom(job.ledger)
+    on_activity(Activity(step="checking the destination"))
+    place = survey.locate(job, ledger)
     async with open_destination(job.location, create=True) as destination:
+        stored = await survey.catch_up(job, ledger, destination, place)
+        if job.is_survey:
+            return BackupOutcome(job.backup, ledger=ledger, is_stored=False)
         restic = None
         if job.restic is not None:
             from orchestra.master.backups.restic.saving import ResticBackup
 
-            restic = ResticBackup(job, job.restic, destination)
-        stored = plan.backups_among(await destination.sizes())
-        # `job.file` is the new backup, and `job.backup` is its metadata. `job.due` is the Unix time for which
-        # it was scheduled. If an interrupted attempt has already stored a backup for that time, upload
-        # nothing: `read_back` then overwrites `job.file` with the stored backup, which is tested instead.
-        backup = plan.stored_for(due=job.due, new=job.backup, stored=stored)
+            restic = ResticBackup(job, job.restic, destination, ledger)
+        traffic = restic.traffic if restic else Traffic()
+        # If an interrupted attempt has stored a backup for this time, that one is verified instead.
+        retries = {each.taken for each in ledger.backups if each.taken != each.round}
+        backup = plan.stored_for(job.due, job.backup, (each for each in stored if each.taken not in retries))
         if backup is None:
+            if not await _add_data(job, ledger, destination, restic, on_activity):
+                return BackupOutcome(job.backup, traffic=traffic, ledger=ledger, is_stored=False)
+            on_activity(Activity(step="storing the backup's file"))
+            # The disk may have been unmounted meanwhile.
+            survey.locate(job, ledger)
             # The file is stored last, so that a backup is listed only once all its data is in place.
-            if restic is not None:
-                await restic.save()
             backup = replace(job.backup, size=await store_file(destination, job))
+        on_activity(Activity(step="restoring the backup on trial"))
         await read_back(destination, backup.name, job)
-        # The test restore returns the objects, such as Secrets, that the master's key file does not decrypt.
         undecryptable = await restore_on_trial(job.file, job.key_file, job.file.with_name("restored"))
         contents = contents_of(job.file)
+        _enter(job, ledger, backup)
         if undecryptable:
-            warning = f"objects do not decrypt ({len(undecryptable)}): {', '.join(undecryptable[:5])}"
-        elif contents.problems:
-            # `problems` has a message for each part that belongs in the backup, but could not be saved.
-            # Delete nothing: an older backup may be the last that has the missing image or volume.
-            warning = f"this one lacks {'; '.join(contents.problems[:5])}"
-        else:
-            # `job.keep` is the number of backups to keep.
-            warning = await _delete(destination, plan.expired(backup, stored, job.keep), restic)
+            ledger.prune_failure = (
+                f"objects do not decrypt ({len(undecryptable)}): {', '.join(undecryptable[:5])}"
+            )
+        elif not job.retried:
+            on_activity(Activity(step="deleting expired backups"))
+            ledger.prune_failure = await _prune(job, ledger, destination, restic)
     return BackupOutcome(
         backup,
-        warning,
+        ledger.prune_failure
+        or (f"this one lacks {'; '.join(contents.problems[:5])}" if contents.problems else ""),
         left_out="" if contents.problems else _left_out(contents),
         volumes=contents.volumes.held,
         missing=len(contents.problems),
         has_keys=contents.has_keys,
-        traffic=restic.traffic if restic else Traffic(),
+        traffic=traffic,
+        ledger=ledger,
     )
 
 
-async def _delete(
-    destination: BackupDestination, expired: list[plan.Backup], restic: "ResticBackup | None"
+async def _add_data(
+    job: BackupJob,
+    ledger: Ledger,
+    destination: BackupDestination,
+    restic: "ResticBackup | None",
+    on_activity: Callable[[Activity], None],
+) -> bool:
+    """Saves the sources and the keys. Returns whether the file is worth storing."""
+    access = job.restic if job.restic is not None and job.restic.volumes else job.full_copies
+    if restic is not None:
+        await restic.save_keys()
+    if access is None:
+        for source in ledger.sources:
+            entries.clear_failure(source)
+        return not job.retried
+    from orchestra.client import Client
+    from orchestra.master.backups.collecting import Collector
+
+    async with Client(access.server, credentials=access.credentials) as client:
+        return await Collector(job, ledger, destination, restic, client, on_activity).collect()
+
+
+def _enter(job: BackupJob, ledger: Ledger, backup: plan.Backup) -> None:
+    """Enters the verified backup, which is in `job.file`."""
+    for source in ledger.sources:
+        if entries.name_of(source) in job.request.accepted_sources:
+            entries.accept_emptied(source, backup.taken)
+    volumes, lacks = survey.items_of(job.file)
+    adopted = next((each for each in ledger.backups if each.taken == backup.taken), None)
+    if adopted is not None:
+        # An encrypted file did not show which images it lacks.
+        adopted.lacks[:] = lacks
+        return
+    round_ = ledger.backups[-1].round if job.retried and ledger.backups else backup.taken
+    survey.enter_backup(
+        ledger, StoredBackup(taken=backup.taken, round=round_, size=backup.size, lacks=lacks), volumes
+    )
+
+
+async def _prune(
+    job: BackupJob, ledger: Ledger, destination: BackupDestination, restic: "ResticBackup | None"
 ) -> str:
-    """Deletes backups, and then the volumes' data that only they needed. Returns why that failed, or ""."""
+    """Deletes expired backups, and then the data that only they needed. Returns why that failed, or ""."""
+    for source in ledger.sources:
+        retention.trim(source)
+    expired = retention.expired(ledger, job.keep or retention.COPIES_MAX, job.keep_deleted_seconds)
     try:
-        for old in expired:
-            await destination.delete(old.name)
-        if expired and restic is not None:
+        for taken in sorted(expired):
+            # If all backups are kept, only the ledger forgets them.
+            if job.keep:
+                await destination.delete(plan.Backup(taken, ledger.series).name)
+            entries.forget_backups(ledger, {taken})
+        if restic is not None and job.keep and (expired or ledger.prune_failure):
             await restic.prune(kept=plan.backups_among(await destination.sizes()))
+        if restic is not None:
+            await restic.review_unsaved()
     except (OrchestraError, OSError) as error:
-        return str(error)
+        return entries.shortened(str(error))
     return ""
 
 
@@ -109,8 +160,14 @@ def _exit_with_master() -> None:
     os._exit(1)
 
 
+def _send(message: Activity | BackupOutcome | str) -> None:
+    encoded = pickle.dumps(message)
+    sys.stdout.buffer.write(len(encoded).to_bytes(4) + encoded)
+    sys.stdout.buffer.flush()
+
+
 def main() -> None:
-    """Reads a pickled BackupJob from stdin, and writes a BackupOutcome or an error message to stdout."""
+    """Runs the job of `job.run_in_child`."""
     job = pickle.load(sys.stdin.buffer)
     threading.Thread(target=_exit_with_master, daemon=True).start()
     # When memory runs out, the kernel should kill this process first. Some containers forbid the setting.
@@ -118,10 +175,10 @@ def main() -> None:
         Path("/proc/self/oom_score_adj").write_text("1000")
     answer: BackupOutcome | str
     try:
-        answer = asyncio.run(run_job(job))
+        answer = asyncio.run(run_job(job, _send))
     except OrchestraError as error:
         answer = str(error)
-    pickle.dump(answer, sys.stdout.buffer)
+    _send(answer)
 
 
 if __name__ == "__main__":

@@ -10,7 +10,9 @@ the API already answers requests.
 """
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import SystemClock
 from orchestra.control.controllers.framework.settings import ControllerSettings
@@ -24,8 +26,12 @@ from orchestra.master.leader.maintenance import start_maintenance
 from orchestra.master.leader.saved_history import SavedHistory
 from orchestra.master.parts import MasterParts
 from orchestra.master.settings import MasterSettings, host_of
+from orchestra.pb.ledger_v1_pb2 import Report
 from orchestra.security.access.admission.certificate_signing import MasterAuthority
 from orchestra.store.events import Recorder
+
+if TYPE_CHECKING:
+    from orchestra.master.backups.reporting import BackupReporter
 
 
 def leader_runner(parts: MasterParts) -> LeaderRunner:
@@ -39,6 +45,7 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
     server = parts.server
     # `live.value` has the master's current settings, some of which can change while it runs.
     settings = parts.live.value
+    server.backup_ledger.reporter = lambda: _backup_reporter(backend, settings)
     saved_history = SavedHistory(server.insight.history, backend, settings, SystemClock())
     parts.save_history = saved_history.save
     parts.supervisor.start("saved-history", saved_history.run)
@@ -160,18 +167,23 @@ def _controller_settings(settings: MasterSettings) -> ControllerSettings:
     )
 
 
+async def _backup_reporter(backend: StoreBackend, settings: MasterSettings) -> "BackupReporter":
+    module = await import_in_thread("orchestra.master.backups.reporting")
+    reporter: BackupReporter = module.BackupReporter(
+        backend.store, backend.cluster_id(), settings.backups, len(backend.names()), SystemClock()
+    )
+    return reporter
+
+
 def _insight_masters(backend: StoreBackend, settings: MasterSettings) -> MastersInfo:
-    """Returns this master's name, and functions for the Raft members and the time of the last backup."""
+    """Returns this master's name, and functions for the Raft members and the state of the backups."""
     members = backend.members
 
-    async def last_backup() -> int:
-        # Imported here, so that a master without scheduled backups does not load their code.
-        from orchestra.master.backups.progress import last_taken
-
-        return await last_taken(backend.store, backend.cluster_id())
+    async def backups() -> Report:
+        return await (await _backup_reporter(backend, settings)).summary()
 
     return MastersInfo(
         own_name=settings.name,
         members=lambda: () if members is None else members.list_members().members,
-        last_backup=None if settings.backups is None else last_backup,
+        backups=None if settings.backups is None else backups,
     )

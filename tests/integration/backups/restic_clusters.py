@@ -4,6 +4,7 @@ import asyncio
 import os
 import shutil
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 
 from orchestra.client import Credentials
@@ -12,6 +13,7 @@ from orchestra.master.backups.job import BackupJob, ResticJob, run_in_child
 from orchestra.master.backups.plan import Backup
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
+from orchestra.pb.ledger_v1_pb2 import Ledger
 from tests.integration.access.secure_master import typed
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of
 
@@ -34,11 +36,12 @@ class Backups:
     def __init__(self, where, tmp_path):
         self.where = where
         self.folder = tmp_path
+        self.ledger = Ledger()
         self.password_file = tmp_path / "password"
         self.password_file.write_text(PASSWORD + "\n")
         self.words = f"{where.words} --password-file={self.password_file}"
 
-    async def take(self, site, taken, keep=7):
+    async def take(self, site, taken, keep=7, **fields):
         """Runs a master's backup process for a chosen time, which no schedule could do."""
         scratch = self.folder / "scratch"
         shutil.rmtree(scratch, ignore_errors=True)
@@ -49,7 +52,9 @@ class Backups:
         job = BackupJob(
             scratch / "backup", Backup(taken, SERIES), taken, self.where.location, keep, key_file, restic
         )
-        return await run_in_child(job)
+        outcome = await run_in_child(replace(job, ledger=self.ledger, **fields))
+        self.ledger = outcome.ledger
+        return outcome
 
     async def files(self):
         """Returns the size of each file in the restic repositories of `take`."""

@@ -196,9 +196,11 @@ async def test_old_data_is_pruned_and_a_time_is_chosen(where, tmp_path):
         ).read_bytes() == contents[2]
         assert "its previous data is the snapshot before-restore-" in said
 
-        # The data of a deleted claim stays until its last backup expires.
+        # The data of a deleted claim stays for 30 days.
         await site.type("delete deployment/db pvc/data")
         await site.type(f"{restore} --to-namespace other")
         assert (await site.data("other", "data")).joinpath("middle").read_bytes() == contents[2]
         assert (await backups.take(site, DAYS[3], keep=1)).warning == ""
+        assert sum(name.startswith("volumes/default/data/snapshots/") for name in await backups.files()) == 1
+        assert (await backups.take(site, DAYS[3] + 30 * 86400, keep=1)).warning == ""
         assert not [name for name in await backups.files() if name.startswith("volumes/default/")]

@@ -18,6 +18,20 @@ from orchestra.master.backups.credentials import S3Credentials, load_credentials
         ("--backup-to b --backup-schedule '0 0 31 2 *'", "never comes"),
         ("--backup-to b --backup-time-zone Mars", "--backup-time-zone: unknown"),
         ("--backup-to b --backup-keep -1", "negative"),
+        ("--backup-to b --backup-keep-deleted=-1h", "negative"),
+        *(
+            (f"--backup-to {text}", "s3://BUCKET/FOLDER")
+            for text in (
+                "sftp://nas/x",
+                "s3:/x",
+                "s3//x",
+                "b2:x",
+                "me:hunter2@nas:x",
+                "~/x",
+                "$HOME/x",
+                "//nas/x",
+            )
+        ),
         ("--backup-to b --data-dir b/m1", "holds the master's keys"),
         ("--backup-to b --key-file b/keys", "holds the master's keys"),
         ("--backup-to b --s3-region r", "needs --backup-to s3://"),

@@ -189,6 +189,15 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "PutVolume": _admin_rule("update", "snapshots"),
         "RunRestic": _admin_rule("update", "snapshots"),
     },
+    "ledger.v1.BackupLedger": {
+        "GetReport": lambda request: (
+            Attributes("list", ORCHESTRA_API_GROUP, "members"),
+            Attributes("list", "", "persistentvolumes"),
+            Attributes("list", "", "pods"),
+        ),
+        # A backup pauses the pods of all tenants, and makes an older one expire.
+        "BackUp": _admin_rule("create", "snapshots"),
+    },
     "agent.v1.Agents": {
         # Session is an agent's long-lived stream, and its handler checks the name of the node that registers.
         # The Push calls deliver logs, exec streams and resource usage that a master has asked for. They must

@@ -1,40 +1,43 @@
-"""The steps of a scheduled backup that use restic: saving the keys and the volumes, and deleting old data.
+"""The steps of a scheduled backup that use restic: saving the keys and a source, and deleting old data."""
 
-`worker.py` calls them in a master's child process. A volume that cannot be saved does not fail the backup.
-Instead its item in the backup's annex gets a `problem` (see `layout.py`), and no old backup is deleted.
-"""
-
-import asyncio
 import json
+import time
 from collections.abc import Collection
 from contextlib import closing
+from dataclasses import replace
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.restic.locating import require_restic
+from orchestra.base.restic.running import ResticFailed
 from orchestra.client import Client
 from orchestra.master.backups import plan
 from orchestra.master.backups.credentials import load_password
 from orchestra.master.backups.destinations import BackupDestination
 from orchestra.master.backups.job import BackupJob, ResticJob, Traffic
-from orchestra.master.backups.restic import layout
-from orchestra.master.backups.restic.repository import Repository
+from orchestra.master.backups.ledger import entries
+from orchestra.master.backups.restic import layout, scrubbing
+from orchestra.master.backups.restic.repository import OnProgress, Repository
 from orchestra.master.backups.restic.sources import save_source
-from orchestra.objects.volumes.inventory import INVENTORY_KINDS, DataSource, data_sources
+from orchestra.master.backups.survey import SHORT_ID_CHARS
+from orchestra.objects.volumes.inventory import DataSource
 from orchestra.pb import trust_v1_pb2 as trust
+from orchestra.pb.ledger_v1_pb2 import Ledger, Source
 from orchestra.security.access.keyring.key_file import encode_keys, load_keys
 from orchestra.security.access.keyring.trust import export_keyring
 from orchestra.store.persistence.backup_archive import AnnexWriter
 
-# The limit for one volume, so that a node that hangs leaves time for the others. restic builds on the data
-# that an interrupted backup has uploaded, so a volume that needs longer is completed by later backups.
-_VOLUME_HOURS: Final = 8
+# The time for reviewing the repositories of deleted data, in one backup.
+_REVIEW_SECONDS: Final = 30 * 60
 
 
 class ResticBackup:
     """The repositories of one cluster, during one backup. The methods raise OrchestraError and OSError."""
 
-    def __init__(self, job: BackupJob, settings: ResticJob, destination: BackupDestination) -> None:
+    def __init__(
+        self, job: BackupJob, settings: ResticJob, destination: BackupDestination, ledger: Ledger
+    ) -> None:
+        self._ledger = ledger
         self._job = job
         self._settings = settings
         self._destination = destination
@@ -46,21 +49,24 @@ class ResticBackup:
         self._settings.cache.mkdir(mode=0o700, exist_ok=True)
         return Repository(self._destination, path, program, password, self.traffic, self._settings.cache)
 
-    async def save(self) -> None:
-        """Saves the keys and the volumes, and appends the items that refer to them to the backup's file."""
-        series = self._job.backup.series
+    def _path_of(self, source: Source) -> str:
+        return layout.volume_repository(self._job.backup.series, entries.saved_as(source))
+
+    async def save_keys(self) -> None:
+        """Saves the keys, and appends the item that refers to them to the backup's file."""
+        keys = load_keys(self._job.key_file)
+        # A cluster without authentication has no keys.
+        if keys is None or not keys.keyring.version:
+            return
+        path = layout.keys_repository(self._job.backup.series)
+        problem = ""
+        try:
+            # Without a cache, reading the keys proves that the destination has all that this takes.
+            await self._save_keys(replace(self._repository(path), cache=None), keys)
+        except (OrchestraError, OSError) as error:
+            problem = str(error)
         with closing(AnnexWriter(self._job.file, keeps_items=True)) as annex:
-            keys = load_keys(self._job.key_file)
-            # A cluster without authentication has no keys.
-            if keys is not None and keys.keyring.version:
-                path = layout.keys_repository(series)
-                try:
-                    await self._save_keys(self._repository(path), keys)
-                    annex.write(layout.KEYS_ITEM, path.encode())
-                except (OrchestraError, OSError) as error:
-                    annex.write(layout.KEYS_ITEM, path.encode(), problem=str(error))
-            if self._settings.volumes:
-                await self._save_volumes(annex)
+            annex.write(layout.KEYS_ITEM, path.encode(), problem)
 
     async def _save_keys(self, repository: Repository, keys: trust.MasterKeys) -> None:
         """Adds a snapshot if the keys have changed. The newest keys also decrypt all older backups."""
@@ -76,31 +82,65 @@ class ResticBackup:
         if has_snapshots and await repository.read(read_newest) != content:
             raise OrchestraError(f"{repository.path} has a snapshot from the future: `restic forget` it")
 
-    async def _save_volumes(self, annex: AnnexWriter) -> None:
-        async with Client(self._settings.server, credentials=self._settings.credentials) as client:
-            objects = {kind.resource: (await client.list(kind)).items for kind in INVENTORY_KINDS}
-            for source in data_sources(objects):
-                if source.left_out:
-                    continue
-                item = layout.reference_item(source.saved)
-                try:
-                    async with asyncio.timeout(_VOLUME_HOURS * 3600):
-                        reference = await self._save_volume(client, source)
-                except (OrchestraError, OSError) as error:
-                    # Only the TimeoutError has no message.
-                    annex.write(item, b"", problem=str(error) or f"it took more than {_VOLUME_HOURS} h")
-                else:
-                    annex.write(item, layout.encode_reference(reference))
-
-    async def _save_volume(self, client: Client, source: DataSource) -> layout.SnapshotReference:
+    async def save(
+        self, client: Client, data: DataSource, source: Source, on_progress: OnProgress
+    ) -> layout.SnapshotReference:
+        """Adds a snapshot of a source. Damage to its repository is recorded in `source`, and healed."""
         backup = self._job.backup
-        repository = self._repository(layout.volume_repository(backup.series, source.saved))
+        repository = self._repository(self._path_of(source))
+        if not self._job.retried or source.failures == 1:
+            await self._review(repository, source)
         await repository.create_if_missing()
-        snapshot, result = await save_source(repository, client, source, backup)
-        # This verifies that the repository has every part of every snapshot. The gateway has read back the
-        # content of each new file.
-        await repository.read(["check", "--quiet", "--with-cache"])
+        # An emptied source cannot supply the data again, so its damaged files are better than none.
+        is_healing = source.HasField("damage") and not (source.damage.files and entries.is_emptied(source))
+        if is_healing:
+            await scrubbing.drop_damaged_data(repository, source)
+        snapshot, result = await save_source(repository, client, data, backup, on_progress)
+        if is_healing and result.unreadable:
+            # restic reports the files that it had to store again like those that it could not read.
+            snapshot, result = await save_source(repository, client, data, backup, on_progress)
+        # After healing, the index lists only data that exists. So a fault is then in an older snapshot.
+        if not await self._check(repository, source) and not is_healing:
+            raise OrchestraError(source.damage.text)
         return layout.reference_to(repository.path, snapshot, result)
+
+    async def _review(self, repository: Repository, source: Source) -> None:
+        """Forgets the copies whose snapshots have vanished, and reads a share of the others."""
+        now = self._job.backup.taken
+        listed = await self._destination.sizes_below(f"{repository.path}/snapshots")
+        present = {"", *(name[:SHORT_ID_CHARS] for name in listed)}
+        good = entries.last_good(source)
+        if good and good.snapshot not in present:
+            entries.note_loss(self._ledger, f"has lost the last good backup of {source.description}", now)
+        entries.remove_where(source.copies, lambda copy: copy.snapshot not in present)
+        if listed:
+            await scrubbing.scrub(repository, source, now)
+        elif not await repository.exists():
+            source.ClearField("damage")
+
+    async def _check(self, repository: Repository, source: Source) -> bool:
+        """Returns whether the repository has every part of every snapshot."""
+        try:
+            await repository.read(["check", "--quiet", "--with-cache"])
+        except ResticFailed as error:
+            if not source.HasField("damage"):
+                scrubbing.note_damage(source, entries.shortened(str(error)))
+            return False
+        if source.HasField("damage") and not source.damage.files:
+            source.ClearField("damage")
+            source.repaired = self._job.backup.taken
+        return True
+
+    async def review_unsaved(self) -> None:
+        """Verifies the repositories of the sources that backups no longer include."""
+        deadline = time.monotonic() + _REVIEW_SECONDS
+        for source in sorted(self._ledger.sources, key=lambda each: each.scrubbed):
+            is_unsaved = source.gone_since or not self._settings.volumes
+            if is_unsaved and any(copy.snapshot for copy in source.copies) and time.monotonic() < deadline:
+                repository = self._repository(self._path_of(source))
+                await self._review(repository, source)
+                if any(copy.snapshot for copy in source.copies):
+                    await self._check(repository, source)
 
     async def prune(self, kept: Collection[plan.Backup]) -> None:
         """Deletes the data that only expired backups, or attempts that have failed, refer to.
@@ -109,13 +149,18 @@ class ResticBackup:
         """
         folder = layout.volumes_folder(self._job.backup.series)
         problems = []
+        # Pruning would discard what an interrupted attempt has uploaded.
+        unfinished = {self._path_of(source) for source in self._ledger.sources if source.error}
         # This includes the repositories of claims that no longer exist.
         for namespace in await self._destination.folders(folder):
             for claim in await self._destination.folders(f"{folder}/{namespace}"):
+                path = f"{folder}/{namespace}/{claim}"
+                if path in unfinished:
+                    continue
                 try:
-                    await self._prune(self._repository(f"{folder}/{namespace}/{claim}"), kept)
+                    await self._prune(self._repository(path), kept)
                 except OrchestraError as error:
-                    problems.append(f"the data of claim {namespace}/{claim}: {error}")
+                    problems.append(f"the data of {namespace}/{claim}: {error}")
         if problems:
             raise OrchestraError("; ".join(problems[:5]))
 
@@ -133,4 +178,7 @@ class ResticBackup:
         ):
             await repository.delete()
         elif unneeded:
-            await repository.run(["forget", "--quiet", "--prune", *unneeded])
+            # restic refuses to prune while a snapshot lacks data.
+            damaged = (self._path_of(each) for each in self._ledger.sources if each.HasField("damage"))
+            prune = () if repository.path in damaged else ("--prune",)
+            await repository.run(["forget", "--quiet", *prune, *unneeded])

@@ -53,7 +53,7 @@ async def _save_dump(
 
     async def chunks() -> AsyncGenerator[bytes, None]:
         reported = 0
-        async with aclosing(client.backup_items(images=False, volumes=True, dump=item)) as parts:
+        async with aclosing(client.backup_items(images=False, volumes=True, only=item)) as parts:
             async for part in parts:
                 if part.item != item:
                     break

@@ -7,8 +7,8 @@ from orchestra.master.backups.plan import (
     Backup,
     backups_among,
     due_time,
-    expired,
     stored_for,
+    time_for_next,
     unneeded_snapshots,
 )
 from orchestra.objects.schedules import parse_schedule
@@ -32,11 +32,9 @@ def test_due_time(last, now, due):
     assert due_time(parse_schedule("@hourly"), last, now) == due
 
 
-@pytest.mark.parametrize(("keep", "hours"), [(0, []), (1, [3, 2, 1]), (3, [1]), (4, [])])
-def test_only_older_backups_of_the_series_expire(keep, hours):
-    good = Backup(4 * HOUR, OWN)
-    for stored in (STORED, [*STORED, good]):
-        assert expired(good, stored, keep) == [Backup(hour * HOUR, OWN) for hour in hours]
+@pytest.mark.parametrize(("newest", "taken"), [(5, 9), (9, 10), (40, 41), (99 * HOUR, 9)])
+def test_a_new_backup_sorts_last_unless_a_clock_was_far_ahead(newest, taken):
+    assert time_for_next(newest, now=9) == taken
 
 
 def test_an_interrupted_attempt_counts_for_its_own_time_only():

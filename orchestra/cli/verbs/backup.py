@@ -1,0 +1,146 @@
+"""Implements `orchestra backup`, which shows the masters' scheduled backups, and asks for one."""
+
+import asyncio
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from orchestra.base.errors import DeadlineExceeded, NotSupported, OrchestraError, Unavailable, UsageError
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.cli.command import Command
+from orchestra.cli.flags import NO_HEADERS, Flag
+from orchestra.cli.printing import backups as printing
+from orchestra.cli.printing.structured import FORMATTERS
+from orchestra.cli.printing.tables import plain_table
+from orchestra.cli.printing.tabs import printable
+from orchestra.cli.session import Session
+from orchestra.pb import ledger_v1_pb2 as pb
+
+_POLL_SECONDS: Final = 1.0
+# How long `backup now` waits for masters that restart, or elect a new leader.
+_OUTAGE_SECONDS: Final = 120.0
+
+
+@contextmanager
+def _explaining_old_masters() -> Iterator[None]:
+    try:
+        yield
+    except NotSupported:
+        raise OrchestraError(
+            "the masters are too old for this command: see `orchestra snapshot --help`"
+        ) from None
+
+
+def _exit_code(report: pb.Report) -> int:
+    return 0 if all(problem.is_warning for problem in report.problems) else 1
+
+
+async def _status(session: Session) -> int:
+    session.reject_arguments()
+    options = session.options
+    if options.output not in ("", "json", "yaml"):
+        raise UsageError("--output must be 'yaml' or 'json'")
+    with _explaining_old_masters():
+        report = await session.client.backups.report(with_sources=True)
+    if session.settings.is_namespace_explicit:
+        chosen = [each for each in report.sources if each.namespace == session.settings.namespace]
+        report.ClearField("sources")
+        report.sources.extend(chosen)
+    now = session.now_ns() // NS_PER_SECOND
+    rows = [printing.source_row(each, now) for each in report.sources]
+    if options.output:
+        session.write(FORMATTERS[options.output](printing.report_data(report)))
+    elif options.no_headers:
+        session.write(plain_table(printing.COLUMNS, rows, headers=False))
+    else:
+        session.print_line(f"Backups: {printing.headline(report, now)}\n")
+        session.write(plain_table(printing.COLUMNS, rows) if rows else "No persistent data.\n")
+        if remarks := [*printing.problem_lines(report), *printing.note_lines(report)]:
+            session.print_line("\n".join(["", *remarks]))
+    return _exit_code(report)
+
+
+async def _now(session: Session) -> int:
+    session.reject_arguments()
+    options = session.options
+    accepted = [name if "/" in name else f"{session.settings.namespace}/{name}" for name in options.accept]
+    request = pb.BackUpRequest(accepted_sources=accepted, accepts_destination=options.accept_destination)
+    with _explaining_old_masters():
+        before = await session.client.backups.report()
+        ticket = (await session.client.backups.back_up(request)).ticket
+    session.warn("The masters take a backup. It goes on if you interrupt this command.")
+    try:
+        async with asyncio.timeout(options.timeout or None):
+            report = await _follow(session, ticket)
+    except TimeoutError:
+        raise OrchestraError("the backup has not ended in time: see `orchestra backup status`") from None
+    code = _exit_code(report)
+    if report.last_name not in ("", before.last_name):
+        remark = ", which is incomplete" if code else ""
+        session.print_line(printable(f"Saved {report.destination}/{report.last_name}{remark}"))
+    session.warn_all([*printing.problem_lines(report), *printing.note_lines(report)])
+    return code
+
+
+async def _follow(session: Session, ticket: int) -> pb.Report:
+    """Prints the progress until a request has had its attempt, and returns the report after it."""
+    shown = ""
+    answered_at = time.monotonic()
+    while True:
+        await asyncio.sleep(_POLL_SECONDS)
+        try:
+            report = await session.client.backups.report()
+        except (Unavailable, DeadlineExceeded):
+            if time.monotonic() > answered_at + _OUTAGE_SECONDS:
+                raise
+            continue
+        answered_at = time.monotonic()
+        if not report.destination:
+            raise OrchestraError("the master that leads now has no --backup-to")
+        if report.answered_ticket >= ticket:
+            return report
+        text = printing.activity_text(report.activity)
+        if text and text != shown:
+            shown = text
+            session.warn(f"  {text}")
+
+
+COMMANDS = (
+    Command(
+        name="backup",
+        summary="Show the masters' scheduled backups, or take one now. `orchestra snapshot` restores them, "
+        "and saves a backup to a file.",
+        usage="SUBCOMMAND [options]",
+        examples="""
+        orchestra backup status
+        orchestra backup now
+        """,
+        commands=(
+            Command(
+                name="backup now",
+                summary="Take a backup to the masters' --backup-to, and wait for it. The exit code is 0 if "
+                "it is complete.",
+                flags=(
+                    Flag("accept", "The NAMESPACE/NAME of data that was emptied on purpose.", type="list"),
+                    Flag(
+                        "accept-destination",
+                        "Use the destination as it is, although it has lost backups or its mount.",
+                        type="bool",
+                    ),
+                    Flag("timeout", "How long to wait. 0 means no limit.", type="duration"),
+                ),
+                examples="orchestra backup now",
+                run=_now,
+            ),
+            Command(
+                name="backup status",
+                summary="List all persistent data with its last good backup, or why it has none. The exit "
+                "code is 1 if backups fail, or the newest is incomplete.",
+                flags=(NO_HEADERS, Flag("output", "The output format: json or yaml.", "o")),
+                examples="orchestra backup status",
+                run=_status,
+            ),
+        ),
+    ),
+)

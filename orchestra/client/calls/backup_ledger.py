@@ -1,0 +1,31 @@
+"""The client's calls about scheduled backups, which `ledger_v1.proto` documents."""
+
+from typing import TYPE_CHECKING, cast
+
+from orchestra.aio.rpc.services import stub
+from orchestra.client.connection import Connection, Endpoint
+from orchestra.pb import ledger_v1_pb2 as pb
+
+if TYPE_CHECKING:
+    from orchestra.pb.ledger_v1_pb2_grpc import BackupLedgerAsyncStub
+
+
+def _ledger(endpoint: Endpoint) -> "BackupLedgerAsyncStub":
+    service = pb.DESCRIPTOR.services_by_name["BackupLedger"]
+    return cast("BackupLedgerAsyncStub", stub(endpoint.channel, service, endpoint.metadata))
+
+
+class BackupLedgerCalls:
+    """Every method may raise ApiError. Masters before 0.7.0 answer with NotSupported."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._unary = connection.unary
+
+    async def report(self, *, with_sources: bool = False) -> pb.Report:
+        """Returns the state of the backups, optionally with a list of all persistent data."""
+        request = pb.ReportRequest(with_sources=with_sources)
+        return await self._unary(lambda at: _ledger(at).GetReport, request, write=False, timeout=None)
+
+    async def back_up(self, request: pb.BackUpRequest) -> pb.BackUpResponse:
+        """Asks for a backup. It has ended once a report's `answered_ticket` reaches the response's ticket."""
+        return await self._unary(lambda at: _ledger(at).BackUp, request, write=True, timeout=None)

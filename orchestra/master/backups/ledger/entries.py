@@ -1,0 +1,150 @@
+"""Enters sources and their copies in the ledger, which is changed in place, and judges which are good."""
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, MutableSequence
+from typing import Final, TypeVar
+
+from orchestra.objects.volumes.backups import SavedVolume, describe
+from orchestra.pb.ledger_v1_pb2 import Copy, Ledger, Source
+
+_T = TypeVar("_T")
+
+# A copy counts as emptied below this share of the size before it.
+_EMPTIED_SHARE: Final = 0.25
+# The same for a new volume under an old claim. A fresh database is not much smaller than a little used one.
+_EMPTIED_SHARE_OF_NEW_VOLUME: Final = 0.9
+# Below this share there is no warning, but the copy before it is kept like that of a deleted claim.
+_REPLACED_SHARE: Final = 0.5
+_TEXT_CHARS_MAX: Final = 400
+
+
+def saved_as(source: Source) -> SavedVolume:
+    """Returns a source's name in backups."""
+    return SavedVolume(source.namespace, source.claim, source.volume)
+
+
+def name_of(source: Source | SavedVolume) -> str:
+    """Returns the NAMESPACE/NAME by which users know a source."""
+    return f"{source.namespace}/{source.claim or source.volume}"
+
+
+def shortened(text: str) -> str:
+    """Returns an error as a printable line that is short enough to store for every source."""
+    line = " ".join("".join(char if char.isprintable() else " " for char in text).split())
+    return line if len(line) <= _TEXT_CHARS_MAX else f"{line[:_TEXT_CHARS_MAX]}..."
+
+
+def remove_where(items: MutableSequence[_T], is_removed: Callable[[_T], bool]) -> None:
+    """Removes items of a repeated field. References to the other items stay valid."""
+    for index in reversed(range(len(items))):
+        if is_removed(items[index]):
+            del items[index]
+
+
+def is_clean(copy: Copy) -> bool:
+    """Whether a copy was good when it was taken."""
+    return not copy.flaw and not copy.is_emptied
+
+
+def last_good(source: Source) -> Copy | None:
+    """Returns the newest clean copy, unless damage to the repository may affect it."""
+    clean = [copy for copy in source.copies if is_clean(copy)]
+    return clean[-1] if clean and clean[-1].taken > source.damage.until else None
+
+
+def is_emptied(source: Source) -> bool:
+    """Whether the newest copy has lost most of the data."""
+    return bool(source.copies) and source.copies[-1].is_emptied
+
+
+def best_copies(copies: Collection[Copy]) -> list[Copy]:
+    """Returns the newest clean copy, and the newest that is not emptied, as far as they exist."""
+    filled = [copy for copy in copies if not copy.is_emptied]
+    return [copy for copy in filled if not copy.flaw][-1:] + filled[-1:]
+
+
+def match(ledger: Ledger, present: Collection[SavedVolume]) -> dict[SavedVolume, Source]:
+    """Returns the entries of sources. A claim's new volume gets the entry of a volume that is gone."""
+    entries = {saved_as(source): source for source in ledger.sources}
+    found = {saved: entries.pop(saved) for saved in present if saved in entries}
+    vacant = defaultdict(list)
+    for source in entries.values():
+        vacant[name_of(source)].append(source)
+    for saved in present:
+        if saved not in found and vacant[name_of(saved)]:
+            found[saved] = vacant[name_of(saved)].pop()
+    return found
+
+
+def enroll(ledger: Ledger, present: Collection[SavedVolume]) -> dict[SavedVolume, Source]:
+    """Like `match`, but creates the missing entries."""
+    found = match(ledger, present)
+    for saved in present:
+        if saved not in found:
+            found[saved] = ledger.sources.add(
+                namespace=saved.namespace, claim=saved.claim, type=saved.type, description=describe(saved)
+            )
+        found[saved].volume = saved.volume
+    return found
+
+
+def mark_gone(ledger: Ledger, present: Collection[SavedVolume], now: int) -> None:
+    """Notes which sources backups no longer include. `present` has all others, which must be enrolled."""
+    for source in ledger.sources:
+        if saved_as(source) in present:
+            source.gone_since = 0
+        else:
+            source.gone_since = source.gone_since or now
+            clear_failure(source)
+
+
+def add_copy(source: Source, copy: Copy) -> None:
+    """Adds a copy, and decides by the copies before it whether the data was emptied or replaced."""
+    earlier = [each for each in source.copies if each.taken < copy.taken]
+    if best := best_copies(earlier):
+        before = best[-1]
+        is_new_volume = copy.volume != before.volume
+        share = _EMPTIED_SHARE_OF_NEW_VOLUME if is_new_volume else _EMPTIED_SHARE
+        copy.is_emptied = copy.size < before.size * share
+        is_other_data = is_new_volume or earlier[-1].is_emptied or copy.size < before.size * _REPLACED_SHARE
+        if is_other_data and not copy.is_emptied:
+            for each in best:
+                each.replaced = copy.taken
+    source.copies.insert(len(earlier), copy)
+
+
+def accept_emptied(source: Source, now: int) -> None:
+    """Makes the newest copy the measure for later ones."""
+    if is_emptied(source):
+        for each in best_copies(source.copies):
+            each.replaced = now
+        source.copies[-1].is_emptied = False
+
+
+def note_failure(source: Source, error: str, now: int) -> None:
+    """Records an attempt that has not saved a source."""
+    source.error = shortened(error)
+    source.tried = now
+    source.failures += 1
+    source.is_unfinished = False
+
+
+def clear_failure(source: Source) -> None:
+    """Records that a source needs no retry."""
+    source.error = ""
+    source.failures = source.timeouts = 0
+    source.is_unfinished = False
+
+
+def forget_backups(ledger: Ledger, times: Collection[int]) -> None:
+    """Removes the backups that were taken at these times, with their copies."""
+    remove_where(ledger.backups, lambda backup: backup.taken in times)
+    for source in ledger.sources:
+        remove_where(source.copies, lambda copy: copy.taken in times)
+    remove_where(ledger.sources, lambda source: bool(source.gone_since) and not source.copies)
+
+
+def note_loss(ledger: Ledger, text: str, now: int) -> None:
+    """Records that needed backups have vanished from the destination."""
+    ledger.destination.loss = text
+    ledger.destination.loss_time = now

@@ -1,0 +1,103 @@
+"""Lists all persistent data with its last good backup, or with the reason why it has none."""
+
+from collections.abc import Iterator, Sequence
+
+from orchestra.master.backups.ledger import entries, mounts, turns
+from orchestra.master.backups.ledger.problems import REMEMBERED_SECONDS, shrinkage, time_text
+from orchestra.master.backups.plan import Backup
+from orchestra.master.backups.settings import BackupSettings
+from orchestra.objects.findings.finding import abbreviate_names
+from orchestra.objects.printers.ages import human_duration
+from orchestra.objects.volumes.inventory import DataSource
+from orchestra.pb.ledger_v1_pb2 import Activity, Ledger, Source, SourceReport
+
+
+def source_reports(
+    inventory: Sequence[DataSource],
+    ledger: Ledger,
+    settings: BackupSettings | None,
+    activity: Activity | None,
+    now: int,
+) -> list[SourceReport]:
+    """Returns a row for each source that exists, and for each deleted one that still has a backup."""
+    matched = entries.match(ledger, [data.saved for data in inventory])
+    rows = []
+    for data in inventory:
+        source = matched.get(data.saved, Source())
+        row = _row(ledger, source, entries.name_of(data.saved), data)
+        if why := data.left_out or _why_off(settings):
+            row.state, row.reason = "LeftOut", why
+        elif activity is not None and activity.source == entries.name_of(data.saved):
+            row.state = "Saving"
+        else:
+            row.state, row.reason = _state(source, data, now)
+        rows.append(row)
+    listed = set(map(entries.saved_as, matched.values()))
+    for source in ledger.sources:
+        if source.copies and entries.saved_as(source) not in listed:
+            row = _row(ledger, source, entries.name_of(source), source)
+            row.state = "Gone"
+            row.reason = f"restore it with --at {time_text(row.good_time or source.copies[-1].taken)}"
+            if settings is not None and settings.keep:
+                until = time_text((source.gone_since or now) + settings.keep_deleted_seconds)
+                row.reason += f", before {until.partition('T')[0]}"
+            rows.append(row)
+    return sorted(rows, key=lambda row: (row.namespace, row.name))
+
+
+def _row(ledger: Ledger, source: Source, full_name: str, about: DataSource | Source) -> SourceReport:
+    namespace, _, name = full_name.partition("/")
+    row = SourceReport(
+        namespace=namespace, name=name, type=about.type, description=about.description, node=about.node
+    )
+    if good := entries.last_good(source):
+        row.good_name = Backup(good.taken, ledger.series).name
+        row.good_time = good.taken
+        row.good_size = good.size
+    return row
+
+
+def _why_off(settings: BackupSettings | None) -> str:
+    if settings is None:
+        return "backups are off"
+    return "" if settings.volumes else "--backup-volumes is off"
+
+
+def _state(source: Source, data: DataSource, now: int) -> tuple[str, str]:
+    if source.is_unfinished:
+        return "Unfinished", source.error
+    if source.error:
+        wait = human_duration(max(turns.retry_time(source, now) - now, 0))
+        return "Failed", f"{source.error} (next attempt in {wait})"
+    if source.HasField("damage"):
+        return "Damaged", source.damage.text
+    if not source.copies or source.gone_since or source.volume != data.saved.volume:
+        return "Pending", "the next backup will have it"
+    if entries.is_emptied(source):
+        return "Emptied", f"it {shrinkage(source)}"
+    flaw = source.copies[-1].flaw
+    return ("Flawed", f"its newest backup {flaw}") if flaw else ("Saved", "")
+
+
+def notes(
+    inventory: Sequence[DataSource], ledger: Ledger, settings: BackupSettings | None, masters: int, now: int
+) -> Iterator[str]:
+    """Yields what the owner should know, but need not be told about at once."""
+    included = sorted({entries.name_of(data.saved) for data in inventory if not data.left_out})
+    if included and (why := _why_off(settings)):
+        flags = "--backup-volumes" if settings else "--backup-to and --backup-volumes"
+        names = abbreviate_names(included)
+        yield f"The data of {names} is not backed up, because {why}. Give the masters {flags}."
+    if settings is None:
+        return
+    repaired = [each for each in ledger.sources if now < each.repaired + REMEMBERED_SECONDS]
+    if names := abbreviate_names([entries.name_of(each) for each in repaired if not each.HasField("damage")]):
+        yield f"Backups of {names} were damaged, and are sound again. Check the destination's disk."
+    destination = ledger.destination
+    if masters > 1 and mounts.is_local(destination):
+        yield (
+            f"Backups are on a disk of master {destination.master}, where a leader on another machine will "
+            "not find them. Use a shared mount or a bucket."
+        )
+    elif destination.shares_disk_with_store:
+        yield "Backups are on the same disk as the master's data, and would be lost with it."

@@ -1,0 +1,196 @@
+"""Checks that the destination is the one that the user meant, and brings the ledger in line with it."""
+
+import os
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, closing, suppress
+from pathlib import Path, PurePath
+from typing import Final
+
+from orchestra.base.errors import OrchestraError
+from orchestra.master.backups import plan
+from orchestra.master.backups.destinations import BackupDestination, LocalFolder
+from orchestra.master.backups.job import BackupJob
+from orchestra.master.backups.ledger import entries, mounts
+from orchestra.master.backups.ledger.retention import COPIES_MAX
+from orchestra.master.backups.restic.layout import KEYS_ITEM, VolumeInBackup, volumes_in
+from orchestra.master.backups.scratch import check_room
+from orchestra.objects.volumes.backups import SavedVolume
+from orchestra.pb.ledger_v1_pb2 import Copy, Destination, Ledger, StoredBackup
+from orchestra.store.image_records import BACKUP_ITEM_PREFIX
+from orchestra.store.persistence.backup_archive import Annex
+from orchestra.store.persistence.disk import SystemDisk
+from orchestra.store.persistence.errors import AnnexDamaged
+
+# The end of a file has its list of items, and the references to restic snapshots.
+_TAIL_BYTES: Final = 1 << 20
+_LACKS_MAX: Final = 5
+SHORT_ID_CHARS: Final = 8
+
+
+def locate(job: BackupJob, ledger: Ledger) -> Destination:
+    """Describes the destination. Raises: OrchestraError if its disk is not mounted."""
+    found = Destination(location=str(job.location), master=job.master)
+    if not isinstance(job.location, Path):
+        return found
+    # This access also triggers an automounter, so it comes before the mounts are read.
+    newest = plan.Backup(ledger.backups[-1].taken if ledger.backups else 0, job.backup.series)
+    has_newest = os.path.exists(job.location / newest.name)
+    folder = Path(os.path.realpath(job.location))
+    mounted = _read_mounts("/proc/self/mounts")
+    mount_point = mounts.mount_point_of(folder, mounted)
+    found.mount_point = str(mount_point)
+    found.file_system = mounted.get(mount_point, "")
+    found.shares_disk_with_store = mount_point == mounts.mount_point_of(job.file.resolve(), mounted)
+    before = ledger.destination
+    is_unchanged = (before.location, before.mount_point) == (found.location, found.mount_point)
+    found.is_accepted = job.request.accepts_destination or (before.is_accepted and is_unchanged)
+    planned = mounts.mount_point_of(folder, _read_mounts("/etc/fstab"))
+    if found.is_accepted:
+        return found
+    if mount_point in planned.parents:
+        missing = f"{planned}, which /etc/fstab lists,"
+    elif mounts.has_lost_mount(before, found) and not has_newest:
+        missing = f"{before.mount_point}, which has the earlier backups,"
+    else:
+        return found
+    raise OrchestraError(
+        f"{missing} is not mounted on master {job.master} (`orchestra backup now --accept-destination` "
+        "uses the disk beneath it)"
+    )
+
+
+def _read_mounts(path: str) -> dict[PurePath, str]:
+    try:
+        return mounts.parse_mounts(Path(path).read_text(errors="replace"))
+    except (FileNotFoundError, PermissionError):
+        return {}
+
+
+async def catch_up(
+    job: BackupJob, ledger: Ledger, destination: BackupDestination, place: Destination
+) -> list[plan.Backup]:
+    """Enters unknown backups in the ledger, and removes those that are gone. Returns the series' backups."""
+    now = job.backup.taken
+    if ledger.destination.location != place.location:
+        ledger.ClearField("destination")
+        entries.forget_backups(ledger, {each.taken for each in ledger.backups})
+    # Backups from the future neither count nor expire until their time has come.
+    horizon = now + plan.SKEW_SECONDS
+    entries.forget_backups(ledger, {each.taken for each in ledger.backups if each.taken > horizon})
+    listed = plan.backups_among(await destination.sizes())
+    stored = [each for each in listed if each.series == job.backup.series and each.taken <= horizon]
+    known = {each.taken for each in ledger.backups}
+    for backup in stored if job.keep else stored[-COPIES_MAX:]:
+        if backup.taken not in known:
+            await _adopt(ledger, destination, backup, job.file.with_name("earlier"))
+    sizes = {each.taken: each.size for each in stored}
+    vanished = {each.taken for each in ledger.backups if sizes.get(each.taken) != each.size}
+    if loss := _loss(ledger, vanished, place):
+        entries.note_loss(ledger, loss, now)
+    entries.forget_backups(ledger, vanished)
+    if not job.request.accepts_destination:
+        place.loss = ledger.destination.loss
+        place.loss_time = ledger.destination.loss_time
+    ledger.destination.CopyFrom(place)
+    return stored
+
+
+def _loss(ledger: Ledger, vanished: set[int], place: Destination) -> str:
+    """Describes the needed backups among those that have vanished. Users may delete the others."""
+    before = ledger.destination
+    if ledger.backups and ledger.backups[-1].taken in vanished:
+        if before.master != place.master and mounts.is_local(place):
+            return f"is not shared: on master {place.master} it lacks the backups of master {before.master}"
+        return f"has lost {len(vanished)} of {len(ledger.backups)} earlier backups"
+    for source in ledger.sources:
+        good = entries.last_good(source)
+        if good and good.taken in vanished and not source.gone_since:
+            return f"has lost the last good backup of {source.description}"
+    return ""
+
+
+async def _adopt(ledger: Ledger, destination: BackupDestination, backup: plan.Backup, scratch: Path) -> None:
+    """Enters a backup that an older release, or an interrupted attempt, has stored."""
+    try:
+        volumes, lacks = await stored_items(destination, backup, scratch)
+    except AnnexDamaged:
+        volumes, lacks = {}, ["all images and volumes: its file is damaged"]
+    entry = StoredBackup(taken=backup.taken, round=backup.taken, size=backup.size, lacks=lacks)
+    # A retry refers to snapshots of its round.
+    round_of = {each.taken: each.round for each in ledger.backups}
+    for saved, source in entries.match(ledger, volumes).items():
+        snapshot = _short_id(volumes[saved])
+        for copy in source.copies:
+            if snapshot and copy.snapshot == snapshot:
+                entry.round = round_of[copy.taken]
+    enter_backup(ledger, entry, volumes)
+
+
+def enter_backup(ledger: Ledger, backup: StoredBackup, volumes: Mapping[SavedVolume, VolumeInBackup]) -> None:
+    """Enters a stored backup, with the copies that its round did not have yet."""
+    same_round = {each.taken for each in ledger.backups if each.round == backup.round}
+    position = sum(each.taken < backup.taken for each in ledger.backups)
+    is_newest = position == len(ledger.backups)
+    ledger.backups.insert(position, backup)
+    for saved, source in entries.enroll(ledger, volumes).items():
+        data = volumes[saved]
+        if data.problem:
+            if is_newest and not source.error:
+                entries.note_failure(source, data.problem, backup.taken)
+            continue
+        if is_newest:
+            entries.clear_failure(source)
+        volume = " ".join([saved.volume, *sorted(data.folder.origins if data.folder else ())])
+        if not any(copy.taken in same_round and copy.volume == volume for copy in source.copies):
+            flaw = entries.shortened(", and ".join(data.flaws))
+            copy = Copy(
+                taken=backup.taken, size=data.size, volume=volume, snapshot=_short_id(data), flaw=flaw
+            )
+            entries.add_copy(source, copy)
+
+
+def _short_id(data: VolumeInBackup) -> str:
+    return data.reference.snapshot[:SHORT_ID_CHARS] if data.reference else ""
+
+
+def items_of(file: Path) -> tuple[dict[SavedVolume, VolumeInBackup], list[str]]:
+    """Returns a backup's sources, and the images and keys that it lacks. Raises: OrchestraError."""
+    with closing(Annex(SystemDisk(), file)) as annex:
+        lacks = {
+            f"{what}: {entries.shortened(item.problem)}": None
+            for prefix, what in ((KEYS_ITEM, "the cluster's keys"), (BACKUP_ITEM_PREFIX, "a pushed image"))
+            for item in annex.items(prefix)
+            if item.problem
+        }
+        return volumes_in(annex), list(lacks)[:_LACKS_MAX]
+
+
+async def stored_items(
+    destination: BackupDestination, backup: plan.Backup, scratch: Path
+) -> tuple[dict[SavedVolume, VolumeInBackup], list[str]]:
+    """Like `items_of`, for a file in the destination. It downloads only the end, if that is enough."""
+    offset = max(backup.size - _TAIL_BYTES, 0)
+    try:
+        with scratch.open("wb") as file:
+            file.seek(offset)
+            file.write(await destination.read(backup.name, offset) or b"")
+        with suppress(AnnexDamaged):
+            return items_of(scratch)
+    finally:
+        scratch.unlink(missing_ok=True)
+    async with fetched(destination, backup, scratch) as whole:
+        return items_of(whole)
+
+
+@asynccontextmanager
+async def fetched(destination: BackupDestination, backup: plan.Backup, scratch: Path) -> AsyncIterator[Path]:
+    """Yields the path of a stored backup's file, which for a bucket is a temporary copy."""
+    if isinstance(destination, LocalFolder):
+        yield destination.path_of(backup.name)
+        return
+    check_room(scratch, backup.size)
+    try:
+        await destination.get(backup.name, scratch)
+        yield scratch
+    finally:
+        scratch.unlink(missing_ok=True)

@@ -1,0 +1,208 @@
+"""Retention, retries and problems, over simulated nights."""
+
+import random
+from pathlib import PurePath
+
+import pytest
+
+from orchestra.master.backups.ledger import entries, mounts, retention, turns
+from orchestra.master.backups.ledger.problems import find_problems
+from orchestra.master.backups.restic.layout import VolumeInBackup
+from orchestra.master.backups.restic.scrubbing import next_share
+from orchestra.master.backups.survey import enter_backup
+from orchestra.objects.schedules import parse_schedule
+from orchestra.objects.volumes.backups import SavedVolume
+from orchestra.pb.copies_v1_pb2 import HostFolder
+from orchestra.pb.ledger_v1_pb2 import Activity, Destination, Ledger, Source, StoredBackup
+
+HOUR, DAY = 3600, 86400
+HOLD = 30 * DAY
+GOOD = VolumeInBackup(1000, "")
+FAILED = VolumeInBackup(0, "its node is away")
+FLAWED = VolumeInBackup(1000, "", inconsistency="it was busy")
+EMPTY = VolumeInBackup(10, "")
+A, B = SavedVolume("shop", "a", "pv-a"), SavedVolume("shop", "b", "pv-b")
+
+
+class Nights:
+    def __init__(self, keep):
+        self.keep = keep
+        self.ledger = Ledger()
+        self.now = 0
+        # The destination: each file's volumes, by its time.
+        self.files = {}
+
+    def back_up(self, volumes, days=1, lacks=()):
+        self.now += days * DAY
+        self.files[self.now] = volumes
+        entries.enroll(self.ledger, volumes)
+        entries.mark_gone(self.ledger, volumes, self.now)
+        enter_backup(self.ledger, StoredBackup(taken=self.now, round=self.now, lacks=lacks), volumes)
+        for source in self.ledger.sources:
+            retention.trim(source)
+        expired = retention.expired(self.ledger, self.keep, HOLD)
+        entries.forget_backups(self.ledger, expired)
+        for taken in expired:
+            del self.files[taken]
+
+    def retry(self, saved):
+        taken = max(self.files) + 60
+        self.files[taken] = self.files[max(self.files)] | {saved: GOOD}
+        enter_backup(self.ledger, StoredBackup(taken=taken, round=self.now), self.files[taken])
+
+    def days(self):
+        return sorted({taken // DAY for taken in self.files})
+
+    def problems(self, later=0, activity=None):
+        found = find_problems(self.ledger, activity, parse_schedule("@daily"), self.now + later)
+        return {each.id: each.text for each in found}
+
+
+@pytest.mark.parametrize("seed", range(60))
+def test_no_last_good_backup_is_lost_and_the_rest_expires(seed):
+    rng = random.Random(seed)
+    nights = Nights(keep=rng.choice((1, 2, 3, 7)))
+    state = {}
+    # By volume: the times of its good copies, those of all with its data, and (time, night) of its deletion.
+    good, filled, deleted = {}, {}, {}
+    for night in range(120):
+        days = rng.choice((40, 400)) if rng.random() < 0.04 else 1
+        for claim in "abc":
+            saved = next((each for each in state if each.claim == claim), None)
+            if saved and rng.random() < 0.04:
+                del state[saved]
+                deleted[saved] = nights.now + days * DAY, night
+                saved = None
+            if saved is None and rng.random() < 0.3:
+                state[SavedVolume("shop", claim, f"pv{night}")] = rng.choice((GOOD, EMPTY, FAILED))
+            elif saved and rng.random() < 0.15:
+                state[saved] = rng.choice((GOOD, GOOD, FAILED, FLAWED, EMPTY))
+        nights.back_up(dict(state), days)
+        for saved, data in state.items():
+            is_retried = data is FAILED and rng.random() < 0.2
+            if is_retried:
+                nights.retry(saved)
+            taken = max(nights.files) if is_retried else nights.now
+            if is_retried or data is GOOD:
+                good.setdefault(saved, []).append(taken)
+            if is_retried or data in (GOOD, FLAWED):
+                filled.setdefault(saved, []).append(taken)
+        for saved, times in good.items():
+            if saved in state:
+                assert {times[-1], *filled[saved][-nights.keep :]} <= nights.files.keys()
+            elif nights.now < deleted[saved][0] + HOLD or night < deleted[saved][1] + nights.keep:
+                assert times[-1] in nights.files
+    for _ in range(31):
+        nights.back_up(dict.fromkeys(state, GOOD))
+    assert (len(nights.files), len(nights.ledger.sources), nights.problems()) == (nights.keep, len(state), {})
+
+
+@pytest.mark.parametrize(("data", "kept"), [(FAILED, [2, 3]), (EMPTY, [2, 3]), (FLAWED, [3])])
+def test_one_broken_volume_keeps_its_good_backups_and_no_others(data, kept):
+    nights = Nights(keep=2)
+    for night in range(200):
+        nights.back_up({A: GOOD if night < 3 else data, B: GOOD})
+    assert nights.days() == [*kept, 199, 200]
+    (text,) = nights.problems().values()
+    assert "claim shop/a" in text
+    assert "(last good backup 197d ago)" in text
+
+
+def test_a_fresh_database_is_reported_until_it_is_accepted():
+    nights = Nights(keep=1)
+    fresh = {A._replace(volume="new"): VolumeInBackup(800, "")}
+    nights.back_up({A: GOOD})
+    nights.back_up(fresh)
+    assert "came back with 80% of its size" in nights.problems()["backups/emptied/shop/a"]
+    entries.accept_emptied(nights.ledger.sources[0], nights.now)
+    nights.back_up(fresh, days=29)
+    assert (nights.days(), nights.problems()) == ([1, 31], {})
+    nights.back_up(fresh)
+    assert nights.days() == [32]
+
+
+def test_a_folder_that_was_created_anew_is_like_a_new_volume():
+    nights = Nights(keep=1)
+    nights.back_up({A: VolumeInBackup(1000, "", folder=HostFolder(origins=["first"]))})
+    nights.back_up({A: VolumeInBackup(990, "", folder=HostFolder(origins=["second"]))})
+    assert (nights.days(), nights.problems()) == ([1, 2], {})
+
+
+def test_a_problem_does_not_quote_a_dump_command():
+    nights = Nights(keep=1)
+    nights.back_up({A: VolumeInBackup(0, "its command has failed: password hunter2 is wrong")})
+    (text,) = nights.problems().values()
+    assert text.endswith("(no good backup): its command has failed.")
+
+
+def test_one_cause_is_one_problem_and_the_last_backup_with_keys_stays():
+    nights = Nights(keep=1)
+    nights.back_up({})
+    nights.back_up(dict.fromkeys((A, B), VolumeInBackup(0, "no password")), lacks=["the keys: no password"])
+    assert (list(nights.problems()), nights.days()) == (["backups/incomplete"], [1, 2])
+
+
+def test_an_overdue_a_stalled_and_a_failing_backup_are_the_same_problem():
+    nights = Nights(keep=1)
+    nights.back_up({})
+    running = Activity(step="saving", changed=2 * DAY)
+    assert nights.problems(DAY + 60) == nights.problems(DAY + HOUR, running) == {}
+    assert "overdue" in nights.problems(DAY + HOUR)["backups/missed"]
+    assert "saving for 3h" in nights.problems(DAY + 3 * HOUR, running)["backups/missed"]
+    nights.ledger.failure = "no room"
+    assert nights.problems(DAY, running) == {
+        "backups/missed": "Backups fail: no room. The last backup was 24h ago."
+    }
+
+
+def test_long_uploads_take_turns_with_each_other_and_with_rounds():
+    slow = {"error": "slow", "timeouts": 1, "is_unfinished": True}
+    quick = Source(claim="quick", error="away", failures=3, tried=100)
+    ledger = Ledger(
+        sources=[Source(claim="films", tried=9, **slow), Source(claim="photos", tried=5, **slow), quick]
+    )
+
+    def chosen(now, is_round_due=False):
+        return [each.claim for each in turns.to_retry(ledger, now, is_round_due=is_round_due)]
+
+    assert (chosen(219), chosen(220), chosen(220, is_round_due=True)) == (["photos"], ["quick"], ["photos"])
+    ledger.last_was_retry = True
+    assert chosen(220, is_round_due=True) == []
+    limits = [
+        turns.turn_seconds(ledger.sources[0], can_resume=True, until_next_round=left)
+        for left in (None, -5, 5 * HOUR, DAY)
+    ]
+    assert limits == [HOUR, HOUR, 5 * HOUR, 18 * HOUR]
+    assert turns.retry_delay(10**6) == 2 * HOUR
+
+
+def test_a_month_of_shares_reads_every_file_once():
+    sizes = {f"{number:04}": 4 << 20 for number in range(3000)}
+    read = ["1234"]
+    for _ in range(30):
+        read += next_share(sizes, read[-1], DAY)
+    assert sorted(read[1:]) == sorted(sizes)
+    assert len(next_share(sizes, "", 400 * DAY)) == 2048
+
+
+def test_mount_tables():
+    table = "#a /mnt ext4\nUUID=1 / ext4 rw\nnas:/b /mnt/my\\040nas/ nfs\nswap none swap\nsystemd-1 /media/usb autofs\nx"
+    found = mounts.parse_mounts(table)
+    assert found == {PurePath("/"): "ext4", PurePath("/mnt/my nas"): "nfs"}
+    assert str(mounts.mount_point_of(PurePath("/mnt/my nas/b"), found)) == "/mnt/my nas"
+    rng = random.Random(1)
+    for _ in range(500):
+        damaged = "".join(rng.choice("\\7 \n/#\0") if rng.random() < 0.1 else char for char in table)
+        assert all(path.is_absolute() for path in mounts.parse_mounts(damaged))
+
+
+@pytest.mark.parametrize(
+    ("master", "file_system", "is_lost"), [("m1", "ext4", True), ("m2", "nfs4", True), ("m2", "ext4", False)]
+)
+def test_a_folder_falls_through_to_the_root_disk(master, file_system, is_lost):
+    before = Destination(
+        location="/mnt/nas/b", master=master, mount_point="/mnt/nas", file_system=file_system
+    )
+    now = Destination(location="/mnt/nas/b", master="m1", mount_point="/", file_system="ext4")
+    assert (mounts.has_lost_mount(before, now), mounts.has_lost_mount(now, before)) == (is_lost, False)
+    assert (mounts.looks_unmounted(now), mounts.looks_unmounted(before)) == (True, False)
