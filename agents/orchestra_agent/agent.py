@@ -173,7 +173,7 @@ class Agent:
                 )
                 parts.vpn.start()
                 if (settings.data_dir / DELETED_PODS_FOLDER).exists():
-                    parts.start_log_keeper()
+                    parts.start_log_archiver()
                 await parts.published_ports.start(parts.supervisor, stored.taken_ports)
                 parts.supervisor.start("address", partial(self._follow_address, stored.address))
                 parts.supervisor.start("address-change", parts.address_change.run)

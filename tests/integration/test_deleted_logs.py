@@ -23,7 +23,7 @@ JOB = {
 
 async def test_the_life_of_a_deleted_pods_log(tmp_path):
     (tmp_path / "job.json").write_text(json.dumps(JOB))
-    async with cluster_of(1) as (cluster, client):
+    async with cluster_of(1, keep=False) as (cluster, client):
         agent = next(each for each in cluster.members() if each.name == "n1")
         archive = cluster.data_dir / "n1" / "deleted-pods"
 

@@ -90,7 +90,7 @@ async def test_from_a_host_to_the_sockets_and_the_last_lines(tmp_path):
 
         await said("create namespace other", "exit 0")
         await said("create deployment blog -n other --image= -- sleep 1000", "exit 0")
-        await said("why blog", "deployment/blog in other: It wants 1 pod, and 1 is ready.\nexit 0")
+        await said("why blog", "deployment/blog in other: It wants 1 pod, and 1 is ready.\n", "exit 0")
         await said("expose deploy/blog -n other --name=front --port=80 --selector=app=bolg", "exit 0")
         for name in ("blog", "other"):
             await said(f"why {name}", "service/front: Its selector `app=bolg`", "have `app=blog`", "exit 3")

@@ -99,8 +99,8 @@ class MasterHandler:
             parts.store.delete_other_pods(parts.registry.uids())
             await parts.devices.release_others()
             parts.csi.release_others(parts.registry.uids())
-            if (keeper := parts.context.log_keeper()) is not None:
-                keeper.check_due.set()
+            if (archiver := parts.context.log_archiver()) is not None:
+                archiver.check_due.set()
         # The resulting task waits for the `pending` task, and also for the ingress proxy.
         all_caught_up = parts.ingress.handle(orders, pending=services_caught_up)
         # `end` stores the batch's bookmark, now that the whole batch has been applied.

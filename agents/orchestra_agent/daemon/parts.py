@@ -73,7 +73,7 @@ from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
 if TYPE_CHECKING:
     from orchestra_agent.daemon.sites import SiteSupport
     from orchestra_agent.masters.session.long_lease import LongLeaseHolder
-    from orchestra_agent.pods.kept_logs.keeper import LogKeeper
+    from orchestra_agent.pods.kept_logs.archiver import LogArchiver
 
 
 class AgentParts:
@@ -159,7 +159,7 @@ class AgentParts:
         # None until a pod needs the long lease.
         self._long_lease: LongLeaseHolder | None = None
         # None until a pod has been deleted here.
-        self._log_keeper: LogKeeper | None = None
+        self._log_archiver: LogArchiver | None = None
         # Returns this process's free memory to the operating system.
         self.memory_trimmer = memory.MemoryTrimmer()
         # Reports whether the machine has what mirrored volumes need.
@@ -239,8 +239,8 @@ class AgentParts:
             # Returns the loopback address and port at which pods reach each port of a Service.
             loopback_addresses=self.fallback.places,
             write_service_names=self.fallback.write_names,
-            keep_logs=lambda pod, status: self.start_log_keeper().keep(pod, status),
-            log_keeper=lambda: self._log_keeper,
+            keep_logs=lambda pod, status: self.start_log_archiver().keep(pod, status),
+            log_archiver=lambda: self._log_archiver,
         )
         # Mounts the volumes of CSI drivers.
         self.csi = self.context.csi = CsiLoader(
@@ -408,14 +408,14 @@ class AgentParts:
             self.supervisor.start("long-lease", self._long_lease.run)
         return self._long_lease
 
-    def start_log_keeper(self) -> "LogKeeper":
-        """Returns the keeper of deleted pods' logs, which it starts at the first call."""
-        if self._log_keeper is None:
-            from orchestra_agent.pods.kept_logs.keeper import LogKeeper
+    def start_log_archiver(self) -> "LogArchiver":
+        """Returns the archiver of deleted pods' logs, which it starts at the first call."""
+        if self._log_archiver is None:
+            from orchestra_agent.pods.kept_logs.archiver import LogArchiver
 
-            self._log_keeper = LogKeeper(self.context, lambda: self.session.stub)
-            self.supervisor.start("kept-logs", self._log_keeper.run)
-        return self._log_keeper
+            self._log_archiver = LogArchiver(self.context, lambda: self.session.stub)
+            self.supervisor.start("kept-logs", self._log_archiver.run)
+        return self._log_archiver
 
     def _yield_host_ports(self, host_ports: Iterable[HostPortKey]) -> None:
         """Closes a port for health checks, metrics or the kubelet's API if a pod needs it as a hostPort."""

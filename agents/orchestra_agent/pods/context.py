@@ -33,7 +33,7 @@ from orchestra_agent.volumes.persistent_volumes.mirror_loader import MirrorLoade
 from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
 
 if TYPE_CHECKING:
-    from orchestra_agent.pods.kept_logs.keeper import LogKeeper
+    from orchestra_agent.pods.kept_logs.archiver import LogArchiver
     from orchestra_agent.volumes.stats import VolumeStats
 
 
@@ -144,8 +144,8 @@ class WorkerContext:
     csi_volume_stats: "Callable[[core.Pod], Awaitable[Mapping[str, VolumeStats]]]" = _no_stats
     # Saves the logs of a pod, with its final status, before its directory is removed.
     keep_logs: Callable[[core.Pod, core.PodStatus], Awaitable[None]] = _do_nothing
-    # Returns the keeper of those logs, or None if this node has never kept any.
-    log_keeper: "Callable[[], LogKeeper | None]" = lambda: None
+    # Returns the archiver of those logs, or None if this node has never kept any.
+    log_archiver: "Callable[[], LogArchiver | None]" = lambda: None
     # How much longer than usual the master may need to take a deleted pod out of its Services on all nodes.
     # The master sets it for large clusters.
     drain_delay_ns: int = 0

@@ -219,7 +219,7 @@ class AgentsService:
         """Tells a node which of the namespaces whose logs it keeps still exist."""
         if self._hub is None:
             return await self._forward("ReportKeptLogs", request, context)
-        from orchestra.control.agents.requests.deleted_pods import answer_report
+        from orchestra.control.agents.deleted_pods import answer_report
 
         return await answer_report(self._hub, request)
 

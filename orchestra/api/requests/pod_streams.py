@@ -92,7 +92,7 @@ class PodStreams:
         """Returns an encoded DeletedPodList. Raises: ApiError."""
         if (hub := self._hub()) is None:
             return await self._forwarding.unary(_LIST_DELETED_METHOD, request.SerializeToString(), context)
-        from orchestra.control.agents.requests.deleted_pods import find_deleted_pods
+        from orchestra.control.agents.deleted_pods import find_deleted_pods
 
         return (await find_deleted_pods(hub, request)).SerializeToString()
 
@@ -100,7 +100,7 @@ class PodStreams:
         options = api.LogOptions()
         options.CopyFrom(request.options)
         if uid := request.deleted_uid:
-            from orchestra.control.agents.requests.deleted_pods import find_kept_run
+            from orchestra.control.agents.deleted_pods import find_kept_run
 
             _validate_log_options(options)
             await _wait_for_agent(hub, request.deleted_node)

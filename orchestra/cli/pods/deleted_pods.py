@@ -8,8 +8,8 @@ from orchestra.cli.printing.tabs import align, printable
 from orchestra.cli.resources.arguments import select_built_in
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import POD
-from orchestra.objects.pods.deleted_pods import find_run, is_failure, main_run, outcome_of
 from orchestra.objects.printers.ages import human_duration
+from orchestra.objects.workloads.deleted_pods import find_run, is_failure, main_run, outcome_of
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.pb import api_v1_logs_pb2 as logs
 

@@ -125,11 +125,7 @@ async def _pods_of_job(session: Session, obj: "batch.Job | batch.CronJob") -> Se
     from orchestra.client.waiting.jobs import NoJob, newest_job, pods_with_logs
 
     try:
-        job = (
-            obj
-            if isinstance(obj, JOB.message)
-            else await newest_job(session.client, cast("batch.CronJob", obj))
-        )
+        job = obj if isinstance(obj, JOB.message) else await newest_job(session.client, obj)
     except NoJob:
         if deleted := await deleted_pods.find_deleted(session):
             return deleted

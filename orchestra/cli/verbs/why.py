@@ -54,10 +54,20 @@ from orchestra.cli.why.diagnosis import Diagnosis, data_of_steps, diagnosis_line
 from orchestra.cli.why.hints import implicit_namespace, nearest_node_message
 from orchestra.cli.why.names import find_by_name, not_found_hint
 from orchestra.cli.why.printing import answer_data, answer_text, summary_sentence
+from orchestra.cli.why.problems import other_problem_lines
 from orchestra.control.why.admission import is_denied, validate_locally
 from orchestra.control.why.cluster_reader import ClusterReader
 from orchestra.control.why.query import SchedulingResult, explain_scheduling
-from orchestra.objects.kinds import CRON_JOB, JOB, NODE, POD, ApiObject, kind_named, kind_of
+from orchestra.objects.kinds import (
+    CRON_JOB,
+    JOB,
+    NODE,
+    PERSISTENT_VOLUME_CLAIM,
+    POD,
+    ApiObject,
+    kind_named,
+    kind_of,
+)
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.pb.insight_v1_pb2 import BAD
 
@@ -327,6 +337,10 @@ async def _why(session: Session) -> int:
             text += "\n" + "".join(f"Note: {note}\n" for note in notes)
         # `printable` escapes the characters with which an object's content could control the terminal.
         session.write(printable(text))
+        kind, namespace, _ = items[0].subject
+        has_wide_subject = items[0].is_application or kind in (NODE.kind, PERSISTENT_VOLUME_CLAIM.kind)
+        if has_wide_subject and all(item.is_good for item in items):
+            session.warn_all(await other_problem_lines(session, namespace))
     verdicts = {item.is_good for item in items}
     if False in verdicts:
         return _EXIT_UNHEALTHY

@@ -13,8 +13,8 @@ from orchestra.compose.conversion.labels import PROJECT_LABEL
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.names import dns_label
-from orchestra.objects.pods.deleted_pods import outcome_of
 from orchestra.objects.pods.start_order import SERVICE_LABEL
+from orchestra.objects.workloads.deleted_pods import outcome_of
 
 _WORKLOADS: Final[tuple[Kind, ...]] = (
     kinds.DEPLOYMENT,

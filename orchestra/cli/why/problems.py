@@ -15,6 +15,7 @@ from collections.abc import Callable
 from typing import Final
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
+from orchestra.cli.printing.status import problem_lines
 from orchestra.cli.printing.tabs import printable
 from orchestra.cli.session import Session
 from orchestra.cli.why.diagnosis import diagnosis_lines, with_logs
@@ -24,6 +25,7 @@ from orchestra.pb import insight_v1_pb2 as pb
 # The most problems that an overview returns. Only the first _EXPLAINED_MAX get their chain of causes.
 _PROBLEMS_MAX: Final = 200
 _EXPLAINED_MAX: Final = 20
+_SUMMARY_SECONDS: Final = 5.0
 # The overview reports static pods with the same name on different nodes as one subject of this made-up kind.
 _STATIC_PODS: Final = "StaticPods"
 
@@ -52,6 +54,22 @@ async def problem_findings(session: Session, on_skipped: Callable[[str], None]) 
     # `gather` runs the requests with a limited concurrency, and returns their results.
     return await session.gather(
         _finding(session, each, is_explained=index < _EXPLAINED_MAX) for index, each in enumerate(problems)
+    )
+
+
+async def other_problem_lines(session: Session, namespace: str) -> list[str]:
+    """Returns the problems that no chain of causes leads to, such as a failed backup or a filling disk."""
+    try:
+        summary = await session.client.summary(namespace, problems=_PROBLEMS_MAX, timeout=_SUMMARY_SECONDS)
+    except ApiError as error:
+        return [f"The cluster's other problems were not checked: {error.message}"]
+    problems = [
+        each
+        for each in summary.problems
+        if each.subject.kind in ("", "PersistentVolumeClaim") and not each.is_quiet
+    ]
+    return (
+        ["", "The cluster also reports:", *problem_lines(problems, session.cluster_flags)] if problems else []
     )
 
 

@@ -26,7 +26,8 @@ def is_misspelling(written: str, name: str) -> bool:
     """Whether two names differ only in case, and in one wrong, missing, extra or swapped character."""
     shorter, longer = sorted((written.lower(), name.lower()), key=len)
     start = next((index for index, each in enumerate(shorter) if each != longer[index]), len(shorter))
-    shorter, longer = shorter[start:], longer[start:]
+    shorter = shorter[start:]
+    longer = longer[start:]
     return longer[1:] in (shorter, shorter[1:]) or shorter == longer[1::-1] + longer[2:]
 
 

@@ -16,8 +16,8 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from orchestra.base.log import get_logger
-from orchestra.objects.pods.deleted_pods import LISTED_MAX, has_failed, is_failure, main_run
 from orchestra.objects.selectors import parse_label_selector
+from orchestra.objects.workloads.deleted_pods import LISTED_MAX, has_failed, is_failure, main_run
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import api_v1_logs_pb2 as logs
 from orchestra.pb import core

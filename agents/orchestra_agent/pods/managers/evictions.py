@@ -143,8 +143,9 @@ class EvictionManager:
                 for image in await image_store.prune(lambda: not _has_disk_shortage(self._shortages())):
                     log.warning("removed an unused image, because the disk is nearly full", image=image.id)
                 shortages = self._shortages()
-            if _has_disk_shortage(shortages) and (keeper := self._context.log_keeper()) is not None:
-                await keeper.trim(is_disk_short=True)
+            archiver = self._context.log_archiver()
+            if archiver is not None and _has_disk_shortage(shortages):
+                await archiver.trim(is_disk_short=True)
                 shortages = self._shortages()
             self._update_conditions(shortages)
             if shortages and not self._is_evicting():

@@ -153,8 +153,8 @@ class PodMeter:
 
                 report.sockets.extend(await sockets_of(parts.registry, request.sockets_of))
             elif request.HasField("deleted_pods"):
-                if (keeper := parts.context.log_keeper()) is not None:
-                    report.deleted_pods.extend(await keeper.find(request.deleted_pods))
+                if (archiver := parts.context.log_archiver()) is not None:
+                    report.deleted_pods.extend(await archiver.find(request.deleted_pods))
             elif request.vpn:
                 report.vpn = await parts.vpn.state()
             elif request.volumes:

@@ -107,8 +107,8 @@ async def push_log(
     is_removed = worker is None or (
         worker.state.stage is Stage.CLOSED and not runs_of(worker.directory.logs / options.container)
     )
-    keeper = context.log_keeper()
-    kept = await keeper.find_log(request.uid, options) if is_removed and keeper is not None else None
+    archiver = context.log_archiver()
+    kept = await archiver.find_log(request.uid, options) if is_removed and archiver is not None else None
     # A position refers to the pod's own files.
     if kept is not None and not options.position:
         chunks = _kept_chunks(*kept, options)

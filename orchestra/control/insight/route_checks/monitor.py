@@ -177,7 +177,9 @@ async def _worst_problem(
     culprit = None
     # `is_ours` says that Orchestra's own HTTP proxy serves `entry`. Otherwise its backends are not checked,
     # because another ingress controller may accept backends that name no real Service or port.
-    for rule in entry.rules if entry.is_ours else ():
+    if not entry.is_ours:
+        return None if worst is None else SiteProblem(entry.name, worst)
+    for rule in entry.rules:
         for backend in rule.backends:
             # With `is_proxied`, a NetworkPolicy that blocks the proxy's requests also counts as a problem.
             found = await services.check_backend(backend, is_proxied=True)

@@ -45,6 +45,7 @@ from orchestra.objects.kinds import kind_of
 from orchestra.objects.kinds.families import RevisionedObject
 from orchestra.objects.network.dns_service import is_served_by_nodes
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.selectors import selector_from_map
 from orchestra.objects.traffic.indexes import LabelIndex
@@ -234,7 +235,8 @@ class ServiceChecks:
                 return Observation(
                     pb.WELL, f"Its port {port.port} has {count_text(count, 'ready endpoint')}.", permissions
                 )
-            if not endpoints.counts and (mistake := await self._wrong_selector(service)):
+            mistake = None if endpoints.counts else await self._wrong_selector(service)
+            if mistake is not None:
                 return mistake
             named = f'the port name "{port.name}"' if port.name else "a port without a name"
             text = f"It has no selector, and no EndpointSlice has a ready endpoint with {named}."
@@ -340,7 +342,8 @@ class ServiceChecks:
             return Observation(pb.BUSY, text, permissions, is_minor=is_recent)
         if workloads := await self._workloads_of(service):
             return _explain_no_pods(workloads)
-        if not states and (mistake := await self._wrong_selector(service)):
+        mistake = None if states else await self._wrong_selector(service)
+        if mistake is not None:
             return mistake
         which = "No running pod" if states else "No pod"
         text = f"{which} has the labels {selectors.labels_text(service.spec.selector)}, so it cannot answer."
@@ -362,8 +365,10 @@ class ServiceChecks:
 
     async def _wrong_selector(self, service: core.Service) -> Observation | None:
         """Returns a fault if a Service without pods was evidently meant for a certain workload."""
-        # An operator's Service may select a role that no pod has yet.
-        workload = None if service.metadata.ownerReferences else await self._intended_workload(service)
+        # An operator's Service may select a role that no pod has yet, and Compose's a stopped service.
+        if service.metadata.ownerReferences or SERVICE_LABEL in service.metadata.labels:
+            return None
+        workload = await self._intended_workload(service)
         if workload is None:
             return None
         is_recent = self._now_ns < time_ns(service.metadata.creationTimestamp) + GRACE_NS

@@ -4,8 +4,8 @@ from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 from typing import Final
 
+from orchestra.control.agents.deleted_pods import find_deleted_pods
 from orchestra.control.agents.hub import AgentHub
-from orchestra.control.agents.requests.deleted_pods import find_deleted_pods
 from orchestra.control.insight.formatting import command, did_you_mean, sentence
 from orchestra.control.insight.permissions import CallerPermissions
 from orchestra.control.insight.refs import ObjectName
@@ -14,8 +14,8 @@ from orchestra.control.insight.route_checks.target_ports import ProbedEndpoint
 from orchestra.control.insight.why.mistakes import Symptoms, find_mistake
 from orchestra.control.scheduling.advice.formatting import abbreviated_list
 from orchestra.objects import kinds
-from orchestra.objects.pods.deleted_pods import has_failed, is_failure, main_run
 from orchestra.objects.pods.references import SECRET, volume_and_env_references
+from orchestra.objects.workloads.deleted_pods import has_failed, is_failure, main_run
 from orchestra.pb import api_v1_logs_pb2 as logs
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb

@@ -9,20 +9,21 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from orchestra.aio.rpc.contract import CallError
+from orchestra.base.clock import Clock
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.objects.pods.deleted_pods import find_run
 from orchestra.objects.pods.static_pods import is_static
+from orchestra.objects.workloads.deleted_pods import find_run
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import api_v1_logs_pb2 as logs
 from orchestra.pb import core
 from orchestra_agent.node.data_dir import DELETED_PODS_FOLDER
-from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.kept_logs.archive import LogArchive
 from orchestra_agent.pods.kept_logs.retention import Entry, Limits, is_from
+from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.directory import PodDirectory
 
 if TYPE_CHECKING:
@@ -36,10 +37,20 @@ _CHECK_SECONDS: Final = 15.0
 _PRESSURE_BYTES_MAX: Final = 8 << 20
 
 
-class LogKeeper:
+class ArchiverContext(Protocol):
+    """The part of `WorkerContext` that the archiver reads."""
+
+    settings: AgentSettings
+    clock: Clock
+
+    @property
+    def pressure_conditions(self) -> Callable[[], set[str]]: ...
+
+
+class LogArchiver:
     """`stub` returns the client of the session's master, or None without a session."""
 
-    def __init__(self, context: WorkerContext, stub: "Callable[[], AgentsAsyncStub | None]") -> None:
+    def __init__(self, context: ArchiverContext, stub: "Callable[[], AgentsAsyncStub | None]") -> None:
         self._context = context
         self._stub = stub
         self._archive = LogArchive(context.settings.data_dir / DELETED_PODS_FOLDER)

@@ -9,8 +9,8 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.agents.session import AgentSession
 from orchestra.objects.kinds import NAMESPACE, NODE
-from orchestra.objects.pods.deleted_pods import LISTED_MAX, find_run
 from orchestra.objects.selectors import parse_label_selector
+from orchestra.objects.workloads.deleted_pods import LISTED_MAX, find_run
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import api_v1_logs_pb2 as logs
 from orchestra.pb import api_v1_pb2 as api
