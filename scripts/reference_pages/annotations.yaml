@@ -695,8 +695,8 @@ sections:
       where: any object in a namespace
       by: "`snapshot restore-namespace` and `restore-volumes`"
       means: >-
-        The restore of the object is unfinished: a claim still awaits its `data`, or an object its `owners`. Run
-        the command again. No pod starts with a claim that awaits its data.
+        The restore of the object is unfinished: a claim still awaits its `data`, or an object its `owners` and status.
+        Run the command again. No pod starts with a claim that awaits its data.
       see: how-to/restoring.md#one-namespace
     orchestra.dev/quota:
       where: PersistentVolume

@@ -97,7 +97,7 @@ async def _file_key(session: Session, backup: LocalBackup) -> bytes:
         if options.key_file or not password:
             raise
         raise OrchestraError(f"{refusal} ({error})") from error
-    if keys and (key := encryption.file_key(backup.file, secret_keys=keys.keyring.secret_keys)):
+    if key := encryption.file_key(backup.file, secret_keys=keys.keyring.secret_keys if keys else ()):
         return key
     if options.key_file or not password:
         problem = "has older keys, or another cluster's" if keys else "does not exist"

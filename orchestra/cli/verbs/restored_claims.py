@@ -155,7 +155,8 @@ async def restore_settings(claim: ClaimedVolume, stored: StoredObjects, saved: S
     session = claim.session
     live = await session.client.get(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name)
     is_new = bool(volumes.why_awaits_data(live))
-    if is_new and (old_claim := stored.get(PERSISTENT_VOLUME_CLAIM, saved.namespace, saved.claim)):
+    old_claim = stored.get(PERSISTENT_VOLUME_CLAIM, saved.namespace, saved.claim) if is_new else None
+    if old_claim is not None:
         await restore_managers(session, PERSISTENT_VOLUME_CLAIM, old_claim, live)
     old_volume = stored.get(PERSISTENT_VOLUME, "", saved.volume)
     if old_volume is not None and live.spec.volumeName != saved.volume:

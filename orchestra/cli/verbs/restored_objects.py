@@ -124,7 +124,8 @@ class RestoredObjects:
 
     async def restore_status(self, planned: PlannedObject) -> None:
         """Gives an unfinished object its status, unless its operator has been quicker."""
-        if not self.is_unfinished(planned) or not (status := await self._status_of(planned)):
+        status = await self._status_of(planned) if self.is_unfinished(planned) else {}
+        if not status:
             return
         metadata = (await self.get(planned)).metadata
         if planned.kind.is_built_in or all(each.subresource != "status" for each in metadata.managedFields):

@@ -19,7 +19,8 @@ from orchestra.objects.pods.service_accounts import ACCOUNT_UID, TOKEN_TYPE
 from orchestra.objects.pods.static_pods import MIRROR
 from orchestra.objects.volumes import snapshots
 from orchestra.objects.workloads import jobs
-from orchestra.pb import batch, core, meta, networking, rbac, storage
+from orchestra.objects.workloads.controller_revisions import template_in
+from orchestra.pb import apps, batch, core, meta, networking, rbac, storage
 from orchestra.security.pki.service_account_tokens import unverified_secret_binding
 
 # The value of the annotation `volumes.RESTORING` on an object that has yet to get its ownerReferences or its
@@ -215,17 +216,24 @@ def _keep_placement(planned: PlannedObject, target: Target) -> None:
 
 def _make_harmless(planned: PlannedObject, target: Target) -> tuple[bool, str]:
     """Changes an object that would do harm as it is. Returns whether to create it, and a warning or ""."""
-    obj, saved, title = planned.obj, planned.saved, planned.title
+    obj = planned.obj
+    saved = planned.saved
+    title = planned.title
     original = saved.metadata.namespace
     if (planned.kind.group, planned.kind.kind) == (snapshots.GROUP, snapshots.SNAPSHOT):
         return False, f"{title} is left out, because it would be a new snapshot under an old name"
-    if original != target.namespace and (release := namespace_copy.helm_release_of(saved)):
+    release = namespace_copy.helm_release_of(saved)
+    if release and original != target.namespace:
         return False, (
             f'the history of Helm release "{release}" is left out, because Helm would change namespace '
             f'"{original}" with it: `helm upgrade --install` adopts the restored objects'
         )
     if not target.is_beside_original or (isinstance(saved, batch.Job) and not jobs.may_run_pods(saved)):
         return True, ""
+    if isinstance(obj, apps.ControllerRevision):
+        template = template_in(obj) or core.PodTemplateSpec()
+        # A rollback would bring back the original's path, even if the workload gets a copy of that folder.
+        return not namespace_copy.shared_path(core.Pod(spec=template.spec), ()), ""
     if isinstance(obj, core.Service) and obj.spec.externalIPs:
         obj.spec.ClearField("externalIPs")
         if obj.spec.type == "ClusterIP":

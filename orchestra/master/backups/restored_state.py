@@ -60,7 +60,7 @@ def field_managers(
 ) -> list[dict[str, object]]:
     """Returns managedFields in which the saved managers replace RESTORER, as JSON for a patch.
 
-    Whoever has written to the live object keeps their fields. `new_uids` maps the uids of its owners.
+    The live object's other managers keep their fields. `new_uids` maps the uids of its owners.
     """
     wanted = [copy_of(each) for each in saved if each.subresource != "status"]
     for message in wanted:

@@ -74,12 +74,14 @@ def test_a_copy_does_not_write_where_its_original_does():
         saved("batch/v1", "CronJob", "clean", spec={"jobTemplate": {"spec": writing}}),
         saved("apps/v1", "DaemonSet", "everywhere", spec=writing),
         saved("apps/v1", "ControllerRevision", "everywhere-1", ("DaemonSet", "everywhere")),
+        saved("apps/v1", "StatefulSet", "moved"),
+        saved("apps/v1", "ControllerRevision", "moved-1", ("StatefulSet", "moved"), data={"spec": writing}),
         saved("v1", "Pod", "reader", spec=pod(read_only=True)),
     ]
     assert plan_namespace(objects, Target("new")).warnings == []
     planned, warnings = plan_namespace(objects, Target("new", is_beside_original=True))
     specs = {each.old_uid: each.obj.spec for each in planned}
-    assert list(specs) == ["db-1", "db", "clean", "reader"]
+    assert list(specs) == ["db-1", "db", "clean", "moved", "reader"]
     assert (specs["db"].replicas, specs["db-1"].replicas, specs["clean"].suspend) == (0, 0, True)
     assert [each.partition(", because it would write to /srv/db")[0] for each in warnings] == [
         "deployment.apps/db is scaled to zero",
