@@ -5,6 +5,7 @@ restic's repositories, and a `Summary`.
 """
 
 import json
+import re
 from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import asdict, replace
@@ -76,10 +77,18 @@ def _password_and_keys(job: BackupJob) -> tuple[str, Sequence[bytes]]:
 
 
 def _public_items(file: Path) -> list[tuple[str, bytes, str]]:
-    summary = encode_summary(Summary(check_backup(file), contents_of(file)))
+    contents = contents_of(file)
+    contents = contents._replace(problems=[_without_output(each) for each in contents.problems])
+    summary = encode_summary(Summary(check_backup(file), contents))
     with closing(Annex(SystemDisk(), file)) as annex:
-        items = [(each.name, annex.read(each.name), each.problem) for each in annex.items(_PUBLIC_PREFIX)]
+        public = annex.items(_PUBLIC_PREFIX)
+        items = [(each.name, annex.read(each.name), _without_output(each.problem)) for each in public]
     return [*items, (_SUMMARY_ITEM, summary, "")]
+
+
+def _without_output(problem: str) -> str:
+    """Removes what a failed dump command has printed, which may quote rows or a password."""
+    return re.sub(r"(its command [^:]*): .*", r"\1", problem, flags=re.DOTALL)
 
 
 def checked_summary(file: Path) -> Summary:

@@ -71,6 +71,10 @@ async def test_a_master_without_keys_stores_nothing_until_it_has_the_password(fo
     async with secure_master(tmp_path / "m1") as master:
         await master.good(f"snapshot save {tmp_path}/file")
     job = job_of(backups, tmp_path / "no.keys")
+    with closing(AnnexWriter(job.file)) as annex:
+        annex.write(
+            "restic/a/dump_pod.b/dump_pod.b", b"", "its command exited with code 1: bad row: swordfish"
+        )
     plain = job.file.read_bytes()
     folder.location.mkdir()
     place = LocalFolder(folder.location)
@@ -80,5 +84,7 @@ async def test_a_master_without_keys_stores_nothing_until_it_has_the_password(fo
     assert not await place.sizes()
     backups.password_file.write_text("now")
     await store_file(place, job)
+    assert files_with(folder.location, b"exited with code 1")
+    assert not files_with(folder.location, b"swordfish")
     await read_back(place, job.backup.name, job)
     assert job.file.read_bytes() == plain
