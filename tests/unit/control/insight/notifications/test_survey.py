@@ -1,0 +1,69 @@
+"""What a survey of a running control plane reports, and which absences it distrusts."""
+
+import asyncio
+import time
+
+from orchestra.control.insight.notifications.survey import REPORTS_MAX, take_survey
+from orchestra.control.insight.notifications.tracker import ProblemKey, Report, Severity
+from orchestra.objects.kinds import NODE, POD
+from orchestra.pb import core
+from tests.unit.control.insight.route_checks.test_route_checks import running, service, site
+
+
+async def survey_of(cluster):
+    await asyncio.sleep(15)
+    return await take_survey(cluster.term.publisher, mutes=())
+
+
+async def test_a_slow_crash_loop_lasts_between_its_crashes():
+    def restart(pod):
+        pod.status.conditions[0].status = "True"
+        status = pod.status.containerStatuses[0]
+        status.ready, status.restartCount = True, 5
+        status.ClearField("state")
+        status.state.running.startedAt.seconds = int(time.time())
+        status.lastState.terminated.finishedAt.seconds = int(time.time())
+
+    async with running() as cluster:
+        await cluster.pod("crash", waiting="CrashLoopBackOff")
+        ((key, report),) = (await survey_of(cluster)).reports.items()
+        await cluster.objects.mutate(POD, "default", "crash", restart, subresource="status")
+        for seconds, may_last in ((120, True), (600, False)):
+            await asyncio.sleep(seconds)
+            survey = await survey_of(cluster)
+            assert (survey.reports, survey.may_last(key, report, steady_seconds=600)) == ({}, may_last)
+
+
+async def test_causes_have_no_output_of_programs_and_no_values_of_secrets():
+    def explain(pod):
+        pod.status.containerStatuses[0].state.waiting.message = "refused for swordfish"
+
+    async with running() as cluster:
+        await cluster.objects.create(core.Secret(metadata={"namespace": "default", "name": "s"}, data={"a": b"swordfish\n"}))
+        for name, reason in (("hook", "PostStartHookError"), ("pull", "ErrImagePull")):
+            await cluster.pod(name, waiting=reason)
+            await cluster.objects.mutate(POD, "default", name, explain, subresource="status")
+        texts = {key.id: each.text for key, each in (await survey_of(cluster)).reports.items()}
+        assert "efused" not in texts["pod/hook"]
+        assert "Refused for [hidden]" in texts["pod/pull"]
+
+
+async def test_a_dead_node_stands_for_its_applications_and_ends_none_of_its_problems():
+    async with running() as cluster:
+        await cluster.pod("web", "0.0.0.0:8080")
+        await cluster.leader.create(service("web", "web", 8080), site("web"))
+        await cluster.objects.mutate(NODE, "", "n1", lambda node: setattr(node.spec, "unschedulable", True))
+        assert not (await survey_of(cluster)).reports
+        await cluster.agent.disconnect()
+        await asyncio.sleep(60)
+        survey = await survey_of(cluster)
+        assert list(survey.reports) == [("", "node/n1")]
+        assert "pod/web in default" in survey.reports["", "node/n1"].text
+        assert survey.may_last(ProblemKey("", "node/n1/disk"), Report(Severity.WARNING, "", ""), 600)
+
+
+async def test_problems_beyond_the_limit_are_counted():
+    async with running() as cluster:
+        for number in range(REPORTS_MAX + 3):
+            await cluster.objects.create(core.Node(metadata={"name": f"gone-{number}"}))
+        assert "and 3 are not sent" in (await survey_of(cluster)).reports["", "notification/overflow"].text
