@@ -73,6 +73,7 @@ def overview_as_data(overview: pb.OverviewUpdate) -> dict[str, object]:
         "omitted": {
             "nodes": overview.nodes.total - len(overview.nodes.keys),
             "applications": overview.applications.total - len(overview.applications.keys),
+            "problems": summary.more_problems,
         },
         "forbidden": list(summary.hidden),
     }

@@ -384,7 +384,12 @@ class _Viewer:
         seen = site.observation.redacted(is_granted)
         remedy = f"{seen.advice.removesuffix('.')}: `{seen.command}`." if seen.command else seen.advice
         return pb.Problem(
-            state=seen.state, text=seen.text, remedy=remedy, subject=site.subject.ref, id=site.id
+            state=seen.state,
+            text=seen.text,
+            remedy=remedy,
+            subject=site.subject.ref,
+            id=site.id,
+            is_quiet=site.is_quiet,
         )
 
     def _first(self, items: Sequence[T], summary: pb.Summary) -> Sequence[T]:

@@ -169,7 +169,7 @@ class OverviewPublisher:
                         # The index reads the informers, and subscribes to their changes until `stack` closes.
                         await self.index.follow(stack)
                         tasks.start("findings", self._update_findings_in_background)
-                        tasks.start("sites", (await self._site_monitor()).run)
+                        tasks.start("sites", self._check_sites)
                         tasks.start("traffic", self._poll_route_rates)
                         tasks.start("mesh", self._poll_mesh)
                         await self._publish_changes()
@@ -189,6 +189,9 @@ class OverviewPublisher:
         self.index.gateway_urls = routes.urls
         tasks.start("gateways", routes.run)
         await routes.synced.wait()
+
+    async def _check_sites(self) -> None:
+        await (await self._site_monitor()).run(is_watched=lambda: self._viewers > 0)
 
     async def _site_monitor(self) -> "SiteMonitor":
         """Returns the monitor that checks the sites for problems, and creates it at first use."""

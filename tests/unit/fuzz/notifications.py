@@ -8,7 +8,9 @@ from orchestra.control.insight.notifications.tracker import Incident, ProblemKey
 from orchestra.control.insight.refs import ObjectName
 from orchestra.objects.findings.notifications import mutes_data, read_destination, read_mutes
 
-_INCIDENT = Incident(Report(Severity.PROBLEM, "a", "b", ObjectName("a", "b", "Job")), 1, confirmed=Severity.PROBLEM)
+_INCIDENT = Incident(
+    Report(Severity.PROBLEM, "a", "b", ObjectName("a", "b", "Job")), 1, confirmed=Severity.PROBLEM
+)
 SEEDS = [
     b"https://a:b@example.org/c?token=d\n120\nHome",
     b"* node/n[1-3] 0\nshop * 99\n",
@@ -19,7 +21,9 @@ SEEDS = [
 def notifications(data):
     text = data.decode(errors="replace")
     with suppress(ValueError):
-        assert read_destination(dict(zip(("url", "after", "title"), data.split(b"\n"), strict=False))).service.isalnum()
+        assert read_destination(
+            dict(zip(("url", "after", "title"), data.split(b"\n"), strict=False))
+        ).service.isalnum()
     with suppress(ValueError):
         decode_state(data)
     mutes = read_mutes({"mutes": text}, now=1)

@@ -13,7 +13,7 @@ from orchestra.control.insight.cluster_index import IndexEntry
 from orchestra.control.insight.formatting import command, sentence
 from orchestra.control.insight.notifications import causes
 from orchestra.control.insight.notifications.messages import without_secrets
-from orchestra.control.insight.notifications.tracker import ProblemKey, Report, Severity
+from orchestra.control.insight.notifications.tracker import Incident, ProblemKey, Report, Severity
 from orchestra.control.insight.overview import all_problems
 from orchestra.control.insight.publisher import OverviewPublisher
 from orchestra.control.insight.refs import STATIC_PODS, ObjectName
@@ -51,7 +51,7 @@ class Survey:
     def __init__(self, publisher: OverviewPublisher) -> None:
         self._publisher = publisher
         self._index = publisher.index
-        # What is worth a message. `_problems` also has those that are muted or caused by a dead node.
+        # What is worth a message. `_problems` also has those that are quiet, muted or due to a dead node.
         self.reports: dict[ProblemKey, Report] = {}
         self._problems: dict[ProblemKey, pb.Problem] = {}
         # When each node that is not ready became so, in nanoseconds.
@@ -61,8 +61,7 @@ class Survey:
 
     async def fill(self, mutes: Sequence[Mute]) -> None:
         for problem in all_problems(self._publisher):
-            if not problem.is_quiet:
-                self._problems.setdefault(ProblemKey(problem.subject.namespace, problem.id), problem)
+            self._problems.setdefault(ProblemKey(problem.subject.namespace, problem.id), problem)
             node = self._node(ObjectName.from_ref(problem.subject))
             if node is not None and not is_ready(node):
                 changes = (it.lastTransitionTime for it in node.status.conditions if it.type == "Ready")
@@ -73,7 +72,7 @@ class Survey:
             subject = ObjectName.from_ref(problem.subject)
             if dead_node := self._dead_node_behind(subject):
                 self._affected_by_node[dead_node].append(_display_name(subject))
-            elif not any(mute.matches(*key) for mute in mutes):
+            elif not problem.is_quiet and not any(mute.matches(*key) for mute in mutes):
                 wanted.append(key)
         # The cluster's own problems come first, so that no tenant can crowd them out.
         wanted.sort(key=lambda key: bool(key.namespace))
@@ -159,10 +158,11 @@ class Survey:
             found.discard(namespace)
         return self._secrets_by_namespace[namespace]
 
-    def may_last(self, key: ProblemKey, report: Report, steady_seconds: float) -> bool:
+    def may_last(self, key: ProblemKey, incident: Incident, steady_seconds: float) -> bool:
         """Whether a problem that is not among `reports` may be hidden, unmeasured, or about to return."""
         if key in self._problems:
             return True
+        report = incident.report
         parts = key.id.split("/")
         if parts[0] == "node" and len(parts) > 2:
             return self._may_last_on_node(parts[1], aspect=parts[2])
@@ -171,10 +171,12 @@ class Survey:
             named = re.findall(r"[a-z0-9](?:[a-z0-9.-]*[a-z0-9])?", report.name)
             return parts[0] != "master" and not self._dead_nodes.keys().isdisjoint(named)
         if (entry := self._index.applications.by_name.get(report.subject)) is not None:
-            return self._is_unsteady(entry, steady_seconds)
+            # New pods have yet to prove themselves. But the slow starts of a long rollout must not add up.
+            is_unready = entry.health is not None and entry.health.state in (pb.BAD, pb.BUSY)
+            return (is_unready and bool(incident.confirmed)) or self._has_crashed(entry, steady_seconds)
         # A route shows only its worst problem.
         other = self._problems.get(key._replace(id="/".join(parts[:2])))
-        return other is not None and other.state == pb.BAD
+        return other is not None and (other.state == pb.BAD or other.is_quiet)
 
     def _may_last_on_node(self, name: str, aspect: str) -> bool:
         if name in self._dead_nodes:
@@ -187,10 +189,8 @@ class Survey:
         # A node shows only its first bad condition.
         return any((each.type.lower(), each.status) == (aspect, "True") for each in node.status.conditions)
 
-    def _is_unsteady(self, entry: IndexEntry, steady_seconds: float) -> bool:
-        if entry.health is not None and entry.health.state in (pb.BAD, pb.BUSY):
-            return True
-        running = (key for key, row in entry.pods.items() if row.health.state == pb.WELL)
+    def _has_crashed(self, entry: IndexEntry, steady_seconds: float) -> bool:
+        running = (key for key, row in entry.pods.items() if row.health.state in (pb.WELL, pb.BUSY))
         for pod in islice(self._pods(running), _PODS_MAX):
             _, _, restarts, restarted_ns = summary_of(pod)
             if restarts > 1 and abs(self._publisher.now - restarted_ns / NS_PER_SECOND) < steady_seconds:

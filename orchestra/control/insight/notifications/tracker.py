@@ -110,7 +110,7 @@ class Tracker:
     def observe(
         self,
         reports: Mapping[ProblemKey, Report],
-        may_last: Callable[[ProblemKey, Report], bool],
+        may_last: Callable[[ProblemKey, Incident], bool],
         mutes: Sequence[Mute],
         timing: Timing,
         *,
@@ -127,7 +127,7 @@ class Tracker:
             incident.unchanged_seconds += elapsed
             if key in reports:
                 _record_presence(incident, reports[key], timing, elapsed)
-            elif not incident.ended and may_last(key, incident.report):
+            elif not incident.ended and may_last(key, incident):
                 incident.absent_seconds = 0
             elif not incident.ended:
                 incident.absent_seconds += elapsed

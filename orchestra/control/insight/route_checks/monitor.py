@@ -15,7 +15,7 @@ the server to which the agents connect, which also holds the informers.
 import asyncio
 import time
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
@@ -59,6 +59,10 @@ class SiteProblem(NamedTuple):
         aspect = "/certificate" if self.observation.cause is Cause.CERTIFICATE else ""
         return f"{self.subject.kind.lower()}/{self.subject.name}{aspect}"
 
+    @property
+    def is_quiet(self) -> bool:
+        return self.observation.cause in (Cause.UNREADY_PODS, Cause.SCALED_TO_ZERO)
+
 
 class SiteMonitor:
     """Runs the sweeps, and holds the problems that the last one has found."""
@@ -78,11 +82,12 @@ class SiteMonitor:
         # How long the last sweep took.
         self._sweep_seconds = 0.0
 
-    async def run(self) -> None:
-        """Sweeps until it is cancelled."""
+    async def run(self, is_watched: Callable[[], bool]) -> None:
+        """Sweeps until it is cancelled. Between viewers, it leaves short sweeps to `catch_up`."""
         while True:
             await asyncio.sleep(_INTERVAL_SECONDS)
-            await self._refresh(_SOCKETS_MAX_AGE_SECONDS)
+            if is_watched() or self._sweep_seconds >= _LONG_SWEEP_SECONDS:
+                await self._refresh(_SOCKETS_MAX_AGE_SECONDS)
 
     async def catch_up(self) -> None:
         """Updates the problems when a user opens the overview, unless a sweep is known to take long."""

@@ -34,6 +34,8 @@ class Cause(Enum):
     SCALED_TO_ZERO = auto()
     # A node cannot serve a port that the Service publishes on all nodes.
     PUBLISHED_PORT = auto()
+    # The pods are not ready, which their application shows too.
+    UNREADY_PODS = auto()
     # The certificate of an Ingress or a Gateway expires, or cannot be issued.
     CERTIFICATE = auto()
 

@@ -331,7 +331,10 @@ class ServiceChecks:
         if pb.BAD in states:
             status = next(each.status for each in healths if each.state == pb.BAD)
             return Observation(
-                pb.BAD, f"None of its pods is ready ({status}), so it cannot answer.", permissions
+                pb.BAD,
+                f"None of its pods is ready ({status}), so it cannot answer.",
+                permissions,
+                cause=Cause.UNREADY_PODS,
             )
         if may_sleep:
             return Observation(pb.IDLE, "Its pods sleep, and wake at a connection.", permissions)
@@ -339,7 +342,7 @@ class ServiceChecks:
             since_ns = min(health.unready_since_ns(pod) for pod, each in pods if each.state == pb.BUSY)
             is_recent = self._now_ns < since_ns + GRACE_NS
             text = "None of its pods is ready yet, so it cannot answer."
-            return Observation(pb.BUSY, text, permissions, is_minor=is_recent)
+            return Observation(pb.BUSY, text, permissions, is_minor=is_recent, cause=Cause.UNREADY_PODS)
         if workloads := await self._workloads_of(service):
             return _explain_no_pods(workloads)
         mistake = None if states else await self._wrong_selector(service)

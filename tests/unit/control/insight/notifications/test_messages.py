@@ -6,6 +6,9 @@ from orchestra.control.insight.notifications.apprise_process import load_service
 from orchestra.control.insight.notifications.messages import fit, without_secrets
 from orchestra.objects.findings.finding import id_from_text
 
+# Apprise imports this module on the Pythons that still have it.
+pytestmark = pytest.mark.filterwarnings("ignore:'imghdr' is deprecated:DeprecationWarning")
+
 
 @pytest.mark.parametrize(
     "text",

@@ -4,7 +4,7 @@ import asyncio
 import time
 
 from orchestra.control.insight.notifications.survey import REPORTS_MAX, take_survey
-from orchestra.control.insight.notifications.tracker import ProblemKey, Report, Severity
+from orchestra.control.insight.notifications.tracker import Incident, ProblemKey, Report, Severity
 from orchestra.objects.kinds import NODE, POD
 from orchestra.pb import core
 from tests.unit.control.insight.route_checks.test_route_checks import running, service, site
@@ -31,7 +31,10 @@ async def test_a_slow_crash_loop_lasts_between_its_crashes():
         for seconds, may_last in ((120, True), (600, False)):
             await asyncio.sleep(seconds)
             survey = await survey_of(cluster)
-            assert (survey.reports, survey.may_last(key, report, steady_seconds=600)) == ({}, may_last)
+            assert (survey.reports, survey.may_last(key, Incident(report, 0), steady_seconds=600)) == (
+                {},
+                may_last,
+            )
 
 
 async def test_causes_have_no_output_of_programs_and_no_values_of_secrets():
@@ -39,7 +42,9 @@ async def test_causes_have_no_output_of_programs_and_no_values_of_secrets():
         pod.status.containerStatuses[0].state.waiting.message = "refused for swordfish"
 
     async with running() as cluster:
-        await cluster.objects.create(core.Secret(metadata={"namespace": "default", "name": "s"}, data={"a": b"swordfish\n"}))
+        await cluster.objects.create(
+            core.Secret(metadata={"namespace": "default", "name": "s"}, data={"a": b"swordfish\n"})
+        )
         for name, reason in (("hook", "PostStartHookError"), ("pull", "ErrImagePull")):
             await cluster.pod(name, waiting=reason)
             await cluster.objects.mutate(POD, "default", name, explain, subresource="status")
@@ -59,7 +64,9 @@ async def test_a_dead_node_stands_for_its_applications_and_ends_none_of_its_prob
         survey = await survey_of(cluster)
         assert list(survey.reports) == [("", "node/n1")]
         assert "pod/web in default" in survey.reports["", "node/n1"].text
-        assert survey.may_last(ProblemKey("", "node/n1/disk"), Report(Severity.WARNING, "", ""), 600)
+        assert survey.may_last(
+            ProblemKey("", "node/n1/disk"), Incident(Report(Severity.WARNING, "", ""), 0), 600
+        )
 
 
 async def test_problems_beyond_the_limit_are_counted():

@@ -5,7 +5,13 @@ import random
 import pytest
 
 from orchestra.control.insight.notifications.stored_state import ChannelState, decode_state
-from orchestra.control.insight.notifications.tracker import INCIDENTS_MAX, ProblemKey, Report, Severity, Timing
+from orchestra.control.insight.notifications.tracker import (
+    INCIDENTS_MAX,
+    ProblemKey,
+    Report,
+    Severity,
+    Timing,
+)
 from orchestra.objects.findings.notifications import AFTER_SECONDS_DEFAULT, Mute, mutes_data, read_mutes
 
 TIMING = Timing(AFTER_SECONDS_DEFAULT)
