@@ -120,7 +120,7 @@ async def test_each_fault_gives_one_message_and_one_recovery(tmp_path, small_dis
         await run("notify mute master")
         assert "connection refused" in await run(f"notify add http://{receiver.address}/ --after=5s", code=1)
         await until(waiting, lambda count: count >= len(FAULTS))
-        assert "notification/webhook" in await run("status -o json", code=1)
+        await until(lambda: run("status -o json", code=1), lambda out: "notification/webhook" in out)
         # The next leader can know of this Job only from the store.
         await run("delete job report")
         await kill_the_leader()
@@ -130,6 +130,7 @@ async def test_each_fault_gives_one_message_and_one_recovery(tmp_path, small_dis
         for paragraph in receiver.problems():
             assert FAULTS[faults_in([paragraph])[0]] in paragraph
         assert [each["type"] for each in receiver.messages] == ["info", "failure", "success"]
+        assert receiver.recoveries()[0].endswith("(it was deleted)")
 
         await until(waiting, lambda count: count == 0)
         await kill_the_leader()

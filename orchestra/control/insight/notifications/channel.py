@@ -13,6 +13,7 @@ from orchestra.control.insight.notifications.failures import Failure
 from orchestra.control.insight.notifications.messages import greeting, message_of
 from orchestra.control.insight.notifications.stored_state import ChannelState
 from orchestra.control.insight.notifications.tracker import Timing
+from orchestra.control.insight.refs import ObjectName
 from orchestra.objects.findings.notifications import Destination
 
 log = get_logger("notifications")
@@ -33,6 +34,7 @@ class Channel:
         state: ChannelState,
         clock: Clock,
         on_attempt: Callable[[], None],
+        is_deleted: Callable[[ObjectName], bool],
     ) -> None:
         self._name = name
         self.number = next(_numbers)
@@ -40,6 +42,7 @@ class Channel:
         self.state = state
         self._clock = clock
         self._on_attempt = on_attempt
+        self._is_deleted = is_deleted
         self.timing = Timing(destination.after_seconds)
         # Set after each survey. The heartbeat waits for it too, and so stops if the surveys do.
         self.surveyed = asyncio.Event()
@@ -66,7 +69,8 @@ class Channel:
         is_tested = self.state.tested == destination.test
         batch = self.state.tracker.due(self.timing, self._now()) if is_tested else None
         if batch is not None:
-            failure = await send_message(destination.url, message_of(batch, destination.title, self._now()))
+            message = message_of(batch, destination.title, self._now(), self._is_deleted)
+            failure = await send_message(destination.url, message)
             if failure is None:
                 self.state.tracker.delivered(batch, self._now())
             self._record(failure)

@@ -2,16 +2,19 @@
 
 import html
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime
 from typing import Final, Literal, NamedTuple
 
 from orchestra.control.insight.notifications.tracker import Batch, Entry, Occasion, Severity
+from orchestra.control.insight.refs import ObjectName
 from orchestra.objects.printers.ages import human_duration
 
 _TEXT_CHARS_MAX: Final = 400
 _HIDDEN: Final = "[hidden]"
 _SECRET_PATTERNS: Final = (
+    # The standard error of a backup's dump command follows, in the errors of `api/grpc/dumps.py`.
+    (r"(command (?:exited with code -?[0-9]+|printed nothing)): .*", r"\1."),
     # Of a URL, only the scheme and the host remain.
     (r"://\S*@", "://"),
     (r"(://[^\s/?#]*)[/?#]\S*[^\s.,:;)`'\"]", r"\1/..."),
@@ -56,12 +59,13 @@ def greeting(title: str, after_seconds: int) -> Message:
     return Message("info", f"{title}: test message", [text])
 
 
-def message_of(batch: Batch, title: str, now: int) -> Message:
+def message_of(batch: Batch, title: str, now: int, is_deleted: Callable[[ObjectName], bool]) -> Message:
     first, *others = batch.entries
     about = first.report.name[:120] + (f" and {len(others)} more" if others else "")
     if batch.occasion is Occasion.ENDED:
         paragraphs = [
             f"Resolved after {human_duration(each.ended - each.began)}: {each.report.name}"
+            + (" (it was deleted)" if each.report.subject and is_deleted(each.report.subject) else "")
             for each in batch.entries
         ]
         return Message("success", f"{title} resolved: {about}", paragraphs)

@@ -20,6 +20,7 @@ from orchestra.control.insight.notifications.stored_state import ChannelState, d
 from orchestra.control.insight.notifications.survey import take_survey
 from orchestra.control.insight.notifications.tracker import ProblemKey
 from orchestra.control.insight.publisher import OverviewPublisher
+from orchestra.control.insight.refs import ObjectName
 from orchestra.objects.findings import notifications as settings
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.kinds import CONFIG_MAP
@@ -98,10 +99,14 @@ class Notifier:
                 tasks.cancel(f"{name}/{channel.number}")
                 del self._channels[name]
         for name in wanted.keys() - self._channels.keys():
-            channel = Channel(name, wanted[name], self._states[name], self._objects.clock, self._unsaved.set)
+            channel = Channel(name, wanted[name], self._states[name], self._objects.clock, self._unsaved.set, self._is_deleted)
             self._channels[name] = channel
             # The task of the channel that it replaces has not ended yet, and keeps its name.
             tasks.start(f"{name}/{channel.number}", channel.run)
+
+    def _is_deleted(self, subject: ObjectName) -> bool:
+        kind = subject.workload
+        return kind is not None and self._publisher.index.find(kind, subject.namespace, subject.name) is None
 
     async def _survey(self, elapsed: float) -> None:
         receivers = {name: it for name, it in self._channels.items() if not it.destination.is_heartbeat}

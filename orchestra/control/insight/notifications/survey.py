@@ -170,6 +170,10 @@ class Survey:
             # Only ready nodes are checked.
             named = re.findall(r"[a-z0-9](?:[a-z0-9.-]*[a-z0-9])?", report.name)
             return parts[0] != "master" and not self._dead_nodes.keys().isdisjoint(named)
+        workload = self._workload(report.subject)
+        if isinstance(workload, batch.CronJob) and incident.confirmed and not workload.spec.suspend:
+            # Its failed Job may only have been deleted.
+            return workload.status.lastSuccessfulTime.seconds < incident.began
         if (entry := self._index.applications.by_name.get(report.subject)) is not None:
             # New pods have yet to prove themselves. But the slow starts of a long rollout must not add up.
             is_unready = entry.health is not None and entry.health.state in (pb.BAD, pb.BUSY)

@@ -21,6 +21,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:'imghdr' is deprecated:Deprecati
         "DB_PASSWORD='a swordfish' is wrong",
         '{"token": "swordfish"}',
         "Authorization: Bearer swordfish",
+        "It lacks the dump of db: its command exited with code 1: no login with swordfish.",
         "ghp_A1swordfish0123456789",
         "word " * 155 + "https://swordfish" + "x" * 50 + "@example.org",
     ],

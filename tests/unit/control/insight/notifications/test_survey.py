@@ -5,9 +5,11 @@ import time
 
 from orchestra.control.insight.notifications.survey import REPORTS_MAX, take_survey
 from orchestra.control.insight.notifications.tracker import Incident, ProblemKey, Report, Severity
-from orchestra.objects.kinds import NODE, POD
+from orchestra.control.insight.refs import ObjectName
+from orchestra.objects.kinds import CRON_JOB, NODE, POD
 from orchestra.pb import core
 from tests.unit.control.insight.route_checks.test_route_checks import running, service, site
+from tests.unit.store import samples
 
 
 async def survey_of(cluster):
@@ -55,6 +57,7 @@ async def test_causes_have_no_output_of_programs_and_no_values_of_secrets():
 
 async def test_a_dead_node_stands_for_its_applications_and_ends_none_of_its_problems():
     async with running() as cluster:
+        await cluster.leader.join("n2")
         await cluster.pod("web", "0.0.0.0:8080")
         await cluster.leader.create(service("web", "web", 8080), site("web"))
         await cluster.objects.mutate(NODE, "", "n1", lambda node: setattr(node.spec, "unschedulable", True))
@@ -62,11 +65,27 @@ async def test_a_dead_node_stands_for_its_applications_and_ends_none_of_its_prob
         await cluster.agent.disconnect()
         await asyncio.sleep(60)
         survey = await survey_of(cluster)
-        assert list(survey.reports) == [("", "node/n1")]
+        assert list(survey.reports) == [("", "node/n1")], [each.text for each in survey.reports.values()]
         assert "pod/web in default" in survey.reports["", "node/n1"].text
         assert survey.may_last(
             ProblemKey("", "node/n1/disk"), Incident(Report(Severity.WARNING, "", ""), 0), 600
         )
+
+
+async def test_a_cron_job_recovers_by_a_success_and_not_by_the_deletion_of_its_failed_job():
+    def succeed(cron_job):
+        cron_job.status.lastSuccessfulTime.seconds = int(time.time())
+
+    async with running() as cluster:
+        made = CRON_JOB.message(metadata={"namespace": "default", "name": "c"}, spec={"schedule": "@every 480000h"})
+        template = made.spec.jobTemplate.spec.template
+        template.spec.CopyFrom(samples.pod("p").spec)
+        template.spec.restartPolicy = "Never"
+        report = Report(Severity.PROBLEM, "", "", ObjectName.of(await cluster.objects.create(made)))
+        known = ProblemKey("default", "cronjob/c"), Incident(report, int(time.time()), confirmed=Severity.PROBLEM)
+        assert (await survey_of(cluster)).may_last(*known, steady_seconds=600)
+        await cluster.objects.mutate(CRON_JOB, "default", "c", succeed, subresource="status")
+        assert not (await survey_of(cluster)).may_last(*known, steady_seconds=600)
 
 
 async def test_problems_beyond_the_limit_are_counted():
