@@ -108,7 +108,7 @@ def disk_findings(node: str, used_bytes: float, free_bytes: float) -> Iterator[F
     if percent >= DISK_WARNING_PERCENT:
         yield Finding(
             f"the disk of node {node} is filling up: {percent}% is used, "
-            f"and {free_bytes / 2**30:.1f} GiB is free",
+            f"and {free_bytes / 2**30:.2f} GiB is free",
             _CONDITIONS["DiskPressure", "True"][1],
             is_fatal=False,
             id=f"node/{node}/disk",

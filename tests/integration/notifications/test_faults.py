@@ -23,7 +23,7 @@ FAULTS = {
     "node/n2": "This affects deployment/pinned in default",
     "deployment/crash in default": "exit code 7",
     "job/report in default": "exit code 3",
-    "backup": "Not a directory",
+    "Backups fail": "Not a directory",
     "disk of node n1": "% is used",
     "ingress/shop in default": "default/tls expires in",
 }
