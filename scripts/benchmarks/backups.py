@@ -158,7 +158,7 @@ async def _run(*command: str) -> None:
 def _new_disk(point: Path, volume: Volume) -> Iterator[None]:
     point.mkdir()
     with tempfile.NamedTemporaryFile(dir=point.parent) as image:
-        image.truncate(volume.disk_bytes)
+        image.truncate(volume.disk_bytes >> 20 << 20)
         subprocess.run([f"mkfs.{volume.file_system}", "-q", image.name], check=True)
         # Without direct I/O, all data would be in the page cache twice.
         attach = ["losetup", "--find", "--show", "--direct-io=on", image.name]

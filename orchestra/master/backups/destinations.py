@@ -8,10 +8,12 @@ process, `worker.py`.
 import contextlib
 import os
 import shutil
+import threading
 from collections.abc import AsyncIterator, Iterable
 from pathlib import Path
 from typing import Protocol
 
+from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
 from orchestra.base.restic import FILE_BYTES_MAX
 from orchestra.master.backups.settings import Location
@@ -95,7 +97,7 @@ class LocalFolder:
 
     async def write(self, name: str, content: bytes) -> None:
         """Stores a file, and creates its folders."""
-        self._store(name, [content])
+        await in_thread(self._store, name, [content])
 
     def _store(self, name: str, chunks: Iterable[bytes]) -> None:
         # `SystemDisk` wraps the operating system's file calls. Its `sync` methods flush to the disk.
@@ -103,7 +105,7 @@ class LocalFolder:
         target = self._path / name
         # The name of a cluster's folder of restic repositories also begins with orchestra-ID-, so `put`
         # removes the leftovers of both.
-        partial = self._path / f".{name.partition('/')[0]}.{os.getpid()}.part"
+        partial = self._path / f".{name.partition('/')[0]}.{threading.get_native_id()}.part"
         try:
             with contextlib.closing(disk.create(partial)) as writer:
                 for chunk in chunks:
@@ -162,6 +164,9 @@ class LocalFolder:
 
     async def read(self, name: str, offset: int = 0, length: int = 0) -> bytes | None:
         """Returns a part of a file, or None."""
+        return await in_thread(self._read, name, offset, length)
+
+    def _read(self, name: str, offset: int, length: int) -> bytes | None:
         try:
             with (self._path / name).open("rb") as reader:
                 size = os.fstat(reader.fileno()).st_size

@@ -32,6 +32,15 @@ def name_of(content):
     return hashlib.sha256(content).hexdigest()
 
 
+async def test_no_index_is_written_after_a_pack_has_failed(folder):
+    async with open_destination(folder.location, create=True) as place:
+        node = Gateway(place, "mine", Access.APPEND, Traffic())
+        await node.handle(RestRequest(method="POST", path=f"/data/{name_of(b'other')}", body=bytes(4 << 20)))
+        with pytest.raises(OrchestraError, match="wrong content"):
+            await node.handle(RestRequest(method="POST", path=f"/index/{name_of(b'index')}", body=b"index"))
+        assert await place.sizes_below("mine") == {}
+
+
 async def test_a_node_only_adds_to_its_own_repository(where):
     old, new, lock = name_of(b"old"), name_of(b"new"), name_of(b"lock")
     async with open_destination(where.location, create=True) as place:

@@ -10,6 +10,7 @@ import asyncio
 import hashlib
 import json
 import re
+from collections import deque
 from enum import Enum, auto
 from http import HTTPStatus
 from typing import Final
@@ -26,6 +27,9 @@ _RETRY_SECONDS: Final = (1, 4, 15)
 _LOCKS_MAX: Final = 16
 # The gateway keeps locks in memory. restic's have about 200 bytes.
 _LOCK_BYTES_MAX: Final = 16 << 10
+# More would make each upload on a slow line take longer than its time-out.
+_UPLOADS_MAX: Final = 2
+_DEFERRED_BYTES_MIN: Final = 1 << 20
 
 
 class Access(Enum):
@@ -64,9 +68,25 @@ class Gateway:
         self._locks: dict[str, bytes] = {}
         # The ID of the last snapshot that restic has written, or "".
         self.new_snapshot = ""
+        self._uploads: deque[asyncio.Task[RestResponse]] = deque()
 
     async def handle(self, request: RestRequest) -> RestResponse:
-        """Carries out a request. Raises: OrchestraError, also if the request is not allowed; OSError."""
+        """Carries out a request. Raises: OrchestraError, also if the request is not allowed; OSError.
+
+        A node's large pack is acknowledged at once, so that the next one arrives while this one is stored.
+        All other requests wait for such uploads, and raise their errors. So no index names a missing pack.
+        """
+        is_pack = request.method == "POST" and request.path.startswith("/data/")
+        is_deferred = is_pack and self._access is Access.APPEND and len(request.body) >= _DEFERRED_BYTES_MIN
+        while len(self._uploads) > (_UPLOADS_MAX - 1 if is_deferred else 0):
+            await self._uploads[0]
+            self._uploads.popleft()
+        if not is_deferred:
+            return await self._handle_with_retries(request)
+        self._uploads.append(asyncio.create_task(self._handle_with_retries(request)))
+        return RestResponse(status=HTTPStatus.OK)
+
+    async def _handle_with_retries(self, request: RestRequest) -> RestResponse:
         for seconds in _RETRY_SECONDS:
             try:
                 return await self._handle_once(request)
@@ -75,7 +95,10 @@ class Gateway:
         return await self._handle_once(request)
 
     async def release_locks(self) -> None:
-        """Removes the locks of a restic that was killed. Raises: OrchestraError, OSError."""
+        """Ends the uploads and removes the locks of a killed restic. Raises: OrchestraError, OSError."""
+        for upload in self._uploads:
+            upload.cancel()
+        await asyncio.gather(*self._uploads, return_exceptions=True)
         for name in list(self._locks):
             await self._delete("locks", name)
 
@@ -160,7 +183,7 @@ class Gateway:
     async def _write(self, file_type: str, name: str, content: bytes) -> None:
         """Stores a file, and reads it back."""
         path = self._file(file_type, name)
-        if name and hashlib.sha256(content).hexdigest() != name:
+        if name and (await asyncio.to_thread(hashlib.sha256, content)).hexdigest() != name:
             raise OrchestraError(f"restic has sent {path} with the wrong content")
         if file_type == "locks":
             await self._check_new_lock(name, content)
