@@ -256,6 +256,9 @@ class ScriptedLogs:
         self.left = asyncio.Event()
         self.seconds_left: list[float | None] = []
 
+    async def ListDeleted(self, request: api.DeletedPodsRequest, context: object) -> api.DeletedPodList:
+        return api.DeletedPodList()
+
     async def Read(self, request: api.LogRequest, context: Any) -> AsyncGenerator[Any, None]:
         self.seconds_left.append(context.time_remaining())
         if request.pod == "none":

@@ -168,8 +168,6 @@ class ClusterChecks:
         if nodes is not None:
             await self._fetch_or_skip("the mesh", self._check_mesh())
         self.findings += version_findings(__version__, versions, nodes.items if nodes else ())
-        # In the output, "applications" are workloads and pods. "Sites" are Ingresses, Gateways, their routes,
-        # and Services.
         if problems := await self._fetch_or_skip(
             "applications and routes", problem_findings(self._session, on_skipped=self.skipped.append)
         ):

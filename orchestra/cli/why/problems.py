@@ -10,6 +10,7 @@ overview (`summary`), which lists the problems, and then for each problem's chai
 A problem's `subject` is the object that has it. The `session` has the command's API client.
 """
 
+import re
 import shlex
 from collections.abc import Callable
 from typing import Final
@@ -26,6 +27,8 @@ from orchestra.pb import insight_v1_pb2 as pb
 _PROBLEMS_MAX: Final = 200
 _EXPLAINED_MAX: Final = 20
 _SUMMARY_SECONDS: Final = 5.0
+# The doctor has its own findings for the other problems outside of namespaces.
+_KNOWN_ONLY_TO_LEADER: Final = re.compile("node/.+/disk|notification/.+")
 # The overview reports static pods with the same name on different nodes as one subject of this made-up kind.
 _STATIC_PODS: Final = "StaticPods"
 
@@ -49,12 +52,19 @@ async def problem_findings(session: Session, on_skipped: Callable[[str], None]) 
         on_skipped("routes and their certificates (the leading master is too old to check them)")
     if len(summary.problems) == _PROBLEMS_MAX:
         on_skipped(f"further applications and routes (only the first {_PROBLEMS_MAX} problems are listed)")
-    # The doctor has its own findings about masters, nodes and volumes, whose subjects have no namespace.
+    of_leader = [
+        Finding(printable(_as_clause(each.text)), printable(_as_clause(each.remedy)), is_fatal=False)
+        for each in summary.problems
+        if not each.subject.name and _KNOWN_ONLY_TO_LEADER.fullmatch(each.id)
+    ]
     problems = [each for each in summary.problems if each.subject.namespace]
-    # `gather` runs the requests with a limited concurrency, and returns their results.
-    return await session.gather(
+    return of_leader + await session.gather(
         _finding(session, each, is_explained=index < _EXPLAINED_MAX) for index, each in enumerate(problems)
     )
+
+
+def _as_clause(sentence: str) -> str:
+    return sentence[:1].lower() + sentence[1:].removesuffix(".")
 
 
 async def other_problem_lines(session: Session, namespace: str) -> list[str]:
@@ -63,11 +73,7 @@ async def other_problem_lines(session: Session, namespace: str) -> list[str]:
         summary = await session.client.summary(namespace, problems=_PROBLEMS_MAX, timeout=_SUMMARY_SECONDS)
     except ApiError as error:
         return [f"The cluster's other problems were not checked: {error.message}"]
-    problems = [
-        each
-        for each in summary.problems
-        if each.subject.kind in ("", "PersistentVolumeClaim") and not each.is_quiet
-    ]
+    problems = [each for each in summary.problems if not each.subject.name and not each.is_quiet]
     return (
         ["", "The cluster also reports:", *problem_lines(problems, session.cluster_flags)] if problems else []
     )
@@ -80,7 +86,7 @@ async def _finding(session: Session, problem: pb.Problem, *, is_explained: bool)
     # `cluster_flags` are the --context and --server flags of this command line.
     remedy = f"see `{shlex.join(['orchestra', *words, '-n', subject.namespace, *session.cluster_flags])}`"
     if problem.remedy:
-        remedy = problem.remedy[:1].lower() + problem.remedy[1:].removesuffix(".")
+        remedy = _as_clause(problem.remedy)
         if remedy.endswith("`") and session.cluster_flags:
             # The remedy ends with a command in backticks. Append the flags to that command.
             remedy = f"{remedy[:-1]} {shlex.join(session.cluster_flags)}`"

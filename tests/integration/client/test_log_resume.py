@@ -26,6 +26,9 @@ class Log:
         self.text, self.calls = text, list(calls)
         self.options: list[api.LogOptions] = []
 
+    async def ListDeleted(self, request: api.DeletedPodsRequest, context: object) -> api.DeletedPodList:
+        return api.DeletedPodList()
+
     async def Read(self, request: api.LogRequest, context: Any) -> AsyncGenerator[Any, None]:
         options = api.LogOptions()
         options.CopyFrom(request.options)
