@@ -8,7 +8,7 @@ from orchestra.base.errors import BadRequest, NotFound, Unavailable
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.agents.session import AgentSession
-from orchestra.objects.kinds import NAMESPACE, NODE
+from orchestra.objects.kinds import NAMESPACE, NODE, POD
 from orchestra.objects.selectors import parse_label_selector
 from orchestra.objects.workloads.deleted_pods import LISTED_MAX, find_run
 from orchestra.pb import agent_v1_pb2 as agent
@@ -71,7 +71,7 @@ async def find_deleted_pods(
         if report is None:
             missing_nodes += 1
         else:
-            found += ((pod, session) for pod in report.deleted_pods)
+            found += ((pod, session) for pod in report.deleted_pods if not _still_exists(hub, pod))
     found.sort(key=lambda each: (-each[0].created, -each[0].deleted))
     result = logs.DeletedPodList(missing_nodes=missing_nodes, has_more=len(found) > LISTED_MAX)
     for pod, session in found[:LISTED_MAX]:
@@ -80,6 +80,12 @@ async def find_deleted_pods(
         result.pods[-1].node = session.node
         result.pods[-1].deleted -= session.clock.ahead_ns / NS_PER_SECOND
     return result
+
+
+def _still_exists(hub: AgentHub, kept: logs.DeletedPod) -> bool:
+    """Whether a node has kept a pod's logs only because it has shut down."""
+    pod = hub.informers.find(POD, kept.namespace, kept.name)
+    return pod is not None and pod.metadata.uid == kept.uid and not pod.metadata.HasField("deletionTimestamp")
 
 
 async def find_kept_run(hub: AgentHub, request: api.LogRequest) -> logs.KeptRun:
