@@ -3,8 +3,9 @@
 import asyncio
 import copy
 from collections.abc import Awaitable, Sequence
+from contextlib import suppress
 
-from orchestra.base.errors import OrchestraError
+from orchestra.base.errors import NotFound, OrchestraError, PreconditionFailed
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.restic_backups import check_restic, open_repository
 from orchestra.cli.verbs.restored_objects import restore_managers
@@ -13,7 +14,7 @@ from orchestra.master.backups import folder_plan
 from orchestra.master.backups.namespace_plan import without_assigned_fields
 from orchestra.master.backups.restic.layout import VolumeInBackup
 from orchestra.master.backups.stored_objects import SavedObject
-from orchestra.objects.kinds import CONFIG_MAP, CRON_JOB, JOB, NODE, ApiObject, Kind
+from orchestra.objects.kinds import CONFIG_MAP, CRON_JOB, JOB, NODE, POD, ApiObject, Kind
 from orchestra.objects.volumes.backups import DataSource, SavedVolume, describe
 from orchestra.objects.volumes.inventory import (
     INVENTORY_KINDS,
@@ -25,6 +26,8 @@ from orchestra.objects.workloads.jobs import COMPLETE, FAILED
 from orchestra.pb import batch, core
 from orchestra.pb.backups_v1_pb2 import VolumeInput
 from orchestra.pb.copies_v1_pb2 import CopyResult, HostFolder
+
+_DELETION_ROUNDS = 10
 
 
 class FolderRestore:
@@ -163,10 +166,31 @@ class FolderRestore:
             # The ConfigMap is last: while it names the lost node, the same command continues this.
             for kind in (*WORKLOAD_KINDS, CRON_JOB, CONFIG_MAP):
                 for old in await self._list(kind, namespace):
-                    new = copy.deepcopy(old)
-                    self.relocate(new)
-                    if new != old:
+                    if (new := self._relocated(old)) != old:
                         await self._replace(kind, new)
+            await self._delete_stranded_pods(namespace)
+
+    def _relocated(self, obj: ApiObject) -> ApiObject:
+        new = copy.deepcopy(obj)
+        self.relocate(new)
+        return new
+
+    async def _delete_stranded_pods(self, namespace: str) -> None:
+        """Deletes the pods that wait for a lost node. They would keep their volumes from the new one."""
+        client = self._session.client
+        # A controller that has not seen its new template yet creates such a pod again.
+        for _ in range(_DELETION_ROUNDS):
+            stranded = [
+                pod.metadata
+                for pod in (await client.list(POD, namespace)).items
+                if pod.metadata.ownerReferences and not pod.spec.nodeName and self._relocated(pod) != pod
+            ]
+            if not stranded:
+                return
+            for metadata in stranded:
+                with suppress(NotFound, PreconditionFailed):
+                    await client.delete(POD, namespace, metadata.name, uid=metadata.uid)
+            await asyncio.sleep(1)
 
     async def _replace(self, kind: Kind, obj: ApiObject) -> None:
         client = self._session.client

@@ -44,6 +44,7 @@ async def restore_volumes(session: Session, backup: LocalBackup, names: Sequence
     folders = FolderRestore(session, sources, only_in_use=not names)
     await folders.plan(chosen)
     await folders.restore(overwrite=bool(names))
+    await folders.move_workloads()
     failures = folders.failures
 
     def claim_of(saved: SavedVolume) -> ClaimedVolume:
@@ -86,7 +87,6 @@ async def restore_volumes(session: Session, backup: LocalBackup, names: Sequence
             )
         except OrchestraError as error:
             report_failure(saved, error)
-    await folders.move_workloads()
     sources.mention_dumps(chosen)
     return 1 if failures else 0
 
