@@ -30,13 +30,14 @@ async def test_destinations_mutes_and_the_heartbeat():
             await run("notify mute the-cluster-has-no-node*") == "the-cluster-has-no-node* is muted for 60m\n"
         )
 
-        hung = asyncio.create_task(run(f"notify add {url}/hang --name=hung"))
+        hung = asyncio.create_task(run(f"notify add json://{receiver.address}/hang?rto=600 --name=hung"))
         await until(lambda: "/hang" in receiver.paths)
         assert "test message sent" in await run(
             f"notify add {url}/hook?auth=swordfish --after=1s --title=Home"
         )
         assert receiver.paths[-1] == "/hook?auth=swordfish"
         assert [each["title"] for each in receiver.messages] == ["Home: test message"]
+        assert not hung.done()
         hung.cancel()
         await asyncio.gather(hung, return_exceptions=True)
         await run("notify remove hung")

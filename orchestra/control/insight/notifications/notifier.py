@@ -99,7 +99,14 @@ class Notifier:
                 tasks.cancel(f"{name}/{channel.number}")
                 del self._channels[name]
         for name in wanted.keys() - self._channels.keys():
-            channel = Channel(name, wanted[name], self._states[name], self._objects.clock, self._unsaved.set, self._is_deleted)
+            channel = Channel(
+                name,
+                wanted[name],
+                self._states[name],
+                self._objects.clock,
+                self._unsaved.set,
+                self._is_deleted,
+            )
             self._channels[name] = channel
             # The task of the channel that it replaces has not ended yet, and keeps its name.
             tasks.start(f"{name}/{channel.number}", channel.run)

@@ -77,12 +77,17 @@ async def test_a_cron_job_recovers_by_a_success_and_not_by_the_deletion_of_its_f
         cron_job.status.lastSuccessfulTime.seconds = int(time.time())
 
     async with running() as cluster:
-        made = CRON_JOB.message(metadata={"namespace": "default", "name": "c"}, spec={"schedule": "@every 480000h"})
+        made = CRON_JOB.message(
+            metadata={"namespace": "default", "name": "c"}, spec={"schedule": "@every 480000h"}
+        )
         template = made.spec.jobTemplate.spec.template
         template.spec.CopyFrom(samples.pod("p").spec)
         template.spec.restartPolicy = "Never"
         report = Report(Severity.PROBLEM, "", "", ObjectName.of(await cluster.objects.create(made)))
-        known = ProblemKey("default", "cronjob/c"), Incident(report, int(time.time()), confirmed=Severity.PROBLEM)
+        known = (
+            ProblemKey("default", "cronjob/c"),
+            Incident(report, int(time.time()), confirmed=Severity.PROBLEM),
+        )
         assert (await survey_of(cluster)).may_last(*known, steady_seconds=600)
         await cluster.objects.mutate(CRON_JOB, "default", "c", succeed, subresource="status")
         assert not (await survey_of(cluster)).may_last(*known, steady_seconds=600)
