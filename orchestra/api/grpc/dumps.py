@@ -52,6 +52,7 @@ async def dump_chunks(
                 has_output = True
                 yield output.data
     if output.exit_code or not has_output:
+        # Notifications recognize these words, and leave out the output that follows them.
         problem = f"exited with code {output.exit_code}" if output.exit_code else "printed nothing"
         text = "".join(
             each if each.isprintable() else " " for each in errors.decode(errors="replace")

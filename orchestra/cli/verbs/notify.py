@@ -356,6 +356,7 @@ COMMANDS = (
         "notify",
         "Have the cluster send its problems to ntfy, mail, Slack, Telegram or a webhook.",
         "SUBCOMMAND [options]",
+        examples="orchestra notify add ntfys://ntfy.sh/TOPIC\norchestra notify mute --for=2h",
         commands=_SUBCOMMANDS,
     ),
 )

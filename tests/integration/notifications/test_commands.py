@@ -14,7 +14,9 @@ from tests.waiting import until
 
 
 async def test_destinations_mutes_and_the_heartbeat():
-    async with receiving() as receiver, cluster_of(0) as (cluster, _):
+    async with receiving() as receiver, cluster_of(0) as (cluster, client):
+        # This also waits until the new master leads.
+        assert not await client.notification_destinations()
         url = f"http://{receiver.address}"
 
         async def run(line, code=0):
