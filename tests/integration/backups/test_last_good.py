@@ -71,6 +71,7 @@ async def test_a_failed_volume_is_retried_alone_and_an_emptied_one_keeps_its_bac
     if has_password:
         flags += [f"--backup-password-file={backups.password_file}", "--processes=3"]
     async with site_of(master_flags=flags) as site:
+        await until(site.client.backups.report, lambda report: report.last_name, seconds=300)
         a, b = await filled_claims(site, tmp_path, "a", "b")
         content = (a / "rows").read_bytes()
         b.rename(tmp_path / "away")
@@ -117,6 +118,33 @@ async def test_an_unmounted_disk_gets_no_backup_and_lost_backups_are_reported(fo
         assert (code, "Warning" in err) == (0, False), err
         next(folder.location.iterdir()).unlink()
         assert "has lost 1 of 1 earlier backups" in (await master.run("backup now"))[2]
+
+
+@needs("restic")
+@needs_root
+@pytest.mark.exhaustive
+async def test_an_interrupted_upload_is_continued(folder, tmp_path):
+    async def run(*words):
+        await asyncio.to_thread(subprocess.run, [*words, folder.text], check=True)
+
+    backups = Backups(folder, tmp_path)
+    folder.location.mkdir()
+    await run("mount", "-t", "tmpfs", "-o", "size=28m", "none")
+    try:
+        async with site_of() as site:
+            (data,) = await filled_claims(site, tmp_path, "a")
+            # Files of this size are not split, so each pack has 4.3 MiB, and room for the store is left.
+            for number in range(100):
+                (data / str(number)).write_bytes(os.urandom(400 << 10))
+            first = await backups.take(site, DAYS[0])
+            assert "No space left" in first.warning
+            await run("mount", "-o", "remount,size=100m")
+            retried = frozenset(map(entries.saved_as, first.ledger.sources))
+            second = await backups.take(site, DAYS[0] + 30, retried=retried)
+        assert (second.volumes, second.traffic.to_destination < 25 << 20) == (1, True)
+        await backups.restic("volumes/default/a", "check", "--read-data")
+    finally:
+        await run("umount", "--lazy")
 
 
 @needs("restic", "/usr/bin/restic")

@@ -94,7 +94,11 @@ class ResticBackup:
         # An emptied source cannot supply the data again, so its damaged files are better than none.
         is_healing = source.HasField("damage") and not (source.damage.files and entries.is_emptied(source))
         if is_healing:
-            await scrubbing.drop_damaged_data(repository, source)
+            await scrubbing.set_damaged_files_aside(repository, source)
+        if is_healing or source.has_unindexed_data:
+            # restic uploads exactly what its index lacks. Newer versions also call this `repair index`.
+            await repository.run(["rebuild-index", "--quiet"])
+            source.has_unindexed_data = False
         snapshot, result = await save_source(repository, client, data, backup, on_progress)
         if is_healing and result.unreadable:
             # restic reports the files that it had to store again like those that it could not read.

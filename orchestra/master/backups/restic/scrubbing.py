@@ -1,4 +1,4 @@
-"""Reads a share of a repository's old files again, and prepares a damaged repository for a good backup.
+"""Reads a share of a repository's old files again, to find damage before a restore does.
 
 restic names each file by its SHA-256. Comparing the two, unlike `restic check --read-data-subset`, has an
 exact budget, names the damaged file, and covers the indexes and snapshots that restic would take from its
@@ -78,11 +78,8 @@ async def _is_damaged(repository: Repository, name: str) -> bool:
     return not name.endswith(hashlib.sha256(content).hexdigest())
 
 
-async def drop_damaged_data(repository: Repository, source: Source) -> None:
-    """Makes restic forget damaged and missing files, so that the next backup uploads their data again.
-
-    The files move to the folder `damaged`, because most of their content can still be salvaged.
-    """
+async def set_damaged_files_aside(repository: Repository, source: Source) -> None:
+    """Moves the damaged files to the folder `damaged`, because most of their content can be salvaged."""
     destination = repository.destination
     for name in source.damage.files:
         path = f"{repository.path}/{name}"
@@ -90,5 +87,3 @@ async def drop_damaged_data(repository: Repository, source: Source) -> None:
             await destination.write(f"{repository.path}/damaged/{name}", content)
             await destination.delete(path)
     del source.damage.files[:]
-    # Newer versions of restic call this `repair index`, and accept both names.
-    await repository.run(["rebuild-index", "--quiet"])
