@@ -119,7 +119,8 @@ class Collector:
 
         def on_progress(progress: Progress) -> None:
             step = f"saving {data.description} ({position})"
-            done, total = progress.done_bytes, progress.total_bytes
+            done = progress.done_bytes
+            total = progress.total_bytes
             self._on_activity(
                 Activity(step=step, source=entries.name_of(source), done_bytes=done, total_bytes=total)
             )

@@ -114,7 +114,8 @@ async def _adopt(ledger: Ledger, destination: BackupDestination, backup: plan.Ba
     try:
         volumes, lacks = await stored_items(destination, backup, scratch)
     except AnnexDamaged:
-        volumes, lacks = {}, ["all images and volumes: its file is damaged"]
+        volumes = {}
+        lacks = ["all images and volumes: its file is damaged"]
     entry = StoredBackup(taken=backup.taken, round=backup.taken, size=backup.size, lacks=lacks)
     # A retry refers to snapshots of its round.
     round_of = {each.taken: each.round for each in ledger.backups}

@@ -1,4 +1,4 @@
-"""Enters sources and their copies in the ledger, which is changed in place, and judges which are good."""
+"""Enters sources and their copies in the ledger, which is changed in place, and decides which are good."""
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, MutableSequence

@@ -26,7 +26,8 @@ def source_reports(
         source = matched.get(data.saved, Source())
         row = _row(ledger, source, entries.name_of(data.saved), data)
         if why := data.left_out or _why_off(settings):
-            row.state, row.reason = "LeftOut", why
+            row.state = "LeftOut"
+            row.reason = why
         elif activity is not None and activity.source == entries.name_of(data.saved):
             row.state = "Saving"
         else:
@@ -84,7 +85,8 @@ def notes(
 ) -> Iterator[str]:
     """Yields what the owner should know, but need not be told about at once."""
     included = sorted({entries.name_of(data.saved) for data in inventory if not data.left_out})
-    if included and (why := _why_off(settings)):
+    why = _why_off(settings)
+    if included and why:
         flags = "--backup-volumes" if settings else "--backup-to and --backup-volumes"
         names = abbreviate_names(included)
         yield f"The data of {names} is not backed up, because {why}. Give the masters {flags}."

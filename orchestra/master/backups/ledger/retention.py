@@ -1,7 +1,7 @@
 """Decides which backups expire.
 
 A round stays or goes as a whole, so every file in the destination restores all that it lists. It stays while
-it is among the newest, or some source needs its copy in it. A source that fails for ever needs a fixed set of
+it is among the newest, or some source needs its copy in it. A source that fails forever needs a fixed set of
 rounds, and so does not stop the others from expiring.
 """
 
