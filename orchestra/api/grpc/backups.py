@@ -22,13 +22,6 @@ from orchestra.images.registry.service import RegistryService
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from orchestra.objects.selectors import parse_label_selector
-from orchestra.objects.volumes.backups import (
-    EXCLUDE,
-    DataSource,
-    entries_of,
-    parse_volume_item,
-    volume_settings,
-)
 from orchestra.objects.volumes.copies import COPY_FOLDER, Copy, read_copies
 from orchestra.pb import backups_v1_pb2 as pb
 from orchestra.pb import storage
@@ -38,6 +31,7 @@ from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
     from orchestra.control.agents.hub import AgentHub
+    from orchestra.objects.volumes.backups import DataSource
 
 BACKUPS: Final = pb.DESCRIPTOR.services_by_name["Backups"]
 # An export is retried, because another command may be copying the same volume, and because an agent is
@@ -120,6 +114,7 @@ class BackupsService:
     async def _volume_items(self, only: str) -> list[_Item]:
         """Returns the volumes, folders and dumps that belong in a backup."""
         from orchestra.api.grpc.dumps import dump_chunks
+        from orchestra.objects.volumes.backups import parse_volume_item
         from orchestra.objects.volumes.inventory import INVENTORY_KINDS, INVENTORY_LABELS, data_sources
 
         pod_streams = PodStreams(self._objects, self._require_hub, self._forwarding)
@@ -143,7 +138,7 @@ class BackupsService:
             if not each.left_out and saved in (None, each.saved)
         ]
 
-    async def _export(self, source: DataSource) -> AsyncGenerator[bytes | pb.ItemPart, None]:
+    async def _export(self, source: "DataSource") -> AsyncGenerator[bytes | pb.ItemPart, None]:
         """Yields a full copy of a volume or a folder. It retries only before the first chunk."""
         request = pb.VolumeInput(volume=source.saved.volume, host_folder=source.folder)
         for tries_left in reversed(range(_EXPORT_ATTEMPTS)):
@@ -180,6 +175,7 @@ class BackupsService:
     ) -> _Outputs:
         """Returns the outputs of an EXPORT or a BACK_UP."""
         from orchestra.api.grpc import folder_copies
+        from orchestra.objects.volumes.backups import EXCLUDE, entries_of, volume_settings
         from orchestra.objects.volumes.pauses import max_pause_seconds
 
         if request.HasField("host_folder"):

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.flags import Flag
-from orchestra.master.backups.credentials import load_credentials
 from orchestra.master.backups.settings import (
     KEEP_DELETED_SECONDS,
     BackupSettings,
@@ -102,6 +101,8 @@ def backup_settings(options: Any) -> BackupSettings | None:
         if password_file and Path(password_file).resolve().is_relative_to(location.resolve()):
             raise UsageError(f"--backup-password-file is in {location}, among the backups: keep it elsewhere")
     elif not location.credentials_file:
+        from orchestra.master.backups.credentials import load_credentials
+
         # The credentials must then come from the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Fail
         # now if they are missing, because they cannot be added while the master runs.
         load_credentials(file="")

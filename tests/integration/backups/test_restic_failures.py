@@ -164,7 +164,7 @@ async def test_backups_outlast_a_full_destination_a_stale_lock_and_lost_data(fol
             assert "No space left on device" in outcome.warning
             assert not list(repository.glob("locks/*"))
             restore = f"snapshot restore-volumes {backups.words} data"
-            assert "--at chooses an earlier backup" in await site.type(restore, 1)
+            assert f"{Backup(DAYS[0], SERIES).name} data -n default" in await site.type(restore, 1)
             await site.type(f"{restore} --at 2026-03-01T12:00Z")
 
             # The leader dies while the node's restic runs. That restic must end, or it would block the volume.
