@@ -53,6 +53,13 @@ sections:
         protection, and the pod is evicted from a lost node at once. The leader also
         sets `"true"` on a VolumeAttachment that only such pods use.
       see: how-to/stateful-sets.md#at-most-one-pod-per-ordinal
+    orchestra.dev/max-pause:
+      where: PersistentVolumeClaim, Pod
+      by: you
+      means: >-
+        How long pods may be paused for a consistent copy, such as `10s`. The default is `5m`. On a pod, it
+        applies to backups of the host folders that it mounts.
+      see: how-to/volume-copies.md#the-pause
     orchestra.dev/certificate:
       where: Ingress, Gateway, ListenerSet
       by: you, or `orchestra expose`

@@ -135,9 +135,9 @@ class CopyFiles:
         self.metadata.unlink(missing_ok=True)
 
     def drop_staging_copy(self) -> None:
-        """Removes the copy of the files that restic backs up, unless restic is using it. It raises nothing.
+        """Removes restic's work folder, unless restic is using it. It raises nothing.
 
-        Only the primary needs that copy. The lock is the one of `copier/restic.py`.
+        Only the primary needs it. The lock is the one of `copier/restic.py`.
         """
         staging = self.home / STAGING_FOLDER
         with contextlib.suppress(OSError):

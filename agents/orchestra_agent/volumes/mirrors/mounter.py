@@ -42,7 +42,7 @@ class Mounter:
         self._check_failure = ""
         self._recheck_at = 0.0
         self._task: asyncio.Task[None] | None = None
-        # The removal of the staging copy of backups, or None if none has begun since the last mount.
+        # The removal of restic's work folder, or None if none has begun since the last mount.
         self._staging_removal: asyncio.Task[None] | None = None
 
     def start_mount(self, *, may_format: bool) -> None:
@@ -71,7 +71,7 @@ class Mounter:
             self.problem = ""
 
     def start_staging_removal(self) -> None:
-        """On a node that is not the primary, begins to remove the staging copy of backups, once.
+        """On a node that is not the primary, begins to remove restic's work folder, once.
 
         It runs beside the other operations, because it may take minutes, and a failover must not wait for it.
         """

@@ -17,7 +17,7 @@ from typing import Final
 from orchestra_agent.runtime.spawner.linux import mountinfo
 from orchestra_agent.volumes.copier import tree
 from orchestra_agent.volumes.copier.live.inotify import FolderWatches
-from orchestra_agent.volumes.copier.live.open_files import OpenFiles, find_open_files
+from orchestra_agent.volumes.copier.live.open_files import find_open_files
 from orchestra_agent.volumes.copier.live.policy import CopyPolicy
 
 # A file is *settled* when its last change is at least this old. File timestamps are coarse, so a file that
@@ -25,10 +25,12 @@ from orchestra_agent.volumes.copier.live.policy import CopyPolicy
 SETTLED_NS: Final = 2_000_000_000
 # The file systems that only this kernel changes, and that have stable inode numbers.
 _LOCAL_TYPES: Final = frozenset({"ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs", "tmpfs"})
-# A file's inode, its size if it is a regular file, and a hash of its mode and times. Packed, to save memory.
-_VERSION: Final = struct.Struct(">QQq")
+# A file's inode, its size if it is a regular file, a hash of its mode and times, and whether it has further
+# hard links. Packed, to save memory.
+_VERSION: Final = struct.Struct(">QQq?")
 _INODE: Final = slice(8)
 _SIZE: Final = slice(8, 16)
+_IS_LINKED: Final = -1
 
 
 def file_system_of(path: Path) -> tuple[str, str]:
@@ -51,7 +53,9 @@ def is_settled(status: os.stat_result) -> bool:
 
 def _version(status: os.stat_result) -> bytes:
     size = status.st_size if stat.S_ISREG(status.st_mode) else 0
-    return _VERSION.pack(status.st_ino, size, hash((status.st_mode, status.st_mtime_ns, status.st_ctime_ns)))
+    is_linked = status.st_nlink > 1 and not stat.S_ISDIR(status.st_mode)
+    rest = hash((status.st_mode, status.st_mtime_ns, status.st_ctime_ns))
+    return _VERSION.pack(status.st_ino, size, rest, is_linked)
 
 
 @contextlib.contextmanager
@@ -78,10 +82,10 @@ class ChangeTracker:
         # The paths to report next, whatever their versions are then.
         self._pending: set[bytes] = set()
         self._unsettled: set[bytes] = set()
-        # The inodes that have changed, or have gained or lost a path. All their hard links are reported.
+        # The inodes with hard links that have changed, or gained or lost a path. All paths are reported.
         self._changed_inodes: set[bytes] = set()
         self._has_reported = False
-        self._open_files = OpenFiles(set(), set())
+        self._open_paths: set[bytes] = set()
         self._add_tree(b"", is_change=False)
         self._find_open_files()
 
@@ -108,10 +112,7 @@ class ChangeTracker:
         """
         self._pending |= self._unsettled
         self._unsettled = set()
-        # Only the first write to a mapped page changes the file's times.
-        mapped = self._open_files.mapped
         self._find_open_files()
-        self._pending.update(self._paths_of({each.to_bytes(8) for each in mapped | self._open_files.mapped}))
         # The first call follows hours of copying, and also finds writes through hard links outside the tree.
         self._refresh(compares_all=not self._has_reported)
         self._has_reported = True
@@ -135,17 +136,27 @@ class ChangeTracker:
                     yield tree.make_item(fd, path, linked)
 
     def _find_open_files(self) -> None:
-        self._open_files = find_open_files(self._device if self._trusts_events else "")
+        writable, mapped = find_open_files(self._device if self._trusts_events else "")
+        inode_by_path = self._paths_of({each.to_bytes(8) for each in writable | mapped})
+        self._open_paths = set(inode_by_path)
+        # Only the first write to a mapped page changes the file's times.
+        mapped_paths = {path for path, inode in inode_by_path.items() if inode in mapped}
+        self._pending |= mapped_paths
+        self._unsettled |= mapped_paths
 
-    def _paths_of(self, inodes: Collection[bytes]) -> list[bytes]:
+    def _paths_of(self, inodes: Collection[bytes]) -> dict[bytes, int]:
+        """Returns the paths of these inodes, each with its inode's number. It reads the whole index."""
         if not inodes:
-            return []
-        return [
-            os.path.join(folder, name)
+            return {}
+        return {
+            os.path.join(folder, name): int.from_bytes(version[_INODE])
             for folder, files in self._index.items()
             for name, version in files.items()
             if version[_INODE] in inodes
-        ]
+        }
+
+    def _note_links(self, versions: Iterable[bytes]) -> None:
+        self._changed_inodes.update(each[_INODE] for each in versions if each and each[_IS_LINKED])
 
     def _refresh(self, *, compares_all: bool) -> bool:
         """Updates the index, and returns whether it has changed."""
@@ -154,8 +165,7 @@ class ChangeTracker:
         self._pending |= reported | set(map(os.path.dirname, reported))
         knows_all = events.is_complete and self._trusts_events
         if knows_all and not compares_all:
-            open_paths = self._paths_of({each.to_bytes(8) for each in self._open_files.writable})
-            return self._compare_paths(self._pending.union(open_paths), events.new_folders)
+            return self._compare_paths(self._pending | self._open_paths, events.new_folders)
         differs = False
         for folder in sorted(self._index):
             if folder in self._index:
@@ -207,7 +217,7 @@ class ChangeTracker:
                 continue
             differs |= old != new
             self._pending.add(path if status else folder)
-            self._changed_inodes.update((old[_INODE], new[_INODE]))
+            self._note_links((old, new))
             if status:
                 files[name] = new
             else:
@@ -230,15 +240,15 @@ class ChangeTracker:
             )
             if is_change:
                 self._pending.update(os.path.join(folder, name) for name in files)
-                self._changed_inodes.update(version[_INODE] for version in files.values())
+                self._note_links(files.values())
 
     def _remove_tree(self, top: bytes) -> None:
         paths = [top]
         while paths:
             folder = paths.pop()
-            for name, version in self._index.pop(folder, {}).items():
-                self._changed_inodes.add(version[_INODE])
-                paths.append(os.path.join(folder, name))
+            files = self._index.pop(folder, {})
+            self._note_links(files.values())
+            paths += (os.path.join(folder, name) for name in files)
 
     def _stat(self, folder: bytes, names: list[bytes] | None = None) -> dict[bytes, os.stat_result]:
         """Returns the status of a directory's files. Without `names`, it watches and lists the directory."""
