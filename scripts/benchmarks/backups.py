@@ -58,7 +58,7 @@ parameters: {folder: %s}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: data}
-spec: {storageClassName: disk, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
+spec: {storageClassName: disk, accessModes: [ReadWriteOnce], resources: {requests: {storage: 100Mi}}}
 ---
 apiVersion: v1
 kind: Pod

@@ -59,7 +59,7 @@ class Restic:
     lock: int | None = None
     # restic's working directory, if it is not `work_folder`.
     directory: Path | None = None
-    # Gets each line of the output and of the errors, from two threads. An exception ends the command.
+    # Gets each line of the output. An exception ends the command.
     on_line: Callable[[bytes], None] | None = None
     # Is called ten times a second. An exception ends the command.
     check: Callable[[], None] | None = None
@@ -135,8 +135,6 @@ class Restic:
         assert process.stderr is not None
         lines: deque[str] = deque(maxlen=_ERROR_LINES)
         while line := process.stderr.readline(_LINE_BYTES_MAX):
-            if self.on_line:
-                self.on_line(line)
             if line.strip():
                 lines.append(_plain_message(line.decode(errors="replace").strip())[:_ERROR_LINE_BYTES])
         return "; ".join(lines)

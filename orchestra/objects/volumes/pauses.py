@@ -8,6 +8,11 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.times import parse_duration_ns
 
 MAX_PAUSE: Final = "orchestra.dev/max-pause"
+# Why a copy is not consistent.
+PAUSE_TOO_SHORT: Final = (
+    f"copying the last changes takes longer than the pods may pause: raise the annotation {MAX_PAUSE}"
+)
+OTHER_WRITERS: Final = "something other than the volume's pods keeps changing its files"
 
 
 def max_pause_seconds(annotations: Mapping[str, str]) -> float | None:

@@ -47,16 +47,14 @@ def run_command(
         )
     is_file = stat.S_ISREG(mode)
     with _pinned(path.parent if is_file else path) as root:
+        if is_file:
+            policy = replace(policy, only=path.name, excludes=())
         if command.verb == CopyCommand.EXPORT:
-            policy = replace(policy, only=path.name if is_file else "")
             result = send_tree(frames.recording(), root, home / "hashes", policy)
         else:
             from orchestra_agent.volumes.copier import restic
 
-            source = root / path.name if is_file else root
-            result = restic.back_up(
-                source, home / STAGING_FOLDER, frames, DiskBudget(home, thresholds), policy
-            )
+            result = restic.back_up(root, home / STAGING_FOLDER, frames, DiskBudget(home, thresholds), policy)
     # restic works with paths, and may have followed a link that has replaced the folder meanwhile.
     with _pinned(path):
         result.host_folder.is_file = is_file

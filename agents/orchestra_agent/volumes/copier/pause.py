@@ -31,10 +31,6 @@ from orchestra_agent.volumes import freezer
 # How long each attempt waits for all processes to stop. A process cannot stop while it waits for the disk.
 # After a failed attempt, the others are resumed briefly, so that they do not stay paused all that time.
 _ATTEMPT_TIMEOUTS_S: Final = (0.1, 0.1, 0.5, 2.0, 5.0)
-_TOO_LONG: Final = (
-    "copying the last changes takes longer than the pods may pause: "
-    "raise the annotation orchestra.dev/max-pause"
-)
 
 
 class PauseFailed(OrchestraError):
@@ -51,7 +47,7 @@ def paused(pids: Sequence[int], lock: Path, seconds: float) -> Iterator[None]:
     if not pids or not seconds:
         yield
         if pids:
-            raise PauseFailed(_TOO_LONG)
+            raise _too_short()
         return
     command = [sys.executable, "-P", "-m", __name__, str(lock), str(seconds), *map(str, pids)]
     pipe = subprocess.PIPE
@@ -65,8 +61,17 @@ def paused(pids: Sequence[int], lock: Path, seconds: float) -> Iterator[None]:
         freezer.thaw_abandoned(lock)
     if not has_paused:
         raise PauseFailed("the processes of the volume's pods do not pause")
+    if process.returncode == 1:
+        raise _too_short()
     if process.returncode:
-        raise PauseFailed(_TOO_LONG)
+        raise PauseFailed("a pod was resumed during the pause, for example to terminate")
+
+
+def _too_short() -> PauseFailed:
+    # The helper process starts faster without this import.
+    from orchestra.objects.volumes.pauses import PAUSE_TOO_SHORT
+
+    return PauseFailed(PAUSE_TOO_SHORT)
 
 
 def _is_stopped(pid: int) -> bool:
@@ -155,7 +160,9 @@ def _main(lock: str, seconds: str, *pids: str) -> int:
             with contextlib.ExitStack() as undo:
                 if _freeze(freezer_files, timeout_s, undo) and (not tags or _stop(tags, timeout_s, undo)):
                     os.write(1, b"paused\n")
-                    return 0 if select.select([0], [], [], float(seconds))[0] else 1
+                    if not select.select([0], [], [], float(seconds))[0]:
+                        return 1
+                    return 0 if all(map(freezer.is_frozen, freezer_files)) else 2
             time.sleep(0.02)
         return 1
     finally:

@@ -39,7 +39,7 @@ from orchestra_agent.volumes.copier.amending.sizes import restored_bytes
 from orchestra_agent.volumes.copier.amending.snapshot import AmendedSnapshot
 from orchestra_agent.volumes.copier.amending.staging import Staging
 from orchestra_agent.volumes.copier.frames import FrameStream
-from orchestra_agent.volumes.copier.live.changes import ChangeTracker, times_show_all_writes, tracking
+from orchestra_agent.volumes.copier.live.changes import times_show_all_writes, tracking
 from orchestra_agent.volumes.copier.live.policy import CopyPolicy
 from orchestra_agent.volumes.copier.live.rounds import catch_up
 
@@ -53,45 +53,32 @@ _DOUBLE_STARS_MAX: Final = 5
 
 
 def back_up(
-    source: Path, work: Path, stream: FrameStream, budget: DiskBudget, policy: CopyPolicy
+    root: Path, work: Path, stream: FrameStream, budget: DiskBudget, policy: CopyPolicy
 ) -> CopyResult:
-    """Adds a snapshot whose one entry is `source`. Raises: OrchestraError, OSError."""
+    """Adds a snapshot whose one entry is `root`, or `policy.only`. Raises: OrchestraError, OSError."""
     task = ResticTask.FromString(stream.receive_bytes())
-    source = source.resolve()
-    is_folder = source.is_dir()
-    root = source if is_folder else source.parent
-    if not is_folder:
-        policy = replace(policy, only=source.name, excludes=())
-    # restic must also let go of a mirrored volume that was unmounted, or it could not fail over.
-    check_source = partial(_check_not_replaced, root, root.stat())
-    link = _Link(stream, check_source)
     with (
-        _restic_in(work, link) as restic,
         tracking(root, policy) as tracker,
+        _restic_in(work, _Link(stream, tracker.check_root)) as restic,
         tempfile.TemporaryFile(dir=work) as staged,
     ):
         if budget.remaining()[0] < tracker.file_count() * _CACHE_BYTES_PER_FILE:
             remove_tree(work / _CACHE_FOLDER)
             restic = replace(restic, cache=None)
-        first_pass = _FirstPass(link, task, tracker)
-        original = first_pass.run(restic, source, policy)
-        top = os.fsencode(source.name) if is_folder else b""
+        first_pass = _FirstPass(restic, task, tracker.total_bytes())
+        original = first_pass.run(tracker.root / policy.only, policy)
+        top = b"" if policy.only else os.fsencode(tracker.root.name)
         open_packs = partial(_open_packs, restic, task, work)
-        snapshot = AmendedSnapshot(original.body, top, open_packs, Staging(staged.fileno(), budget))
+        snapshot = AmendedSnapshot(original.body, top, open_packs, Staging(staged.fileno(), budget), tracker)
+        if first_pass.has_skipped_files:
+            tracker.report_missing(snapshot.is_copied)
         result = catch_up(snapshot, tracker, policy)
         if snapshot.is_changed:
             snapshot.write()
         else:
-            link.send(original)
+            restic.handle(original)
         first_pass.unlock()
         result.size = tracker.total_bytes()
-        lacking = sorted(
-            path for path in first_pass.failed if tracker.has(path) and not snapshot.has_read(path)
-        )
-    if lacking or first_pass.other_errors:
-        names = [f"./{path.decode()[-200:]}" for path in lacking] + first_pass.other_errors
-        more = f" and {len(names) - 3} more files" if len(names) > 3 else ""
-        result.unreadable = f"{', '.join(names[:3])}{more} could not be read"
     return result
 
 
@@ -123,7 +110,7 @@ def recovered(work: Path, stream: FrameStream, budget: DiskBudget) -> Iterator[P
             # restic does not sync the files that it writes.
             if ctypes.CDLL(None, use_errno=True).syncfs(restic.lock):
                 raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-            _check_not_replaced(work, os.fstat(restic.lock))
+            tree.check_not_replaced(work, os.fstat(restic.lock))
             yield entries[0]
         finally:
             remove_tree(work)
@@ -147,19 +134,16 @@ class _Link:
 class _FirstPass:
     """Runs `restic backup` on the live files. It holds back the snapshot, and the lock's removal."""
 
-    def __init__(self, link: _Link, task: ResticTask, tracker: ChangeTracker) -> None:
-        self._link = link
+    def __init__(self, restic: Restic, task: ResticTask, total_bytes: int) -> None:
+        self._restic = restic
         self._task = task
-        self._tracker = tracker
-        self._total_bytes = tracker.total_bytes()
+        self._total_bytes = total_bytes
         self._snapshot: RestRequest | None = None
         self._unlocks: list[RestRequest] = []
-        # The paths that restic could not read, most often because they were removed meanwhile.
-        self.failed: set[bytes] = set()
-        # Such paths that are not UTF-8, and that restic therefore reports inexactly.
-        self.other_errors: list[str] = []
+        # Most often, they were removed meanwhile.
+        self.has_skipped_files = False
 
-    def run(self, restic: Restic, source: Path, policy: CopyPolicy) -> RestRequest:
+    def run(self, source: Path, policy: CopyPolicy) -> RestRequest:
         """Returns the request that would write the snapshot."""
         task = self._task
         # restic takes a time only in the machine's time zone.
@@ -168,20 +152,22 @@ class _FirstPass:
         arguments += [f"--time={taken}", *_exclude_flags(source, policy)]
         if not times_show_all_writes(source):
             arguments.append("--force")
-        on_line = partial(self._read_message, source.parent)
-        restic = replace(restic, handle=self._handle, directory=source.parent, on_line=on_line)
+        restic = replace(
+            self._restic, handle=self._handle, directory=source.parent, on_line=self._read_message
+        )
         try:
             restic.run(arguments, task.password)
         except ResticFailed as error:
             if error.exit_code != _INCOMPLETE:
                 raise
+            self.has_skipped_files = True
         if self._snapshot is None:
             raise OrchestraError("restic has written no snapshot")
         return self._snapshot
 
     def unlock(self) -> None:
         for request in self._unlocks:
-            self._link.send(request)
+            self._restic.handle(request)
 
     def _handle(self, request: RestRequest) -> RestResponse:
         if request.method == "POST" and request.path.startswith("/snapshots/"):
@@ -189,10 +175,10 @@ class _FirstPass:
         elif request.method == "DELETE" and self._snapshot is not None:
             self._unlocks.append(request)
         else:
-            return self._link.send(request)
+            return self._restic.handle(request)
         return RestResponse(status=HTTPStatus.OK)
 
-    def _read_message(self, directory: Path, line: bytes) -> None:
+    def _read_message(self, line: bytes) -> None:
         try:
             message = json.loads(line)
             message_type = message["message_type"]
@@ -202,14 +188,7 @@ class _FirstPass:
         if message_type == "status" and self._task.wants_progress:
             done = message.get("bytes_done", 0)
             progress = Progress(done_bytes=done, total_bytes=max(done, self._total_bytes))
-            self._link.send(RestRequest(progress=progress))
-        elif message_type == "error" and message.get("during") == "archival":
-            item = message.get("item", "")
-            path = os.path.relpath(directory / item, self._tracker.root)
-            if "\N{REPLACEMENT CHARACTER}" in path or path.split("/")[0] in (".", ".."):
-                self.other_errors.append(item[-200:] or "a file")
-            elif self._tracker.has(path.encode()):
-                self.failed.add(path.encode())
+            self._restic.handle(RestRequest(progress=progress))
 
 
 def _exclude_flags(source: Path, policy: CopyPolicy) -> list[str]:
@@ -228,11 +207,6 @@ def _exclude_flags(source: Path, policy: CopyPolicy) -> list[str]:
 def _open_packs(restic: Restic, task: ResticTask, work: Path) -> Packs:
     key = MasterKey(restic.run(["cat", "masterkey", "--no-lock", "--quiet"], task.password))
     return Packs(restic.handle, key, work / _CACHE_FOLDER)
-
-
-def _check_not_replaced(path: Path, status: os.stat_result) -> None:
-    if not path.exists() or not os.path.samestat(path.stat(), status):
-        raise OrchestraError("the files were moved, replaced or removed while restic ran: try again")
 
 
 @contextlib.contextmanager

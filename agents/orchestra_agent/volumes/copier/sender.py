@@ -153,11 +153,15 @@ class _Sender:
         self.hash_cache = hash_cache
         return self.sent - before
 
+    def is_copied(self, path: bytes, inode: int | None, size: int) -> bool:
+        entry = self.receiver_tree.get(path)
+        return entry is not None and (bool(entry.same_as) or entry.size == size)
+
     def update(self, item: TreeItem, phase: Phase) -> None:
         entry = item.entry
         # Before the pause, a directory may have been away when it was its turn. The next round has it.
         if all(_has_parent(self.receiver_tree, path) for path in (entry.path, entry.same_as)):
-            self._send(item, is_live=True)
+            self._send(item, is_live=item.version not in self.hash_cache)
 
     def retain(self, exists: Callable[[bytes], bool]) -> None:
         kept: tree.Tree = {}

@@ -246,7 +246,7 @@ def blocks(
     size = item.entry.size
     with opened_for_reading(item) as fd:
         while offset < size:
-            offset = _next_data(fd, offset, size)
+            offset = next_data(fd, offset, size)
             if offset >= size:
                 break
             length = min(BLOCK_BYTES, size - offset)
@@ -257,7 +257,7 @@ def blocks(
             offset += BLOCK_BYTES
 
 
-def _next_data(fd: int, offset: int, size: int) -> int:
+def next_data(fd: int, offset: int, size: int) -> int:
     """Returns the offset of the next block that is not entirely a hole, or `size` if there is none."""
     try:
         return os.lseek(fd, offset, os.SEEK_DATA) // BLOCK_BYTES * BLOCK_BYTES
@@ -318,3 +318,9 @@ def sync_directory(path: Path) -> None:
     """Syncs a directory, so that the names in it survive a power cut."""
     with opened(path, os.O_RDONLY | os.O_DIRECTORY) as fd:
         os.fsync(fd)
+
+
+def check_not_replaced(path: Path, status: os.stat_result) -> None:
+    """Raises OrchestraError unless `path` still is the directory with this status."""
+    if not path.exists() or not os.path.samestat(path.stat(), status):
+        raise OrchestraError("the files were moved, replaced or removed meanwhile: try again")

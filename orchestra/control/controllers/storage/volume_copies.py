@@ -46,7 +46,7 @@ from orchestra.objects import volumes
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.volumes.copies import COPIES, INSTALLING, NO_ROOM
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, REPLICA_STATE
-from orchestra.objects.volumes.pauses import MAX_PAUSE
+from orchestra.objects.volumes.pauses import OTHER_WRITERS, PAUSE_TOO_SHORT
 from orchestra.objects.volumes.versions import advance
 from orchestra.pb import core, storage
 from orchestra.pb.copies_v1_pb2 import CopyResult
@@ -271,7 +271,7 @@ class VolumeCopiesReconciler:
             memory.failures[run.job] = ConsecutiveFailures(
                 error.message[:1000], now_ns, before.tries + 1, agent_errors
             )
-            if is_replication and MAX_PAUSE in error.message:
+            if is_replication and (PAUSE_TOO_SHORT in error.message or OTHER_WRITERS in error.message):
                 memory.next_pause_ns = now_ns + replicas.rest_ns((now_ns - observed.now_ns) / NS_PER_SECOND)
             # An agent's error contains the text NO_ROOM if its node lacks the disk space for the copy. The
             # planner avoids `full_nodes` when it chooses a node for the replica.

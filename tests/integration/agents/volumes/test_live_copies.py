@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.errors import OrchestraError
+from orchestra_agent.volumes.copier.live import changes, inotify
 from orchestra_agent.volumes.copier.live.changes import is_settled, tracking
 from orchestra_agent.volumes.copier.live.policy import CopyPolicy
 from orchestra_agent.volumes.copier.pause import paused
@@ -26,7 +27,9 @@ MIB = 1 << 20
 
 
 @pytest.fixture
-def home(tmp_path):
+def home(tmp_path, monkeypatch):
+    # Files count as being written, however slow the machine is.
+    monkeypatch.setattr(changes, "SETTLED_NS", 3600 * 10**9)
     (tmp_path / "h[o]me*/data").mkdir(parents=True)
     return tmp_path / "h[o]me*"
 
@@ -115,6 +118,20 @@ def test_a_backup_shows_the_pause_whatever_happens_before_and_after(repository, 
     assert os.listdir(repository.path / "locks") == []
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_events_alone_report_each_change(home, monkeypatch, seed):
+    monkeypatch.setattr(changes, "SETTLED_NS", -1)
+    rng = random.Random(seed)
+    with tracking(home / "data", CopyPolicy()) as tracker:
+        for _ in range(30):
+            before = facts(home / "data")
+            change(home / "data", rng, 100)
+            reported = {Path(os.fsdecode(path)) for path in tracker.take_changes()}
+            after = facts(home / "data")
+            assert {name for name in after if before.get(name) != after[name]} <= reported
+            assert not any(tracker.has(bytes(name)) for name in before.keys() - after.keys())
+
+
 @pytest.mark.parametrize("version", [1, 2])
 def test_amended_files_keep_their_names_and_metadata(home, tmp_path, version):
     data = home / "data"
@@ -187,16 +204,18 @@ def test_writes_through_mmap_are_seen_although_they_leave_the_times_alone(reposi
     assert facts(repository.restored()) == facts(home / "data")
 
 
-async def test_only_changed_paths_are_reported_also_when_events_are_lost(home):
+async def test_only_changed_paths_are_reported_also_when_events_are_lost(home, monkeypatch):
     data = home / "data"
     for name in ("a", "b", "c"):
         (data / name).mkdir()
         (data / name / "file").write_text("old")
+    monkeypatch.setattr(changes, "SETTLED_NS", 10**8)
     await until(lambda: is_settled((data / "c/file").stat()))
     with tracking(data, CopyPolicy(excludes=["noise*"])) as tracker:
         assert tracker.take_changes() == []
         with (data / "c/file").open("r+b") as file, mmap.mmap(file.fileno(), 0):
-            assert tracker.take_changes() == [b"c/file"]
+            assert [item.entry.path for item in tracker.items(tracker.take_changes())] == [b"c/file"]
+            assert tracker.take_changes() == []
         # The reader waits for its lock, so the kernel's queue overflows.
         with tracker._watches._lock:
             for number in range(int(Path("/proc/sys/fs/inotify/max_queued_events").read_text())):
@@ -214,10 +233,10 @@ def test_without_a_pause_a_backup_is_marked_and_a_replica_is_refused(repository,
     result = repository.back_up(home, pause, lambda _: write(), max_pause_seconds=0)
     assert "orchestra.dev/max-pause" in result.inconsistency
     assert (repository.restored() / "db").stat().st_size == MIB
-    with (home / "data/db").open("r+b") as file, mmap.mmap(file.fileno(), 0):
-        with pytest.raises(OrchestraError, match="max-pause"):
-            copy(home, "copy", pause=pause, max_pause_seconds=0)
-        assert not (home / "copy").exists()
+    write()
+    with pytest.raises(OrchestraError, match="max-pause"):
+        copy(home, "copy", pause=pause, max_pause_seconds=0)
+    assert not (home / "copy").exists()
 
 
 def test_exclusions_mean_the_same_to_restic_and_to_the_copier(repository, home):
@@ -243,6 +262,43 @@ def test_a_volume_that_is_replaced_meanwhile_gets_no_snapshot(repository, home):
     with pytest.raises(OrchestraError, match="replaced"):
         repository.back_up(home, on_request=replace)
     assert not repository.snapshot
+
+
+async def test_a_directory_that_was_away_while_restic_ran_is_saved_without_events(
+    repository, home, monkeypatch
+):
+    monkeypatch.setattr(inotify, "_PATHS_MAX", 0)
+    data = home / "data"
+    for folder in (data / "d", home / "other"):
+        folder.mkdir()
+        (folder / "file").write_text(folder.name[0])
+    (data / "d/second").touch()
+    monkeypatch.setattr(changes, "SETTLED_NS", 10**8)
+    await until(lambda: is_settled((data / "d/second").stat()))
+
+    def swap(request):
+        if request.method == "POST" and request.path.startswith("/locks/"):
+            (data / "d").rename(home / "d")
+            (home / "other").rename(data / "d")
+        elif request.method == "POST" and request.path.startswith("/index/") and (home / "d").exists():
+            (data / "d").rename(home / "other")
+            (home / "d").rename(data / "d")
+
+    repository.back_up(home, on_request=swap)
+    assert facts(repository.restored()) == facts(data)
+
+
+@needs_root
+def test_a_file_that_cannot_be_read_is_named_and_the_others_are_saved(repository, home):
+    for name in ("good", "bad"):
+        (home / "data" / name).write_text(name)
+    # Not even root can read this file, which has a size.
+    subprocess.run(["mount", "--bind", "/sys/bus/cpu/uevent", home / "data/bad"], check=True)
+    try:
+        assert repository.back_up(home).unreadable == "./bad could not be read"
+    finally:
+        subprocess.run(["umount", home / "data/bad"], check=True)
+    assert os.listdir(repository.restored()) == ["good"]
 
 
 def test_the_staging_copy_of_an_older_agent_is_removed(tmp_path, home):

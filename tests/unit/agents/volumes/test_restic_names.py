@@ -15,7 +15,7 @@ def test_any_name_survives_a_tree():
 def test_no_pattern_fails_or_excludes_the_root():
     rng = random.Random(0)
     for _ in range(2000):
-        text = "".join(rng.choices("a*?[]!\\/.-", k=rng.randrange(9)))
+        text = "".join(rng.choices("a*?[]!\\/.-", k=rng.randrange(9))).replace("..", "a")
         policy = CopyPolicy(excludes=[text])
         assert not policy.is_excluded(b"")
         assert not policy.is_excluded(b"other/\xff") or {"*", "?"} & set(text)

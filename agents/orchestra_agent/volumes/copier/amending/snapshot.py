@@ -14,10 +14,9 @@ from orchestra_agent.volumes.copier import tree
 from orchestra_agent.volumes.copier.amending.nodes import Node, decode_tree, encode_tree, node_of
 from orchestra_agent.volumes.copier.amending.packs import CHUNK_BYTES_MIN, Packs
 from orchestra_agent.volumes.copier.amending.staging import Staging
+from orchestra_agent.volumes.copier.live.changes import ChangeTracker
 from orchestra_agent.volumes.copier.live.fingerprints import fingerprint
 from orchestra_agent.volumes.copier.live.rounds import Phase
-
-_HOLE = bytes(CHUNK_BYTES_MIN)
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,36 +46,43 @@ class AmendedSnapshot:
     """
 
     def __init__(
-        self, original: bytes, top: bytes, open_packs: Callable[[], Packs], staging: Staging
+        self,
+        original: bytes,
+        top: bytes,
+        open_packs: Callable[[], Packs],
+        staging: Staging,
+        tracker: ChangeTracker,
     ) -> None:
         self._original = original
         self._top = top
         self._packs = functools.cache(open_packs)
         self._staging = staging
         self._files: dict[bytes, _File] = {}
-        self._exists: Callable[[bytes], bool] | None = None
+        self._tracker = tracker
         self._read_tree = functools.lru_cache(32)(lambda blob: decode_tree(self._packs().read_tree(blob)))
+        self._original_tree = functools.lru_cache(1)(self._find_original_tree)
+        self._hole = functools.cache(self._add_hole)
 
     @property
     def is_changed(self) -> bool:
         return bool(self._files)
 
-    def has_read(self, path: bytes) -> bool:
-        return path in self._files
+    def is_copied(self, path: bytes, inode: int | None, size: int) -> bool:
+        folder, _, name = path.rpartition(b"/")
+        node = self._original_tree(folder).get(name)
+        return node is not None and node.get("size", 0) == size and inode in (None, node.get("inode"))
 
     def retain(self, exists: Callable[[bytes], bool]) -> None:
-        self._exists = exists
-        # This must not be left to the pause.
+        # `write` removes the paths. But loading the index must not be left to the pause.
         self._packs()
 
     def update(self, item: tree.TreeItem, phase: Phase) -> None:
         entry = item.entry
-        if entry.same_as:
-            self._files[entry.path] = _File(None, same_as=entry.same_as)
-        else:
-            self._files[entry.path] = _File(
-                node_of(item), self._read_chunks(item, phase) if entry.size else []
-            )
+        file = _File(None, same_as=entry.same_as)
+        if not entry.same_as:
+            with self._tracker.reading(entry.path):
+                file = _File(node_of(item), self._read_chunks(item, phase) if entry.size else [])
+        self._files[entry.path] = file
 
     def _read_chunks(self, item: tree.TreeItem, phase: Phase) -> list[_Chunk]:
         """Reads a file along its earlier chunks, which suits writes in place and appends."""
@@ -93,11 +99,18 @@ class AmendedSnapshot:
                 old = next(earlier, None)
                 if old is None or old.size > size - offset:
                     old = _Chunk(min(CHUNK_BYTES_MIN, size - offset))
-                # A file that shrinks meanwhile is read again in the next round.
-                data = os.pread(fd, old.size, offset).ljust(old.size, b"\0")
-                chunks.append(self._updated_chunk(old, data, phase))
+                if tree.next_data(fd, offset, size) >= offset + old.size:
+                    chunks.append(self._hole(old.size))
+                else:
+                    self._tracker.check_root()
+                    # A file that shrinks meanwhile is read again in the next round.
+                    data = os.pread(fd, old.size, offset).ljust(old.size, b"\0")
+                    chunks.append(self._updated_chunk(old, data, phase))
                 offset += old.size
         return chunks
+
+    def _add_hole(self, size: int) -> _Chunk:
+        return _Chunk(size, self._packs().add("data", bytes(size)), fingerprint=fingerprint(bytes(size)))
 
     def _updated_chunk(self, old: _Chunk, data: bytes, phase: Phase) -> _Chunk:
         current = fingerprint(data)
@@ -105,7 +118,7 @@ class AmendedSnapshot:
             return old
         if old.blob and not old.fingerprint and hashlib.sha256(data).hexdigest() == old.blob:
             return _Chunk(old.size, old.blob, fingerprint=current)
-        offset = None if data == _HOLE else self._staging.write(data, old.staged_at, phase)
+        offset = self._staging.write(data, old.staged_at, phase)
         return _Chunk(old.size, self._packs().add("data", data) if offset is None else "", offset, current)
 
     def _original_chunks(self, path: bytes) -> list[_Chunk]:
@@ -117,7 +130,7 @@ class AmendedSnapshot:
     def _original_root(self) -> dict[bytes, Node]:
         return self._read_tree(json.loads(self._packs().decode(self._original))["tree"])
 
-    def _original_tree(self, folder: bytes) -> dict[bytes, Node]:
+    def _find_original_tree(self, folder: bytes) -> dict[bytes, Node]:
         nodes = self._original_root()
         for name in filter(None, [self._top, *folder.split(b"/")]):
             subtree = nodes.get(name, Node()).get("subtree")
@@ -126,11 +139,10 @@ class AmendedSnapshot:
 
     def write(self) -> None:
         """Uploads the staged chunks, the changed trees, and last the snapshot. Raises: OrchestraError."""
-        assert self._exists is not None
         packs = self._packs()
-        nodes = {path: self._uploaded(path) for path in self._files if self._exists(path)}
+        nodes = {path: self._uploaded(path) for path in self._files if self._tracker.has(path)}
         top_node = nodes.pop(b"", None)
-        root = self._write_trees(nodes, self._exists)
+        root = self._write_trees(nodes)
         if self._top:
             top_node = top_node or self._original_root()[self._top]
             root = packs.add("tree", encode_tree({self._top: top_node | {"subtree": root}}))
@@ -139,7 +151,7 @@ class AmendedSnapshot:
 
     def _uploaded(self, path: bytes) -> Node | None:
         """Uploads a file's staged chunks, and returns its node."""
-        file = self._files[self._files[path].same_as or path]
+        file = self._files.get(self._files[path].same_as or path, _File(None))
         if file.node is None or file.node["type"] != "file":
             return file.node
         return file.node | {"content": [self._blob_of(chunk) for chunk in file.chunks]}
@@ -152,7 +164,7 @@ class AmendedSnapshot:
             raise OrchestraError("the node's disk has damaged the changes that were staged on it")
         return self._packs().add("data", data)
 
-    def _write_trees(self, changed: dict[bytes, Node | None], exists: Callable[[bytes], bool]) -> str:
+    def _write_trees(self, changed: dict[bytes, Node | None]) -> str:
         """Writes the changed directories and their ancestors, and returns the ID of the topmost."""
         changed_in: dict[bytes, dict[bytes, Node | None]] = defaultdict(dict)
         folders = {b""}
@@ -169,7 +181,7 @@ class AmendedSnapshot:
             nodes = {}
             for name, node in (self._original_tree(folder) | changed_in[folder]).items():
                 path = os.path.join(folder, name)
-                if node and exists(path):
+                if node and self._tracker.has(path):
                     is_rewritten = node["type"] == "dir" and path in written
                     nodes[name] = node | {"subtree": written[path]} if is_rewritten else node
             written[folder] = self._packs().add("tree", encode_tree(nodes))

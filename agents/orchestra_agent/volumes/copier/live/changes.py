@@ -5,12 +5,13 @@ it. Where they cannot be relied on, all files are compared, which is slower but 
 """
 
 import contextlib
+import errno
 import os
 import stat
 import struct
 import time
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
@@ -31,6 +32,7 @@ _VERSION: Final = struct.Struct(">QQq?")
 _INODE: Final = slice(8)
 _SIZE: Final = slice(8, 16)
 _IS_LINKED: Final = -1
+_UNREADABLE: Final = (errno.EACCES, errno.EPERM, errno.EIO, errno.ESTALE, errno.EUCLEAN, errno.EBADMSG)
 
 
 def file_system_of(path: Path) -> tuple[str, str]:
@@ -69,14 +71,17 @@ class ChangeTracker:
     """Paths are relative to the root, whose own path is empty. The methods raise OrchestraError."""
 
     def __init__(self, root: Path, root_fd: int, watches: FolderWatches, policy: CopyPolicy) -> None:
-        self.root = root
+        self.root = root.resolve()
         self._root_fd = root_fd
-        self._root_device = os.fstat(root_fd).st_dev
+        self._root_status = os.fstat(root_fd)
         self._watches = watches
         self._policy = policy
         file_system, self._device = file_system_of(root)
-        # Only root sees the open files of all pods.
-        self._trusts_events = file_system in _LOCAL_TYPES and os.geteuid() == 0
+        self._is_local = file_system in _LOCAL_TYPES
+        self._sees_open_files = os.geteuid() == 0
+        self._times_show_all_writes = times_show_all_writes(root)
+        # The paths that are missing from the copy, since they could not be read.
+        self.unreadable: set[bytes] = set()
         # The versions of each directory's files, by name. The root is its own file with an empty name.
         self._index: dict[bytes, dict[bytes, bytes]] = {}
         # The paths to report next, whatever their versions are then.
@@ -85,7 +90,12 @@ class ChangeTracker:
         # The inodes with hard links that have changed, or gained or lost a path. All paths are reported.
         self._changed_inodes: set[bytes] = set()
         self._has_reported = False
+        # The paths that were open for writing or mapped at some time.
         self._open_paths: set[bytes] = set()
+        # The mapped files with dirty pages, which change without getting new times, and the versions of
+        # those whose pages we have cleaned.
+        self._dirty_mapped: set[bytes] = set()
+        self._synced: set[bytes] = set()
         self._add_tree(b"", is_change=False)
         self._find_open_files()
 
@@ -105,14 +115,46 @@ class ChangeTracker:
     def report_again(self, path: bytes) -> None:
         self._pending.add(path)
 
+    def check_root(self) -> None:
+        """Fails once the root is gone. An unmounted mirror cannot fail over while its files are open."""
+        tree.check_not_replaced(self.root, self._root_status)
+
+    @contextlib.contextmanager
+    def reading(self, path: bytes) -> Iterator[None]:
+        """Records a path as unreadable if the block fails for that reason, and the policy allows it."""
+        try:
+            yield
+        except OSError as error:
+            self._record_unreadable(path, error)
+
+    def _record_unreadable(self, path: bytes, error: OSError) -> None:
+        if not (path and self._policy.allows_inconsistency and error.errno in _UNREADABLE):
+            raise error
+        self.unreadable.add(path)
+
+    def may_miss_moves(self) -> bool:
+        """Whether a directory may have been moved away and back unnoticed, while the copy was being made."""
+        return not self._is_local or self._watches.has_lost_events()
+
+    def report_missing(self, is_copied: Callable[[bytes, int | None, int], bool]) -> None:
+        """Reports each path next that `is_copied(path, inode, size)` denies. An unstable inode is None."""
+        for folder, files in self._index.items():
+            for name, version in files.items():
+                path = os.path.join(folder, name)
+                inode, size, _, _ = _VERSION.unpack(version)
+                if name and not is_copied(path, inode if self._is_local else None, size):
+                    self._pending.add(path)
+
     def take_changes(self) -> list[bytes]:
         """Returns the paths that may have changed since the last call, in the order of `tree.walk`.
 
         A removal shows as a change of the directory, and in `has`.
         """
-        self._pending |= self._unsettled
+        self._pending |= self._unsettled | self._dirty_mapped
         self._unsettled = set()
+        self._dirty_mapped = set()
         self._find_open_files()
+        self._pending |= self._dirty_mapped
         # The first call follows hours of copying, and also finds writes through hard links outside the tree.
         self._refresh(compares_all=not self._has_reported)
         self._has_reported = True
@@ -132,24 +174,36 @@ class ChangeTracker:
         linked: dict[tuple[int, int], bytes] = {}
         for path in paths:
             with tree.errors_with_path(path), tree.opened_below(self._root_fd, path) as fd:
-                if fd is not None:
-                    yield tree.make_item(fd, path, linked)
+                if fd is None:
+                    self.report_again(path)
+                    continue
+                with self.reading(path):
+                    item = tree.make_item(fd, path, linked)
+                    self._sync_if_idle(item)
+                    yield item
+
+    def _sync_if_idle(self, item: tree.TreeItem) -> None:
+        """Cleans a mapped file's pages, so that it need not be read again until its times change."""
+        is_mapped = item.entry.path in self._dirty_mapped and stat.S_ISREG(item.status.st_mode)
+        if is_mapped and self._times_show_all_writes and is_settled(item.status):
+            with tree.opened_for_reading(item) as fd:
+                os.fdatasync(fd)
+            self._synced.add(_version(item.status))
+            self._dirty_mapped.remove(item.entry.path)
 
     def _find_open_files(self) -> None:
-        writable, mapped = find_open_files(self._device if self._trusts_events else "")
-        inode_by_path = self._paths_of({each.to_bytes(8) for each in writable | mapped})
-        self._open_paths = set(inode_by_path)
-        # Only the first write to a mapped page changes the file's times.
-        mapped_paths = {path for path, inode in inode_by_path.items() if inode in mapped}
-        self._pending |= mapped_paths
-        self._unsettled |= mapped_paths
+        writable, mapped = find_open_files(self._device if self._is_local else "")
+        for path, version in self._paths_of({each.to_bytes(8) for each in writable | mapped}).items():
+            self._open_paths.add(path)
+            if int.from_bytes(version[_INODE]) in mapped and version not in self._synced:
+                self._dirty_mapped.add(path)
 
-    def _paths_of(self, inodes: Collection[bytes]) -> dict[bytes, int]:
-        """Returns the paths of these inodes, each with its inode's number. It reads the whole index."""
+    def _paths_of(self, inodes: Collection[bytes]) -> dict[bytes, bytes]:
+        """Returns the paths of these inodes, with their versions. It reads the whole index."""
         if not inodes:
             return {}
         return {
-            os.path.join(folder, name): int.from_bytes(version[_INODE])
+            os.path.join(folder, name): version
             for folder, files in self._index.items()
             for name, version in files.items()
             if version[_INODE] in inodes
@@ -163,29 +217,15 @@ class ChangeTracker:
         events = self._watches.take()
         reported = {path for path in events.paths if not self._policy.is_excluded(path)}
         self._pending |= reported | set(map(os.path.dirname, reported))
-        knows_all = events.is_complete and self._trusts_events
-        if knows_all and not compares_all:
+        if events.is_complete and self._is_local and self._sees_open_files and not compares_all:
             return self._compare_paths(self._pending | self._open_paths, events.new_folders)
         differs = False
         for folder in sorted(self._index):
             if folder in self._index:
                 found = self._stat(folder)
-                moved = events.new_folders
-                if not knows_all:
-                    moved = moved | self._moved_folders(folder, found)
-                differs |= self._compare(folder, found.keys() | self._index[folder].keys(), found, moved)
+                names = found.keys() | self._index[folder].keys()
+                differs |= self._compare(folder, names, found, events.new_folders)
         return differs
-
-    def _moved_folders(self, folder: bytes, found: dict[bytes, os.stat_result]) -> set[bytes]:
-        """Guesses which directories were moved away and back, so that a reader may have missed them."""
-        return {
-            os.path.join(folder, name)
-            for name, status in found.items()
-            if name
-            and stat.S_ISDIR(status.st_mode)
-            and status.st_ctime_ns != status.st_mtime_ns
-            and _version(status) != self._index[folder].get(name)
-        }
 
     def _compare_paths(self, paths: Iterable[bytes], new_folders: Collection[bytes]) -> bool:
         names_by_folder = defaultdict(list)
@@ -254,11 +294,16 @@ class ChangeTracker:
         """Returns the status of a directory's files. Without `names`, it watches and lists the directory."""
         found: dict[bytes, os.stat_result] = {}
         prefix = os.path.join(folder, b"")
-        with tree.errors_with_path(folder), tree.opened_below(self._root_fd, folder, os.O_DIRECTORY) as fd:
+        self.check_root()
+        with (
+            tree.errors_with_path(folder),
+            self.reading(folder),
+            tree.opened_below(self._root_fd, folder, os.O_DIRECTORY) as fd,
+        ):
             if fd is None:
                 return found
-            if os.fstat(fd).st_dev != self._root_device:
-                self._trusts_events = False
+            if os.fstat(fd).st_dev != self._root_status.st_dev:
+                self._is_local = False
             if names is None:
                 self._watches.add(tree.handle_of(fd), folder)
                 names = os.listdir(tree.handle_of(fd).encode()) + ([] if folder else [b""])
@@ -268,6 +313,9 @@ class ChangeTracker:
                 try:
                     status = found[name] = os.lstat(name or b".", dir_fd=fd)
                 except FileNotFoundError:
+                    continue
+                except OSError as error:
+                    self._record_unreadable(prefix + name, error)
                     continue
                 if not is_settled(status):
                     self._unsettled.add(prefix + name)

@@ -20,6 +20,7 @@ _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 # IN_MODIFY, IN_ATTRIB, IN_CLOSE_WRITE, IN_MOVED_FROM, IN_MOVED_TO, IN_CREATE, IN_DELETE and IN_EXCL_UNLINK.
 _MASK: Final = 0x3CE | 0x4000000
 _IN_MOVED_TO_OR_CREATE: Final = 0x180
+_IN_MOVE_SELF: Final = 0x800
 _IN_Q_OVERFLOW: Final = 0x4000
 _IN_ISDIR: Final = 0x40000000
 _EVENT: Final = struct.Struct("iIII")
@@ -43,8 +44,8 @@ class FolderWatches:
         self._fd: int = _LIBC.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
         self._watches_max = 0
         with contextlib.suppress(OSError):
-            # The limit is per user, so pods that run as root need a share.
-            self._watches_max = int(Path("/proc/sys/fs/inotify/max_user_watches").read_text()) // 2
+            # The limit is per user, and is shared with other copiers and with pods that run as root.
+            self._watches_max = int(Path("/proc/sys/fs/inotify/max_user_watches").read_text()) // 5
         self._folders: dict[int, bytes] = {}
         self._watches_all = True
         self._events = Events()
@@ -63,11 +64,17 @@ class FolderWatches:
         """Watches the directory at `handle`, and reports its files as paths below `folder`."""
         with self._lock:
             has_room = len(self._folders) < self._watches_max
-            watch = _LIBC.inotify_add_watch(self._fd, handle.encode(), _MASK) if has_room else -1
+            mask = _MASK if folder else _MASK | _IN_MOVE_SELF
+            watch = _LIBC.inotify_add_watch(self._fd, handle.encode(), mask) if has_room else -1
             if watch < 0:
                 self._watches_all = False
             else:
                 self._folders[watch] = folder
+
+    def has_lost_events(self) -> bool:
+        with self._lock:
+            self._drain()
+            return not (self._events.is_complete and self._watches_all)
 
     def take(self) -> Events:
         """Returns the events since the last call."""
@@ -94,7 +101,7 @@ class FolderWatches:
         while offset < len(data):
             watch, mask, _, length = _EVENT.unpack_from(data, offset)
             offset += _EVENT.size + length
-            if mask & _IN_Q_OVERFLOW or len(self._events.paths) >= _PATHS_MAX:
+            if mask & (_IN_Q_OVERFLOW | _IN_MOVE_SELF) or len(self._events.paths) >= _PATHS_MAX:
                 self._events.is_complete = False
                 continue
             name = data[offset - length : offset].rstrip(b"\0")

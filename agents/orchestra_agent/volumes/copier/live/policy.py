@@ -6,6 +6,7 @@ from fnmatch import fnmatchcase
 from functools import cached_property
 from typing import Final
 
+from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 
 # Long enough to read a database of 10 GB from an SD card.
@@ -29,10 +30,12 @@ class CopyPolicy:
 
     @cached_property
     def patterns(self) -> list[list[str]]:
-        """The path components of each of `excludes`, anchored at the root."""
+        """The path components of each of `excludes`, anchored at the root. Raises: OrchestraError."""
         patterns = []
         for text in self.excludes:
             parts = [part for part in text.split("/") if part not in ("", ".")]
+            if ".." in parts:
+                raise OrchestraError(f'the exclusion "{text}" must not contain ".."')
             if not parts:
                 continue
             if parts[-1] == "**":

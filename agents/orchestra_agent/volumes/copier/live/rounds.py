@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable
 from typing import Final, Protocol
 
 from orchestra.base.errors import OrchestraError
+from orchestra.objects.volumes.pauses import OTHER_WRITERS
 from orchestra.pb.copies_v1_pb2 import CopyResult
 from orchestra_agent.volumes.copier.live import reflinks
 from orchestra_agent.volumes.copier.live.changes import ChangeTracker, is_settled
@@ -27,7 +28,6 @@ _SHORT_PAUSE_SECONDS: Final = 5.0
 # Smaller files are read faster than they are cloned. Each snapshot takes a file descriptor.
 _SNAPSHOT_BYTES_MIN: Final = 1 << 20
 _SNAPSHOTS_MAX: Final = 1000
-_OTHER_WRITERS: Final = "something other than the volume's pods keeps changing its files"
 
 
 class Phase(enum.Enum):
@@ -37,6 +37,9 @@ class Phase(enum.Enum):
 
 
 class Copy(Protocol):
+    def is_copied(self, path: bytes, inode: int | None, size: int) -> bool:
+        """Whether the first pass has copied this file."""
+
     def update(self, item: TreeItem, phase: Phase) -> None:
         """Adds or replaces a file. Its content may have changed even if its times have not."""
 
@@ -47,18 +50,29 @@ class Copy(Protocol):
 def catch_up(copy: Copy, tracker: ChangeTracker, policy: CopyPolicy) -> CopyResult:
     """Applies the tracked changes to a copy that was begun after the tracking.
 
-    The result has `inconsistency` and `pause_seconds`. Raises: OrchestraError, OSError.
+    The result has `inconsistency`, `unreadable` and `pause_seconds`. Raises: OrchestraError, OSError.
     """
+    if tracker.may_miss_moves():
+        tracker.report_missing(copy.is_copied)
+    result = _run_rounds(copy, tracker, policy)
+    if paths := sorted(tracker.unreadable):
+        names = ", ".join(f"./{path.decode(errors='replace')[-200:]}" for path in paths[:3])
+        more = f" and {len(paths) - 3} more" if len(paths) > 3 else ""
+        result.unreadable = f"{names}{more} could not be read"
+    return result
+
+
+def _run_rounds(copy: Copy, tracker: ChangeTracker, policy: CopyPolicy) -> CopyResult:
     assert policy.pause is not None
     rounds = _Rounds(copy, tracker)
     seconds = math.inf
-    for _ in range(_ROUNDS_MAX):
+    for number in range(_ROUNDS_MAX):
         paths = tracker.take_changes()
         if not paths:
             return CopyResult()
         previous = seconds
         seconds = rounds.run_unpaused(paths)
-        if seconds < _SHORT_ROUND_SECONDS or seconds > previous * _PROGRESS_SHARE:
+        if number and (seconds < _SHORT_ROUND_SECONDS or seconds > previous * _PROGRESS_SHARE):
             break
     limit = policy.max_pause_seconds
     # A pause that would end before its round helps nobody.
@@ -66,7 +80,7 @@ def catch_up(copy: Copy, tracker: ChangeTracker, policy: CopyPolicy) -> CopyResu
     result = CopyResult()
     for _ in range(_PAUSES_MAX):
         rounds.run_paused(policy.pause, 0 if is_hopeless else limit, result)
-        if result.inconsistency != _OTHER_WRITERS or result.pause_seconds > _SHORT_PAUSE_SECONDS:
+        if result.inconsistency != OTHER_WRITERS or result.pause_seconds > _SHORT_PAUSE_SECONDS:
             break
     if result.inconsistency and not policy.allows_inconsistency:
         raise OrchestraError(result.inconsistency)
@@ -110,7 +124,7 @@ class _Rounds:
                             self.update([item], Phase.PAUSED)
                     is_spoiled = self._tracker.has_new_versions()
                     result.pause_seconds = max(result.pause_seconds, min(limit, time.monotonic() - began))
-                result.inconsistency = _OTHER_WRITERS if is_spoiled else ""
+                result.inconsistency = OTHER_WRITERS if is_spoiled else ""
             except PauseFailed as error:
                 result.inconsistency = str(error)
             self.update(snapshots, Phase.AFTER_PAUSE)

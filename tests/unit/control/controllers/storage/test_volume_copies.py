@@ -47,6 +47,7 @@ class Site:
         self.disks = defaultdict(dict)
         # What fails, by node or by volume, and how long a copy takes.
         self.refusals, self.copy_seconds = {}, 1
+        self.pause_seconds = 0
 
     async def lead(self, up=NODES, after_planned_stop=False):
         if self.leader:
@@ -79,7 +80,7 @@ class Site:
                 raise BadRequest(why)
             if command.target:
                 self.disks[receiver, command.volume][command.target] = rows
-            return CopyResult(checksum=str(rows))
+            return CopyResult(checksum=str(rows), pause_seconds=self.pause_seconds)
         if command.verb in (CopyCommand.RETIRE, CopyCommand.INSTALL) and "data" in disk:
             disk[command.target] = disk.pop("data")
         if command.verb == CopyCommand.INSTALL:
@@ -293,6 +294,18 @@ async def test_a_claim_that_cannot_follow_prevents_the_failover(site, class_, wh
     await site.crash("ab")
     assert await site.places("a") == {"n1"}
     assert why in await site.note("a", NO_FAILOVER)
+
+
+async def test_a_long_pause_delays_the_next_copy_but_not_the_final_one(site):
+    site.pause_seconds = 100
+    await running(site, a="twice")
+    (node,) = await site.replicas("a")
+    site.write("a", "row")
+    await asyncio.sleep(LONG)
+    assert site.disks[node, "a"]["copy"] == ()
+    await site.remove("db")
+    await asyncio.sleep(5)
+    assert site.disks[node, "a"]["copy"] == ("row",)
 
 
 async def test_replicas_leave_a_node_without_room_together(site):

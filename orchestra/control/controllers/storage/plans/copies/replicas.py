@@ -137,7 +137,7 @@ def plan_copy(observed: VolumeObserved) -> CopyStep:
             pause_ns = min(pause_ns, _FINAL_COPY_INTERVAL_NS) if _pods_on_node(observed) else 0
         if observed.now_ns < observed.replicated_ns + pause_ns:
             return Wait(observed.replicated_ns + pause_ns)
-    if observed.now_ns < observed.next_pause_ns and replica_state(observed) != OWED:
+    if observed.now_ns < observed.next_pause_ns and _pods_on_node(observed):
         return Wait(observed.next_pause_ns)
     if observed.is_replication_limit_reached:
         # Too many other volumes are being replicated at the moment.
