@@ -150,20 +150,21 @@ class PodVolumes:
             unsubscribe()
 
     async def _prepare_sources(self) -> None:
-        await self._acquire_host_paths()
-        await asyncio.to_thread(self._prepare)
+        async with self._acquiring_host_paths():
+            await asyncio.to_thread(self._prepare)
 
     async def _provide_storage(self) -> None:
         assert self._storage is not None
         # The claims' volumes may have been unknown until now.
-        await self._acquire_host_paths()
-        await self._storage.provide(self.pod, self._node.name)
+        async with self._acquiring_host_paths():
+            await self._storage.provide(self.pod, self._node.name)
 
-    async def _acquire_host_paths(self) -> None:
-        if self._may_have_host_paths:
-            from orchestra_agent.volumes.persistent_volumes import host_folders
+    def _acquiring_host_paths(self) -> contextlib.AbstractAsyncContextManager[None]:
+        if not self._may_have_host_paths:
+            return contextlib.nullcontext()
+        from orchestra_agent.volumes.persistent_volumes import host_folders
 
-            await host_folders.acquire(self.pod, self._catalog, self._directory.data_dir)
+        return host_folders.acquiring(self.pod, self._catalog, self._directory.data_dir)
 
     @property
     def has_csi_volumes(self) -> bool:

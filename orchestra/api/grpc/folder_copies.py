@@ -32,30 +32,34 @@ def _command(verb: CopyCommand.Verb.ValueType, folder: HostFolder, node: str) ->
     return command
 
 
-async def _look(hub: "AgentHub", folder: HostFolder) -> dict[str, CopyResult]:
-    """Returns the answers of the connected nodes that accept the folder. There is at least one."""
-    found = {}
+async def _look(hub: "AgentHub", folder: HostFolder) -> tuple[str, CopyResult]:
+    """Returns the first connected node that accepts the folder, and its answer with the origins of all."""
+    found = []
+    origins: list[str] = []
     for node in folder.nodes:
         if (session := hub.session(node)) is None:
             continue
         if not session.copies_host_folders:
             raise BadRequest(f'the agent of node "{node}" is too old to copy host paths: upgrade it')
         result = await run_commands(hub, [(node, _command(CopyCommand.LOOK, folder, node))])
-        if result.HasField("host_folder"):
-            found[node] = result
+        origins += result.host_folder.origins
+        if result.host_folder.path:
+            found.append((node, result))
     if not found:
         for node in folder.nodes:
             # This raises for a node that is not connected.
             session_of_node(hub, node)
         raise BadRequest(f"no pod of the namespace has mounted {folder.path} on its node yet: start one once")
-    return found
+    node, result = found[0]
+    result.host_folder.origins[:] = origins
+    return node, result
 
 
 async def has_data(hub: "AgentHub", folder: HostFolder) -> HasVolumeResponse:
     """Finds out whether a folder is still the one that a backup has recorded."""
-    answers = list((await _look(hub, folder)).values())
-    is_same = all(origin in folder.origins for each in answers for origin in each.host_folder.origins)
-    return HasVolumeResponse(has_data=answers[0].kept and is_same, is_empty=answers[0].is_empty)
+    _, answer = await _look(hub, folder)
+    is_same = all(origin in folder.origins for origin in answer.host_folder.origins)
+    return HasVolumeResponse(has_data=answer.kept and is_same, is_empty=answer.is_empty)
 
 
 async def save(
@@ -65,8 +69,7 @@ async def save(
     data: AsyncIterator[bytes] | None = None,
 ) -> AsyncGenerator[bytes | CopyResult, None]:
     """Runs EXPORT or BACK_UP, and yields like `stream_command`."""
-    answers = await _look(hub, folder)
-    node = next(iter(answers))
+    node, answer = await _look(hub, folder)
     command = CopyCommand(
         verb=verb,
         host_folder=folder,
@@ -81,8 +84,8 @@ async def save(
         nodes=dict.fromkeys([node, *folder.nodes]).keys(),
         title=folder.title,
         is_volume=folder.is_volume,
-        was_empty=answers[node].is_empty,
-        origins=[origin for each in answers.values() for origin in each.host_folder.origins],
+        was_empty=answer.is_empty,
+        origins=answer.host_folder.origins,
     )
     async with contextlib.aclosing(stream_command(hub, node, command, data)) as outputs:
         async for output in outputs:
@@ -105,7 +108,7 @@ async def restore(
 
     The holds end with their streams, so the pods start again whatever interrupts the restore.
     """
-    node = next(iter(await _look(hub, folder)))
+    node, _ = await _look(hub, folder)
     nodes = await _nodes_of_machine(hub, objects, folder, node)
     async with contextlib.AsyncExitStack() as stack:
         holds = {each: stream_command(hub, each, _command(CopyCommand.HOLD, folder, each)) for each in nodes}
@@ -125,8 +128,10 @@ async def restore(
             ) from None
         outputs = stream_command(hub, node, _command(verb, folder, node), data)
         stack.push_async_callback(outputs.aclose)
-        while isinstance(output := await anext(outputs), bytes):
+        output = await anext(outputs)
+        while isinstance(output, bytes):
             yield output
+            output = await anext(outputs)
         for each in nodes:
             await run_commands(hub, [(each, _command(CopyCommand.MARK_RESTORED, folder, each))])
     output.host_folder.CopyFrom(HostFolder(path=folder.path, nodes=[node]))

@@ -123,8 +123,9 @@ class Restic:
         assert process.stdout is not None
         while self.on_line and (line := process.stdout.readline(_LINE_BYTES_MAX)):
             self.on_line(line)
-        while self.on_output and (chunk := process.stdout.read(_LINE_BYTES_MAX)):
-            self.on_output(chunk)
+        if self.on_output:
+            while chunk := process.stdout.read(_LINE_BYTES_MAX):
+                self.on_output(chunk)
         output = process.stdout.read(_OUTPUT_BYTES_MAX)
         if len(output) == _OUTPUT_BYTES_MAX:
             raise ResticFailed("restic has printed too much")

@@ -28,6 +28,7 @@ from orchestra.pb.backups_v1_pb2 import VolumeInput
 from orchestra.pb.copies_v1_pb2 import CopyResult, HostFolder
 
 _DELETION_ROUNDS = 10
+_MOVED_KINDS: tuple[Kind, ...] = (*WORKLOAD_KINDS, CRON_JOB, CONFIG_MAP)
 
 
 class FolderRestore:
@@ -76,7 +77,8 @@ class FolderRestore:
 
     async def _plan(self, saved: SavedVolume, live: Sequence[DataSource], nodes: Sequence[core.Node]) -> None:
         data = self.sources.all[saved]
-        if data.problem and (earlier := await self.sources.earlier(saved)):
+        earlier = await self.sources.earlier(saved) if data.problem else None
+        if earlier:
             data = earlier.data
         self._data[saved] = data
         if data.folder is None:
@@ -163,8 +165,7 @@ class FolderRestore:
         """Moves the cluster's workloads from lost nodes to their restored folders. Raises: OrchestraError."""
         moved = {each.target.namespace for each in self._plans.values() if each.lost_nodes}
         for namespace in sorted(moved - self._failed_namespaces):
-            # The ConfigMap is last: while it names the lost node, the same command continues this.
-            for kind in (*WORKLOAD_KINDS, CRON_JOB, CONFIG_MAP):
+            for kind in _MOVED_KINDS:
                 for old in await self._list(kind, namespace):
                     if (new := self._relocated(old)) != old:
                         await self._replace(kind, new)

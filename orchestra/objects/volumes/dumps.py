@@ -72,9 +72,11 @@ def _entry_for(pod: core.Pod) -> SavedVolume:
     is_service = PROJECT_LABEL in metadata.labels
     if owner is None or (owner.kind == "StatefulSet" and not is_service):
         return backups.dump_entry(metadata.namespace, "pod", metadata.name)
-    kind, name = owner.kind.lower(), owner.name
-    if kind == "replicaset" and (suffix := metadata.labels.get("pod-template-hash")):
-        kind, name = "deployment", name.removesuffix(f"-{suffix}")
+    kind = owner.kind.lower()
+    name = owner.name
+    if kind == "replicaset" and "pod-template-hash" in metadata.labels:
+        kind = "deployment"
+        name = name.removesuffix(f"-{metadata.labels['pod-template-hash']}")
     return backups.dump_entry(metadata.namespace, "service" if is_service else kind, name)
 
 

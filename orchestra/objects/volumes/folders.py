@@ -145,7 +145,8 @@ def _mounts_of(
     project = pod.metadata.labels.get(PROJECT_LABEL, "")
     for volume in pod.spec.volumes:
         path = volume.volumeSource.HasField("hostPath") and host_path_of(volume.volumeSource.hostPath)
-        if not path or not (targets := writable_targets(pod.spec, volume.name)):
+        targets = writable_targets(pod.spec, volume.name) if path else []
+        if not path or not targets:
             continue
         node = pod.spec.nodeName or pod.spec.nodeSelector.get(HOSTNAME_LABEL, "")
         known = project_paths.get((namespace, project, path))

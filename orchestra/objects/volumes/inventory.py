@@ -41,7 +41,6 @@ def data_sources(objects: Mapping[str, Sequence[Message]]) -> list[DataSource]:
 
     pods = of_kind(kinds.POD)
     templates = [pod for kind in WORKLOAD_KINDS for pod in _first_pods(kind, of_kind(kind))]
-    # Dumps come first, because their commands may also write to volumes.
     found = [
         *dump_sources(pods, templates),
         *_volume_sources(of_kind(kinds.PERSISTENT_VOLUME), of_kind(kinds.PERSISTENT_VOLUME_CLAIM), pods),
@@ -51,11 +50,10 @@ def data_sources(objects: Mapping[str, Sequence[Message]]) -> list[DataSource]:
     return list({source.saved: source for source in found}.values())
 
 
-def _first_pods(
-    kind: Kind, workloads: Iterable[apps.Deployment | apps.StatefulSet | apps.DaemonSet | batch.Job]
-) -> Iterator[core.Pod]:
+def _first_pods(kind: Kind, workloads: Iterable[kinds.ApiObject]) -> Iterator[core.Pod]:
     """Yields a pod as each workload would create it, so that the data of stopped ones is found too."""
     for workload in workloads:
+        assert isinstance(workload, apps.Deployment | apps.StatefulSet | apps.DaemonSet | batch.Job)
         metadata = workload.metadata
         template = workload.spec.template
         pod = core.Pod(metadata=template.metadata)
@@ -75,8 +73,8 @@ def _volume_sources(
 ) -> Iterator[DataSource]:
     claim_by_uid = {claim.metadata.uid: claim for claim in claims}
     nodes_by_claim: dict[tuple[str, str], set[str]] = defaultdict(set)
-    for pod in pods:
-        for name in volumes.claim_names(pod) if pod.spec.nodeName else ():
+    for pod in (each for each in pods if each.spec.nodeName):
+        for name in volumes.claim_names(pod):
             nodes_by_claim[pod.metadata.namespace, name].add(pod.spec.nodeName)
     for volume in all_volumes:
         reference = volume.spec.claimRef

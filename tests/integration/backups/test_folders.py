@@ -88,7 +88,8 @@ async def test_a_full_copy_restores_folders_and_files_and_keeps_what_was_there(s
     assert "2 of 2 volumes" in (await vault.type(f"snapshot save {file} --volumes")).out
     shutil.rmtree(data)
     (vault.path / "state.json").unlink()
-    await vault.type("compose start")
+    await vault.type("compose start worker")
+    await vault.type("compose start app")
     await until((data / "seen").exists)
     assert (await vault.type(f"snapshot restore-volumes {file}")).out.count("is restored") == 2
     assert ((data / "rows").read_text(), (vault.path / "state.json").read_text()) == ("saved", "{}")
@@ -117,7 +118,8 @@ async def test_restic_saves_folders_and_exact_dumps_and_a_failed_dump_leads_to_t
         f"annotate -n {name} pod app-0 --overwrite 'orchestra.dev/backup-command=cat /data/dump /gone | cat'"
     )
     await vault.type(
-        f"annotate -n {name} pods --all orchestra.dev/backup-skip-paths=/data,/inner,/state.json"
+        f"annotate -n {name} pods --all --overwrite "
+        "orchestra.dev/backup-skip-paths=/data,/inner,/cache,/state.json"
     )
     await backups.take(cluster, restic_clusters.DAYS[1])
     assert sum("dump_service.app/snapshots/" in each for each in await backups.files()) == 1

@@ -62,13 +62,13 @@ class _Folder:
             result.kept = os.path.exists(self._real)
             result.is_empty = not result.kept or is_empty(self._real)
             result.host_folder.path = self._folder.path
-            if self._record and self._record.origin:
-                result.host_folder.origins.append(self._record.origin)
+        # A pod with a nested mount may have created the folder.
+        if origin := self._records.origin(self._real):
+            result.host_folder.origins.append(origin)
         return result
 
     def mark_restored(self) -> None:
-        if self._is_allowed:
-            self._records.put(self._folder.path, Record(self._real))
+        self._records.drop_origin(self._real)
 
     async def _users(self, *, only_writers: bool = False) -> list[core.Pod]:
         catalog = self._context.volumes

@@ -5,11 +5,12 @@ are stopped.
 """
 
 import asyncio
+import contextlib
 import hashlib
 import json
 import os
 import threading
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -44,8 +45,6 @@ class HostMount(NamedTuple):
 class Record(NamedTuple):
     # The path with its symbolic links resolved, when a pod last mounted it.
     real_path: str
-    # See `HostFolder.origins`. It is "" for a folder that had its data before the first pod, or was restored.
-    origin: str = ""
 
 
 def mounts_of(pod: core.Pod, catalog: VolumeCatalog) -> list[HostMount]:
@@ -63,10 +62,12 @@ def mounts_of(pod: core.Pod, catalog: VolumeCatalog) -> list[HostMount]:
     return found
 
 
-async def acquire(pod: core.Pod, catalog: VolumeCatalog, data_dir: Path) -> None:
-    """Registers a starting pod, before its paths are created. Raises: VolumeFailure during their restore."""
+@contextlib.asynccontextmanager
+async def acquiring(pod: core.Pod, catalog: VolumeCatalog, data_dir: Path) -> AsyncIterator[None]:
+    """Registers a starting pod, whose paths the block creates. Raises: VolumeFailure during their restore."""
     mounts = mounts_of(pod, catalog)
     if not mounts:
+        yield
         return
     checked: set[str] = set()
     # Another restore may begin during a check.
@@ -77,7 +78,13 @@ async def acquire(pod: core.Pod, catalog: VolumeCatalog, data_dir: Path) -> None
                 raise VolumeFailure(f"{mount.path} is being restored from a backup")
         checked.add(folder)
     catalog.host_path_users[pod.metadata.uid] = pod
-    await asyncio.to_thread(FolderRecords(data_dir, pod.metadata.namespace).note, mounts, is_starting=True)
+    records = FolderRecords(data_dir, pod.metadata.namespace)
+    fresh = await asyncio.to_thread(records.fresh_paths, mounts)
+    await asyncio.to_thread(records.note, mounts, is_starting=True)
+    try:
+        yield
+    finally:
+        await asyncio.to_thread(records.draw_origins, fresh)
 
 
 def resume(pod: core.Pod, catalog: VolumeCatalog, data_dir: Path, *, is_running: bool) -> None:
@@ -110,21 +117,62 @@ class FolderRecords:
         return _read(self.home(path))
 
     def put(self, path: str, record: Record) -> None:
-        """Raises: OSError."""
+        """Stores a record durably. Raises: OSError."""
+        self._write(self.home(path) / _RECORD_FILE, json.dumps(record))
+
+    def _write(self, file: Path, text: str) -> None:
         self._top.mkdir(mode=0o700, exist_ok=True)
-        self.home(path).mkdir(mode=0o700, exist_ok=True)
+        file.parent.mkdir(mode=0o700, exist_ok=True)
         with _WRITING:
-            replace_file(SystemDisk(), self.home(path) / _RECORD_FILE, json.dumps(record).encode())
+            replace_file(SystemDisk(), file, text.encode())
+
+    def _origin_file(self, real_path: str) -> Path:
+        return self._top / "origins" / hashlib.sha256(os.fsencode(real_path)).hexdigest()[:32]
+
+    def origin(self, real_path: str) -> str:
+        """Returns the ID for `HostFolder.origins`, or "". All namespaces share it. Raises: OSError."""
+        try:
+            origin = self._origin_file(real_path).read_text(errors="replace")
+            # The user may have put the data back, or mounted its disk.
+            return origin if origin.startswith(f"{os.stat(real_path).st_ino}-") else ""
+        except FileNotFoundError:
+            return ""
+
+    def drop_origin(self, real_path: str) -> None:
+        self._origin_file(real_path).unlink(missing_ok=True)
+
+    def fresh_paths(self, mounts: Iterable[HostMount]) -> set[str]:
+        """Returns the real paths that begin without data, including the parents of a missing one."""
+        found = set()
+        for mount in mounts:
+            path = os.path.realpath(mount.path)
+            while not os.path.exists(path):
+                found.add(path)
+                path = os.path.dirname(path)
+            # A folder that the agent cannot read has no backups either.
+            with contextlib.suppress(OSError):
+                if (
+                    mount.is_writable
+                    and not self.get(mount.path)
+                    and is_empty(path)
+                    and not self.origin(path)
+                ):
+                    found.add(path)
+        return found
+
+    def draw_origins(self, fresh_paths: Iterable[str]) -> None:
+        for path in filter(os.path.exists, fresh_paths):
+            try:
+                self._write(self._origin_file(path), f"{os.stat(path).st_ino}-{os.urandom(8).hex()}")
+            except OSError as error:
+                log.warning("cannot record that a host path is new", path=path, why=error)
 
     def note(self, mounts: Iterable[HostMount], *, is_starting: bool) -> None:
         """Records a pod's mounts. Unless the pod is starting, the paths are not touched: they may hang."""
         for path in (each.path for each in mounts if each.is_writable):
             try:
                 old = self.get(path)
-                new = old or Record(path)
-                if is_starting:
-                    is_new = not os.path.exists(path) or (old is None and is_empty(path))
-                    new = Record(os.path.realpath(path), os.urandom(8).hex() if is_new else new.origin)
+                new = Record(os.path.realpath(path)) if is_starting else old or Record(path)
                 if new != old:
                     self.put(path, new)
             except OSError as error:

@@ -26,3 +26,16 @@ def test_the_owners_link_is_followed_but_not_one_that_a_pod_can_have_made(tmp_pa
     for path in ("data/inner", "data/inner/file", "chained"):
         with pytest.raises(OrchestraError, match="that a pod may have made"):
             records.resolve(str(tmp_path / path))
+
+
+def test_the_parent_of_a_created_folder_is_new_until_its_data_is_put_back(tmp_path):
+    data = tmp_path / "data"
+    (tmp_path / "original").mkdir()
+    records = FolderRecords(tmp_path, "shop")
+    fresh = records.fresh_paths([HostMount(str(data / "inner"), False)])
+    (data / "inner").mkdir(parents=True)
+    records.draw_origins(fresh)
+    assert records.origin(str(data))
+    data.rename(tmp_path / "aside")
+    (tmp_path / "original").rename(data)
+    assert not records.origin(str(data))
