@@ -3,9 +3,8 @@
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.session import Session
 from orchestra.cli.standard_output import ByteWriter
-from orchestra.cli.verbs.restic_backups import open_repository
+from orchestra.cli.verbs.restic_backups import local_backup, open_repository
 from orchestra.cli.verbs.saved_sources import SavedSources, full_copy
-from orchestra.cli.verbs.stored_backups import stored_backup
 from orchestra.objects.volumes.backups import describe
 
 
@@ -14,7 +13,7 @@ async def print_dump(session: Session) -> int:
         raise UsageError(
             "exactly two arguments are required: the backup or its folder, and a workload's NAME"
         )
-    async with stored_backup(session, text=session.arguments[0]) as backup:
+    async with local_backup(session, text=session.arguments[0]) as backup:
         sources = SavedSources(session, backup)
         (saved,) = await sources.named(session.arguments[1], is_dump=True)
         data = sources.all[saved]

@@ -57,7 +57,7 @@ COMMANDS = (
                 "snapshot dump",
                 "Print the saved output of a workload's dump command. It needs no cluster.",
                 "FILE|FOLDER|s3://... NAME [--at=TIME]",
-                (*CHOICE_FLAGS, PASSWORD_FLAG, *S3_FLAGS),
+                (*CHOICE_FLAGS, PASSWORD_FLAG, _KEY_FILE, *S3_FLAGS),
                 "orchestra snapshot dump /mnt/backups db -n shop --password-file password >db.sql",
                 snapshot_commands.dump,
             ),
