@@ -41,11 +41,11 @@ DAMAGES: dict[str, Callable[[Path], object]] = {
 
 
 def _files(data_dir: Path) -> list[Path]:
-    """What the agent has written for itself."""
+    """What the agent has written for itself, and can write again. That excludes containers' logs."""
     return [
         path
         for path in sorted(data_dir.rglob("*"))
-        if path.is_file() and path.relative_to(data_dir).parts[0] not in ("pods", "manifests")
+        if path.is_file() and path.relative_to(data_dir).parts[0] not in ("pods", "deleted-pods", "manifests")
     ]
 
 

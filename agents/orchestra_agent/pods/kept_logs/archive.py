@@ -63,9 +63,10 @@ class LogArchive:
         """Returns a pod's record, or None if it is missing or damaged."""
         try:
             record = logs.DeletedPod.FromString((self._folder / uid / _RECORD).read_bytes())
+            has_logs = all(self.log_file(uid, run).is_file() for run in record.runs)
         except (OSError, DecodeError):
             return None
-        return record if record.uid == uid else None
+        return record if record.uid == uid and has_logs else None
 
     def log_file(self, uid: str, run: logs.KeptRun) -> Path:
         """Returns the path of a run's log. It does not block."""

@@ -80,6 +80,19 @@ def test_a_damaged_record_costs_only_its_own_pod(tmp_path, content):
     assert not (tmp_path / "archive/torn").exists()
 
 
+@pytest.mark.parametrize("content", [b"", b"\0" * 100, b"\xa7\n" * 50, None])
+def test_a_damaged_log_does_not_hide_the_others(tmp_path, content):
+    for uid in ("good", "torn"):
+        delete(tmp_path, {"1.log": records("x")}, uid)
+    path = tmp_path / "archive/torn/c.log"
+    path.unlink()
+    if content is None:
+        path.mkdir()
+    else:
+        path.write_bytes(content)
+    assert [pod.uid for pod in find(tmp_path) if pod.runs[0].last_lines == "x\n"] == ["good"]
+
+
 def test_an_unwritable_archive_does_not_fail_the_deletion(tmp_path):
     (tmp_path / "archive").touch()
     delete(tmp_path, {"1.log": records("x")})
