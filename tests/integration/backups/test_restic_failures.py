@@ -169,6 +169,8 @@ async def test_backups_outlast_a_full_destination_a_stale_lock_and_lost_data(fol
 
             # The leader dies while the node's restic runs. That restic must end, or it would block the volume.
             (data / "large").write_bytes(bytes(range(256)) * (256 << 10))
+            # Otherwise the first lock would be the master's, for indexing the failed upload.
+            backups.ledger.sources[0].has_unindexed_data = False
             interrupted = asyncio.create_task(backups.take(site, DAYS[1] + 1, keep=1))
             await until(lambda: list(repository.glob("locks/*")) or interrupted.done())
             interrupted.cancel()
