@@ -4,9 +4,11 @@ import asyncio
 import io
 import os
 import shlex
+from functools import partial
 
 import pytest
 
+from orchestra.base.errors import ApiError
 from orchestra.cli.main import run
 from orchestra.objects import volumes
 from orchestra.objects.kinds import (
@@ -17,6 +19,7 @@ from orchestra.objects.kinds import (
     STORAGE_CLASS,
 )
 from orchestra.objects.volumes.copies import read_copies
+from orchestra.objects.volumes.pauses import MAX_PAUSE
 from tests.conformance.place import message, workload_manifest
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of, until_objects
 from tests.integration.test_cluster import ready
@@ -105,6 +108,12 @@ async def test_a_volume_is_snapshotted_moved_and_restored():
         (db.home(here) / "data/middle").write_bytes(blob)
         assert f"has snapshot one on node {here}" in await db.type("snapshot data one")
         assert is_of_one_moment(*(db.home(here) / "snapshots").iterdir())
+        limit = partial(client.patch, PERSISTENT_VOLUME_CLAIM, "default", "data")
+        with pytest.raises(ApiError, match="must be a duration"):
+            await limit({"metadata": {"annotations": {MAX_PAUSE: "10"}}}, "merge")
+        await limit({"metadata": {"annotations": {MAX_PAUSE: "0s"}}}, "merge")
+        assert MAX_PAUSE in await db.type("snapshot data unpaused", 1)
+        await limit({"metadata": {"annotations": {MAX_PAUSE: None}}}, "merge")
         assert "is taken" in await db.type("snapshot data one", 1)
         assert 'no node "n9"' in await db.type("move data --to n9", 1)
         assert "not found" in await db.type("move nothing --to n1", 1)

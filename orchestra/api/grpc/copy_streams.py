@@ -17,7 +17,6 @@ from orchestra.api.requests.pod_streams import open_stream
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from orchestra.objects.volumes import DATA_FOLDER
-from orchestra.objects.volumes.pauses import max_pause_seconds
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
@@ -52,6 +51,8 @@ async def run_with_claims_limit(
     hub: "AgentHub", objects: ObjectStore, commands: Sequence[tuple[str, CopyCommand]]
 ) -> CopyResult:
     """Works like `run_commands`, and pauses pods for no longer than their claim allows."""
+    from orchestra.objects.volumes.pauses import max_pause_seconds
+
     for _, command in commands:
         if command.source != DATA_FOLDER or not command.target:
             continue

@@ -121,8 +121,9 @@ class Restic:
 
     def _read_output(self, process: "subprocess.Popen[bytes]") -> bytes:
         assert process.stdout is not None
-        while self.on_line and (line := process.stdout.readline(_LINE_BYTES_MAX)):
-            self.on_line(line)
+        if self.on_line:
+            while line := process.stdout.readline(_LINE_BYTES_MAX):
+                self.on_line(line)
         if self.on_output:
             while chunk := process.stdout.read(_LINE_BYTES_MAX):
                 self.on_output(chunk)

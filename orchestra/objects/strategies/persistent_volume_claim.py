@@ -10,7 +10,7 @@ a gRPC write, so that manifests that Orchestra 0.4.0 accepted keep working.
 
 from collections.abc import Iterator, Sequence
 
-from orchestra.base.errors import Violation
+from orchestra.base.errors import BadRequest, Violation
 from orchestra.objects.copying import copy_field
 from orchestra.objects.defaults import set_if_empty
 from orchestra.objects.kinds import POD
@@ -105,8 +105,14 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
 
     def validate(self, errors: FieldErrors, obj: storage.PersistentVolumeClaim) -> None:
         from orchestra.objects.validation.storage import validate_claim_spec
+        from orchestra.objects.volumes.pauses import MAX_PAUSE, max_pause_seconds
 
         validate_claim_spec(errors, obj.spec, "spec")
+        try:
+            max_pause_seconds(obj.metadata.annotations)
+        except BadRequest:
+            value = obj.metadata.annotations[MAX_PAUSE]
+            errors.invalid(f"metadata.annotations[{MAX_PAUSE}]", value, "must be a duration, such as 30s")
 
     def validate_update(
         self, errors: FieldErrors, new: storage.PersistentVolumeClaim, old: storage.PersistentVolumeClaim

@@ -46,7 +46,6 @@ from orchestra.objects import volumes
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.volumes.copies import COPIES, INSTALLING, NO_ROOM
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, REPLICA_STATE
-from orchestra.objects.volumes.pauses import OTHER_WRITERS, PAUSE_TOO_SHORT
 from orchestra.objects.volumes.versions import advance
 from orchestra.pb import core, storage
 from orchestra.pb.copies_v1_pb2 import CopyResult
@@ -242,6 +241,8 @@ class VolumeCopiesReconciler:
         It ends early when a command fails, `_step_precondition` changes, or the agent of one of the step's
         nodes disconnects.
         """
+        from orchestra.objects.volumes.pauses import OTHER_WRITERS, PAUSE_TOO_SHORT
+
         name = observed.volume.metadata.name
 
         async def work() -> None:

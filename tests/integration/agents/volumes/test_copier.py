@@ -359,14 +359,18 @@ def test_a_container_goes_on_when_the_process_that_froze_it_is_killed(container,
 def test_the_spawner_can_kill_a_frozen_container(container, tmp_path):
     process, tag = container
     groups = Cgroups.create(tag)
+
+    def kill():
+        process.kill()
+        groups.thaw("pod/main.1")
+        assert process.wait(60) == -signal.SIGKILL
+
     try:
         groups.make("pod", {})
         groups.make("pod/main.1", {})
         for file in groups.join_files("pod/main.1"):
             cgroupfs.write(file, str(process.pid))
-        with paused([process.pid], tmp_path / "lock", 600):
-            process.kill()
-            groups.thaw("pod/main.1")
-            assert process.wait(60) == -signal.SIGKILL
+        with pytest.raises(OrchestraError, match="resumed"), paused([process.pid], tmp_path / "lock", 600):
+            kill()
     finally:
         groups.remove("", wait=True)

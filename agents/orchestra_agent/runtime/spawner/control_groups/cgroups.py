@@ -352,12 +352,15 @@ class Cgroups(Serializable):
         return True
 
     def thaw(self, group: str) -> None:
-        """Thaws a container so that it can be killed: in cgroup v1, SIGKILL does not end a frozen process.
+        """Thaws a container so that it can stop. In cgroup v1, not even SIGKILL ends a frozen process.
 
         Orchestra freezes a container while it copies one of its volumes. The container may also have frozen
         child cgroups itself, if it runs Docker, for example.
         """
-        if freezer := self._node_groups.get("freezer"):
+        if self.version == 2:
+            with contextlib.suppress(OSError):
+                cgroupfs.write(f"{self._path('', group)}/cgroup.freeze", "0")
+        elif freezer := self._node_groups.get("freezer"):
             for folder, _, _ in os.walk(f"{freezer}/{group}"):
                 with contextlib.suppress(OSError):
                     cgroupfs.write(f"{folder}/freezer.state", "THAWED")

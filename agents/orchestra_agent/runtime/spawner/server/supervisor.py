@@ -205,6 +205,9 @@ class ProcessSupervisor(StatePart):
 
     def stop(self, process: SpawnedProcess, number: int) -> None:
         """Sends a container's main process its stop signal."""
+        if not process.parent_container:
+            # A pause for a volume's copy may outlast the grace period.
+            self._forker.cgroups.thaw(process.group)
         if process.is_pid_1:
             # The kernel drops a signal for which PID 1 has no handler. With ptrace, the spawner sees that.
             stop_signals.start_tracing(process.pid)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from typing import Final, Protocol
 
 from orchestra.base.errors import OrchestraError
-from orchestra.objects.volumes.pauses import OTHER_WRITERS
+from orchestra.objects.volumes.pauses import OTHER_WRITERS, PAUSE_TOO_SHORT
 from orchestra.pb.copies_v1_pb2 import CopyResult
 from orchestra_agent.volumes.copier.live import reflinks
 from orchestra_agent.volumes.copier.live.changes import ChangeTracker, is_settled
@@ -22,7 +22,7 @@ from orchestra_agent.volumes.copier.tree import TreeItem, errors_with_path, open
 _ROUNDS_MAX: Final = 4
 _SHORT_ROUND_SECONDS: Final = 0.2
 _PROGRESS_SHARE: Final = 0.6
-# A container that starts during a pause is not paused, and spoils it. A short pause is then repeated.
+# A container that starts or terminates during a pause spoils it. A short pause is then repeated.
 _PAUSES_MAX: Final = 3
 _SHORT_PAUSE_SECONDS: Final = 5.0
 # Smaller files are read faster than they are cloned. Each snapshot takes a file descriptor.
@@ -80,7 +80,7 @@ def _run_rounds(copy: Copy, tracker: ChangeTracker, policy: CopyPolicy) -> CopyR
     result = CopyResult()
     for _ in range(_PAUSES_MAX):
         rounds.run_paused(policy.pause, 0 if is_hopeless else limit, result)
-        if result.inconsistency != OTHER_WRITERS or result.pause_seconds > _SHORT_PAUSE_SECONDS:
+        if result.inconsistency in ("", PAUSE_TOO_SHORT) or result.pause_seconds > _SHORT_PAUSE_SECONDS:
             break
     if result.inconsistency and not policy.allows_inconsistency:
         raise OrchestraError(result.inconsistency)
@@ -111,6 +111,7 @@ class _Rounds:
 
     def run_paused(self, pause: Pause, limit: float, result: CopyResult) -> None:
         """Runs the last round, and records in `result` how it went."""
+        root = self._tracker.root
         snapshots: list[TreeItem] = []
         with contextlib.ExitStack() as stack:
             try:
@@ -118,7 +119,8 @@ class _Rounds:
                     began = time.monotonic()
                     for item in self._tracker.items(self._tracker.take_changes()):
                         may_clone = self._gets_snapshot(item) and len(snapshots) < _SNAPSHOTS_MAX
-                        if may_clone and (snapshot := reflinks.snapshot_of(item, self._tracker.root, stack)):
+                        snapshot = reflinks.snapshot_of(item, root, stack) if may_clone else None
+                        if snapshot:
                             snapshots.append(snapshot)
                         else:
                             self.update([item], Phase.PAUSED)
