@@ -224,7 +224,7 @@ def _mute_scope(session: Session) -> tuple[str, str]:
     namespace = session.settings.namespace if session.settings.is_namespace_explicit else "*"
     if re.fullmatch(r"([0-9.]+[smhd])+", pattern):
         raise UsageError("give the duration with --for, as in --for=48h")
-    if not re.fullmatch(r"[a-z0-9*-]{1,63} [a-z0-9*][a-z0-9*./-]{0,350}", f"{namespace} {pattern}"):
+    if not re.fullmatch(r"[a-z0-9*-]{1,63} [a-z0-9*]\S{0,350}", f"{namespace} {pattern}"):
         raise UsageError("name a problem as in node/pi2, or deployment/web -n shop; * matches any text")
     first, slash, rest = pattern.rstrip("/").partition("/")
     kind = next((it for it in Registry().stored() if first in (it.plural, *it.short_names)), None)

@@ -22,7 +22,7 @@ about all masters. A `Supervisor` runs named tasks, and restarts those that cras
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.loading import import_in_thread
@@ -35,7 +35,7 @@ from orchestra.control.insight.cards import allocatable_of
 from orchestra.control.insight.cluster_index import ClusterIndex
 from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.objects import kinds
-from orchestra.objects.findings.cluster import disk_findings, node_findings
+from orchestra.objects.findings.cluster import DiskUsage, disk_findings, node_findings
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.findings.masters import master_findings
 from orchestra.objects.findings.volumes import volume_findings
@@ -368,12 +368,19 @@ class OverviewPublisher:
             return None
         return pb.Disk(used_bytes=usage.disk_used_bytes, available_bytes=usage.disk_free_bytes)
 
+    def measured_disks(self, node: str) -> Iterator[DiskUsage]:
+        """Yields the disks of a connected node's data directory and of its StorageClasses' folders."""
+        if self._hub.session(node) is None:
+            return
+        usage = self._hub.usage(node)
+        if usage is not None and usage.HasField("disk_used_bytes"):
+            yield DiskUsage(node, "", usage.disk_used_bytes, usage.disk_free_bytes)
+        for folder, (size, free) in self._hub.resources.folder_sizes(node).items():
+            yield DiskUsage(node, folder or "/", size - free, free)
+
     def _filling_disks(self) -> list[Finding]:
-        found: list[Finding] = []
-        for node in self._hub.informers.of(kinds.NODE).names():
-            if (usage := self._hub.usage(node)) is not None:
-                found += disk_findings(node, usage.disk_used_bytes, usage.disk_free_bytes)
-        return found
+        nodes = self._hub.informers.of(kinds.NODE).names()
+        return list(disk_findings(disk for node in nodes for disk in self.measured_disks(node)))
 
     def _used_by_all(self) -> pb.Amounts:
         usages = list(filter(None, map(self._hub.usage, self._hub.informers.of(kinds.NODE).names())))

@@ -10,8 +10,8 @@ that in its Node's condition PodNetwork, with the name of a `PathFaultType` as t
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
-from typing import Final
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, NamedTuple
 
 from orchestra.objects.findings.finding import Finding, abbreviate_names
 from orchestra.objects.findings.paths import path_findings, send_only_nodes
@@ -98,21 +98,34 @@ def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
     yield from _machine_id_findings(ready)
 
 
-def used_percent(used_bytes: float, free_bytes: float) -> int:
-    return int(100 * used_bytes / max(1, used_bytes + free_bytes))
+class DiskUsage(NamedTuple):
+    node: str
+    # A StorageClass's folder, or "" for the agent's data directory.
+    folder: str
+    used_bytes: int
+    free_bytes: int
+
+    @property
+    def percent(self) -> int:
+        return 100 * self.used_bytes // max(1, self.used_bytes + self.free_bytes)
+
+    @property
+    def problem_id(self) -> str:
+        return f"node/{self.node}/disk{self.folder}"
 
 
-def disk_findings(node: str, used_bytes: float, free_bytes: float) -> Iterator[Finding]:
-    """Warns of a filling disk, which by default causes DiskPressure only when at most 1 GiB is left."""
-    percent = used_percent(used_bytes, free_bytes)
-    if percent >= DISK_WARNING_PERCENT:
-        yield Finding(
-            f"the disk of node {node} is filling up: {percent}% is used, "
-            f"and {free_bytes / 2**30:.2f} GiB is free",
-            _CONDITIONS["DiskPressure", "True"][1],
-            is_fatal=False,
-            id=f"node/{node}/disk",
-        )
+def disk_findings(disks: Iterable[DiskUsage]) -> Iterator[Finding]:
+    """Warns of filling disks. By default, DiskPressure begins only when at most 1 GiB is left."""
+    for disk in disks:
+        if disk.percent >= DISK_WARNING_PERCENT:
+            place = f"{disk.folder} on node {disk.node}" if disk.folder else f"node {disk.node}"
+            yield Finding(
+                f"the disk of {place} is filling up: {disk.percent}% is used, "
+                f"and {disk.free_bytes / 2**30:.2f} GiB is free",
+                "make room on that disk" if disk.folder else _CONDITIONS["DiskPressure", "True"][1],
+                is_fatal=False,
+                id=disk.problem_id,
+            )
 
 
 def _cut_off_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:

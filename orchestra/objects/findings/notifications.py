@@ -74,7 +74,8 @@ class Mute(NamedTuple):
     until: int
 
     def matches(self, namespace: str, problem_id: str) -> bool:
-        return fnmatchcase(namespace, self.namespace) and fnmatchcase(f"{problem_id}/", f"{self.pattern}/*")
+        path = f"{problem_id.lower()}/"
+        return fnmatchcase(namespace, self.namespace) and fnmatchcase(path, f"{self.pattern.lower()}/*")
 
 
 def read_mutes(data: Mapping[str, str], now: float) -> list[Mute]:

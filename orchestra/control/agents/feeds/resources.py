@@ -80,6 +80,11 @@ class ResourceFeed:
             node, {name: disks[name] for name in self._folders if name in disks}
         )
 
+    def folder_sizes(self, node: str) -> dict[str, tuple[int, int]]:
+        """Returns (size, free space) by folder, without the last measurements of deleted StorageClasses."""
+        sizes = self.capacity.folder_sizes(node) or {}
+        return {folder: sizes[folder] for folder in self._folders if folder in sizes}
+
     def _encode_update(self, node: str) -> bytes:
         # Nodes have no namespace, hence the "".
         extended = _extended_resources(self._nodes.get("", node))

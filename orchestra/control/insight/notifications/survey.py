@@ -1,7 +1,7 @@
 """Turns the overview's problems into reports, and decides whether a problem's absence proves its end."""
 
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import aclosing
 from itertools import islice
@@ -18,7 +18,7 @@ from orchestra.control.insight.overview import all_problems
 from orchestra.control.insight.publisher import OverviewPublisher
 from orchestra.control.insight.refs import STATIC_PODS, ObjectName
 from orchestra.objects import kinds
-from orchestra.objects.findings.cluster import DISK_WARNING_PERCENT, used_percent
+from orchestra.objects.findings.cluster import DISK_WARNING_PERCENT
 from orchestra.objects.findings.finding import abbreviate_names, headline
 from orchestra.objects.findings.notifications import Mute
 from orchestra.objects.kinds.families import WorkloadOrCronJob
@@ -74,9 +74,7 @@ class Survey:
                 self._affected_by_node[dead_node].append(_display_name(subject))
             elif not problem.is_quiet and not any(mute.matches(*key) for mute in mutes):
                 wanted.append(key)
-        # The cluster's own problems come first, so that no tenant can crowd them out.
-        wanted.sort(key=lambda key: bool(key.namespace))
-        for key in wanted[:REPORTS_MAX]:
+        for key in _in_fair_order(wanted)[:REPORTS_MAX]:
             await yield_if_due()
             self.reports[key] = await self._report(self._problems[key])
         if len(wanted) > REPORTS_MAX:
@@ -165,11 +163,13 @@ class Survey:
         report = incident.report
         parts = key.id.split("/")
         if parts[0] == "node" and len(parts) > 2:
-            return self._may_last_on_node(parts[1], aspect=parts[2])
+            return self._may_last_on_node(key.id)
+        if parts[0] in ("master", "backups", "notification") and report.subject is None:
+            return False
         if report.subject is None:
-            # Only ready nodes are checked.
+            # Only ready nodes are checked, so a finding disappears when the node that it names dies.
             named = re.findall(r"[a-z0-9](?:[a-z0-9.-]*[a-z0-9])?", report.name)
-            return parts[0] != "master" and not self._dead_nodes.keys().isdisjoint(named)
+            return not self._dead_nodes.keys().isdisjoint(named)
         workload = self._workload(report.subject)
         if isinstance(workload, batch.CronJob) and incident.confirmed and not workload.spec.suspend:
             # Its failed Job may only have been deleted.
@@ -182,14 +182,15 @@ class Survey:
         other = self._problems.get(key._replace(id="/".join(parts[:2])))
         return other is not None and (other.state == pb.BAD or other.is_quiet)
 
-    def _may_last_on_node(self, name: str, aspect: str) -> bool:
+    def _may_last_on_node(self, problem_id: str) -> bool:
+        _, name, aspect = problem_id.split("/", 2)
         if name in self._dead_nodes:
             return True
         if (node := self._index.find(kinds.NODE, "", name)) is None:
             return False
-        disk = self._publisher.disk_of(name)
-        if aspect == "disk" and disk is not None:
-            return used_percent(disk.used_bytes, disk.available_bytes) >= _DISK_RECOVERY_PERCENT
+        for disk in self._publisher.measured_disks(name):
+            if disk.problem_id == problem_id:
+                return disk.percent >= _DISK_RECOVERY_PERCENT
         # A node shows only its first bad condition.
         return any((each.type.lower(), each.status) == (aspect, "True") for each in node.status.conditions)
 
@@ -200,6 +201,16 @@ class Survey:
             if restarts > 1 and abs(self._publisher.now - restarted_ns / NS_PER_SECOND) < steady_seconds:
                 return True
         return False
+
+
+def _in_fair_order(keys: Sequence[ProblemKey]) -> list[ProblemKey]:
+    """Puts the cluster's own problems first, and lets namespaces take turns, so none crowds out another."""
+    counts: Counter[str] = Counter()
+    turns = {}
+    for key in keys:
+        counts[key.namespace] += 1
+        turns[key] = counts[key.namespace] if key.namespace else 0
+    return sorted(keys, key=turns.__getitem__)
 
 
 def _display_name(subject: ObjectName) -> str:

@@ -4,6 +4,7 @@ There is no queue of messages. Each problem has one incident, which records what
 and the next message is the difference. So an outage of any length needs bounded space.
 """
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import Enum, IntEnum
 from typing import Final, NamedTuple
@@ -13,6 +14,9 @@ from orchestra.control.insight.refs import ObjectName
 from orchestra.objects.findings.notifications import Mute
 
 INCIDENTS_MAX: Final = 500
+# Further room, for the cluster's own problems and those of namespaces that have only a few.
+_RESERVED_INCIDENTS: Final = 100
+_FEW_INCIDENTS: Final = 5
 REMINDER_SECONDS: Final = 86400
 
 
@@ -136,8 +140,15 @@ class Tracker:
                     incident.unchanged_seconds = 0
             if (incident.ended and not incident.confirmed) or (key in self._muted and not incident.told):
                 del self.incidents[key]
+        self._open_incidents(reports, timing, now)
+
+    def _open_incidents(self, reports: Mapping[ProblemKey, Report], timing: Timing, now: int) -> None:
+        counts = Counter(key.namespace for key in self.incidents)
         for key, report in reports.items():
-            if key not in self.incidents and key not in self._muted and len(self.incidents) < INCIDENTS_MAX:
+            may_use_reserve = not key.namespace or counts[key.namespace] < _FEW_INCIDENTS
+            limit = INCIDENTS_MAX + (_RESERVED_INCIDENTS if may_use_reserve else 0)
+            if key not in self.incidents and key not in self._muted and len(self.incidents) < limit:
+                counts[key.namespace] += 1
                 self.incidents[key] = Incident(report, began=now)
                 _record_presence(self.incidents[key], report, timing, elapsed=0)
 

@@ -476,7 +476,8 @@ def _explain_no_pods(workloads: Sequence[RevisionedObject]) -> Observation:
     permissions = (listing(kind_of(workload), name.namespace),)
     # The message of a ReplicaFailure condition or an exceeded progress deadline, or "".
     if failure := health.failure_message(workload):
-        return Observation(pb.BAD, f"{what} cannot create its pods. {sentence(failure)}", permissions)
+        text = f"{what} cannot create its pods. {sentence(failure)}"
+        return Observation(pb.BAD, text, permissions, cause=Cause.UNREADY_PODS)
     if progress_of(workload).wanted:
         return Observation(pb.BUSY, f"{what} is about to create its pods.", permissions, is_minor=True)
     if waking_replicas(workload):

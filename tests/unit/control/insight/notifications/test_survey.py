@@ -6,9 +6,12 @@ import time
 from orchestra.control.insight.notifications.survey import REPORTS_MAX, take_survey
 from orchestra.control.insight.notifications.tracker import Incident, ProblemKey, Report, Severity
 from orchestra.control.insight.refs import ObjectName
-from orchestra.objects.kinds import CRON_JOB, NODE, POD
+from orchestra.objects.findings.notifications import Mute
+from orchestra.objects.kinds import CRON_JOB, NODE, POD, STORAGE_CLASS
+from orchestra.objects.volumes import PROVISIONER
+from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from tests.unit.control.insight.route_checks.test_route_checks import running, service, site
+from tests.unit.control.insight.route_checks.test_route_checks import running, service, site, workload
 from tests.unit.store import samples
 
 
@@ -91,6 +94,38 @@ async def test_a_cron_job_recovers_by_a_success_and_not_by_the_deletion_of_its_f
         assert (await survey_of(cluster)).may_last(*known, steady_seconds=600)
         await cluster.objects.mutate(CRON_JOB, "default", "c", succeed, subresource="status")
         assert not (await survey_of(cluster)).may_last(*known, steady_seconds=600)
+
+
+async def test_the_disk_of_a_storage_class_fills_and_recovers():
+    key = ProblemKey("", "node/n1/disk/mnt/My_disk")
+    incident = Incident(Report(Severity.WARNING, "", ""), 0)
+    assert Mute("*", "node/n1/disk/mnt/my_disk", 0).matches(*key)
+    async with running() as cluster:
+        await cluster.leader.create(
+            STORAGE_CLASS.message(
+                metadata={"name": "big"}, provisioner=PROVISIONER, parameters={"folder": "/mnt/My_disk"}
+            )
+        )
+        assert not (await survey_of(cluster)).reports
+        resources = cluster.leader.runner.control_plane.hub.resources
+        for free, keys, may_last in ((9, [key], True), (11, [], True), (13, [], False), (0, [key], True)):
+            disk = wire.FolderDisk(folder="/mnt/My_disk", size_bytes=100, free_bytes=free)
+            resources.record_report("n1", wire.DiskReport(disks=[disk]))
+            survey = await survey_of(cluster)
+            assert (list(survey.reports), survey.may_last(key, incident, 600)) == (keys, may_last)
+        await cluster.objects.delete(STORAGE_CLASS, "", "big")
+        assert not (await survey_of(cluster)).may_last(key, incident, 600)
+
+
+async def test_a_route_does_not_quote_the_refusal_of_its_pods():
+    async with running() as cluster:
+        refused = workload("web", 1)
+        refused.spec.template.spec.priorityClassName = "swordfish"
+        await cluster.leader.create(refused, service("web", "web", 8080), site("web"))
+        survey = await survey_of(cluster)
+        assert "swordfish" in (await cluster.problems())["web"]
+        assert list(survey.reports) == [("default", "deployment/web")]
+        assert "swordfish" not in str(survey.reports)
 
 
 async def test_problems_beyond_the_limit_are_counted():

@@ -82,6 +82,15 @@ def test_an_outage_needs_bounded_space():
     assert time.state.tracker.waiting == len(time.state.tracker.incidents) == INCIDENTS_MAX
 
 
+def test_a_namespace_full_of_lasting_problems_silences_no_one_else():
+    time = Timeline()
+    time.run(300, *map(str, range(2 * INCIDENTS_MAX)))
+    keys = ProblemKey("", "node/n1"), ProblemKey("other", "job/a")
+    reports = dict.fromkeys(keys, Report(Severity.PROBLEM, "", "", is_urgent=True))
+    time.state.tracker.observe(reports, lambda *_: True, (), TIMING, now=time.now, elapsed=10)
+    assert time.run(30, is_unknown=True) == ["began node/n1 job/a"]
+
+
 @pytest.mark.parametrize("seed", range(30))
 def test_beginnings_and_ends_alternate_through_outages_and_new_leaders(seed):
     rng = random.Random(seed)
