@@ -22,7 +22,7 @@ from orchestra.control.controllers.storage.plans.copies.restore_placement import
 from orchestra.control.controllers.storage.plans.volumes import CLAIM_DELETED
 from orchestra.master.backups import namespace_plan
 from orchestra.master.backups.restic.layout import VolumeInBackup
-from orchestra.master.backups.restored_state import volume_settings
+from orchestra.master.backups.restored_state import volume_patch
 from orchestra.master.backups.stored_objects import StoredObjects
 from orchestra.objects import volumes
 from orchestra.objects.kinds import (
@@ -160,7 +160,7 @@ async def restore_settings(claim: ClaimedVolume, stored: StoredObjects, saved: S
         await restore_managers(session, PERSISTENT_VOLUME_CLAIM, old_claim, live)
     old_volume = stored.get(PERSISTENT_VOLUME, "", saved.volume)
     if old_volume is not None and live.spec.volumeName != saved.volume:
-        patch = volume_settings(old_volume, await claim.fetch(), is_new=is_new)
+        patch = volume_patch(old_volume, await claim.fetch(), is_new=is_new)
         volume = await session.client.patch(PERSISTENT_VOLUME, "", live.spec.volumeName, patch, "merge")
         await restore_managers(session, PERSISTENT_VOLUME, old_volume, volume)
 

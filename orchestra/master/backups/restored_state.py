@@ -13,6 +13,8 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds.served import ParsedObject
 from orchestra.objects.ownership import field_sets
 from orchestra.objects.ownership.entries import from_messages, to_message
+from orchestra.objects.volumes.backups import BACKUP, EXCLUDE
+from orchestra.objects.volumes.pauses import MAX_PAUSE
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, meta, storage
 
@@ -21,6 +23,8 @@ RESTORER: Final = "orchestra-snapshot"
 _GATEWAY_GROUP: Final = "gateway.networking.k8s.io"
 # A volume's annotations with these prefixes describe its data on the nodes, or its binding.
 _VOLUME_STATE: Final = ("orchestra.dev/", "pv.kubernetes.io/")
+# The exceptions, which users set.
+_VOLUME_SETTINGS: Final = (volumes.UNLIMITED_SIZE, BACKUP, EXCLUDE, MAX_PAUSE)
 
 
 def lasting_status(saved: SavedObject, *, is_renamed: bool) -> dict[str, object]:
@@ -81,7 +85,7 @@ def field_managers(
     return result or [{}]
 
 
-def volume_settings(
+def volume_patch(
     saved: storage.PersistentVolume, live: storage.PersistentVolume, *, is_new: bool
 ) -> dict[str, object]:
     """Returns the merge patch that gives a volume the settings of the one whose data it receives.
@@ -91,7 +95,7 @@ def volume_settings(
     annotations = {
         name: value
         for name, value in saved.metadata.annotations.items()
-        if name == volumes.UNLIMITED_SIZE or not name.startswith(_VOLUME_STATE)
+        if name in _VOLUME_SETTINGS or not name.startswith(_VOLUME_STATE)
         if name not in live.metadata.annotations
     }
     labels = {

@@ -80,8 +80,9 @@ async def test_pods_wait_for_the_data_of_a_new_claim_even_after_a_failed_restore
 
 
 async def test_a_new_volume_gets_the_settings_of_the_saved_one(tmp_path):
+    annotations = {"note": "precious", "orchestra.dev/backup": "true", "orchestra.dev/backup-exclude": "tmp"}
     settings = {
-        "metadata": {"labels": {"tier": "gold"}, "annotations": {"note": "precious"}},
+        "metadata": {"labels": {"tier": "gold"}, "annotations": annotations},
         "spec": {"persistentVolumeReclaimPolicy": "Retain", "capacity": {"storage": "1100Mi"}},
     }
     async with site_of() as site:
