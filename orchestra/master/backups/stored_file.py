@@ -22,6 +22,7 @@ from orchestra.security.access.keyring.key_file import load_keys
 from orchestra.store.persistence.backup_archive import Annex
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.errors import AnnexDamaged, Damaged, WrongIdentity
+from orchestra.store.persistence.snapshots import disk_failure
 from orchestra.store.replication.backups.backup import BackupInfo, check_backup
 
 # The names of all items of `restic/layout.py` begin with this.
@@ -43,7 +44,10 @@ async def store_file(destination: BackupDestination, job: BackupJob) -> int:
     """
     if job.restic is not None:
         password, secret_keys = _password_and_keys(job)
-        encryption.encrypt_in_place(job.file, password, secret_keys, _public_items(job.file))
+        try:
+            encryption.encrypt_in_place(job.file, password, secret_keys, _public_items(job.file))
+        except OSError as error:
+            raise disk_failure(job.file, error) from error
     await destination.put(job.backup.name, job.file)
     return job.file.stat().st_size
 
@@ -62,6 +66,8 @@ async def read_back(destination: BackupDestination, name: str, job: BackupJob) -
         # If the file stayed, it would count among the backups that are kept, and a restore would pick it.
         await destination.delete(name)
         raise OrchestraError(f"{name} was damaged when it was read back, and is deleted") from error
+    except OSError as error:
+        raise disk_failure(job.file, error) from error
 
 
 def _password_and_keys(job: BackupJob) -> tuple[str, Sequence[bytes]]:
