@@ -116,7 +116,7 @@ async def measure(volume: Volume) -> list[Figure]:
                 command = [*restic, f"--repo={folder}/plain", "backup", str(data), "--exclude=db-journal"]
                 plain = [await _cost(_run(*command), disk, data) for _ in range(2)]
                 await _run("rm", "-r", f"{folder}/plain")
-                ours = [await _cost(backups.take(site, day), disk, data) for day in DAYS[:2]]
+                ours = [await _cost(_back_up(backups, site, day), disk, data) for day in DAYS[:2]]
                 await site.type("delete pod db")
             with _new_disk(disk, volume):
                 repository = f"--repo={folder}/backups/orchestra-{SERIES}-restic/volumes/default/data"
@@ -148,6 +148,13 @@ async def measure(volume: Volume) -> list[Figure]:
             )
         figures.append(figure)
     return figures
+
+
+async def _back_up(backups: Backups, site: Site, day: int) -> None:
+    outcome = await backups.take(site, day)
+    (source,) = outcome.ledger.sources
+    if outcome.volumes != 1 or source.copies[-1].flaw:
+        raise RuntimeError(f"the backup is not good: {source}")
 
 
 async def _run(*command: str) -> None:
@@ -239,4 +246,7 @@ async def _cost(work: Awaitable[object], disk: Path, data: Path | None = None) -
     task.result()
     lines = (data / "pauses").read_text().splitlines() if data else []
     pause = max((float(gap) for at, gap in map(str.split, lines) if float(at) > began), default=0)
-    return Cost(seconds, max(memory) - memory[0], (max(used) - used[0]) / 1e6, pause)
+    cost = Cost(seconds, max(memory) - memory[0], (max(used) - used[0]) / 1e6, pause)
+    # A run takes most of an hour.
+    print(cost, file=sys.stderr)
+    return cost
