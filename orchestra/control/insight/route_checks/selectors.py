@@ -1,6 +1,7 @@
 """Finds the workload that a Service was meant for, if its selector matches no pod. It is pure."""
 
 import json
+import re
 from collections.abc import Mapping
 
 from orchestra.control.insight.formatting import command, is_misspelling
@@ -29,14 +30,23 @@ def nearly_selects(service: core.Service, workload: RevisionedObject) -> bool:
     key, value = first
     if workload.metadata.labels.get(key) == value:
         return True
-    return is_misspelling(value, labels[key]) if key in labels else value in labels.values()
+    return _is_typo(value, labels[key]) if key in labels else value in labels.values()
+
+
+def _is_typo(written: str, label: str) -> bool:
+    """Values such as `worker1` and `worker2`, or `db` and `lb`, differ on purpose."""
+    has_same_numbers = re.findall(r"\d+", written) == re.findall(r"\d+", label)
+    return has_same_numbers and len(label) > 2 and is_misspelling(written, label)
 
 
 def may_select_role(service: core.Service, workload: RevisionedObject) -> bool:
-    """Whether the selector only adds labels that a StatefulSet's pods may get later, such as role=primary."""
+    """Whether a Service may be for the elected pod of a StatefulSet.
+
+    That pod gets a further label such as role=primary, or writes the endpoints itself, as Patroni does.
+    """
     labels = workload.spec.template.metadata.labels
     shared = [labels[key] == value for key, value in service.spec.selector.items() if key in labels]
-    return kind_of(workload) is STATEFUL_SET and bool(shared) and all(shared)
+    return kind_of(workload) is STATEFUL_SET and (all(shared) if shared else not service.spec.selector)
 
 
 def wrong_selector(service: core.Service, workload: RevisionedObject, *, is_recent: bool) -> Observation:

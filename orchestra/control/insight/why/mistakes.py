@@ -62,6 +62,7 @@ def _probes(symptoms: Symptoms) -> Iterator[Mistake]:
     spec = symptoms.spec
     probes = {"startup": spec.startupProbe, "liveness": spec.livenessProbe, "readiness": spec.readinessProbe}
     named_ports: dict[int | str, int] = {each.name: each.containerPort for each in spec.ports}
+    is_running = symptoms.status.state.HasField("running")
     for name, probe in probes.items():
         handler = probe.handler
         is_http = handler.HasField("httpGet")
@@ -76,7 +77,8 @@ def _probes(symptoms: Symptoms) -> Iterator[Mistake]:
                 f"It listens on port {port}, but not at the pod's address, where its {name} probe connects.",
                 "Make the application listen on 0.0.0.0.",
             )
-        elif symptoms.open_ports and port not in symptoms.open_ports:
+        # After a crash, the ports that are still open are those of the other containers.
+        elif is_running and symptoms.open_ports and port not in symptoms.open_ports:
             listed = abbreviated_list([str(each) for each in sorted(symptoms.open_ports)])
             yield Mistake(
                 f"Its {name} probe asks port {port}, but the pod listens on {listed}.",

@@ -310,16 +310,24 @@ class RouteChain(CauseChain):
             if selects(service, labels) or await self._services.is_meant_for(service, application):
                 services[name] = service
         await self._fetch_listening_ports(services.values())
+        entries = []
+        unrouted = {(namespace, name) for name in services}
+        async for entry in self._entries.check_all(namespace):
+            entries.append(entry)
+            unrouted -= {(each.namespace, each.service) for rule in entry.rules for each in rule.backends}
 
         def leads_here(backend: RuleBackend) -> bool:
             if backend.namespace != namespace:
                 return False
             if self._find(kinds.SERVICE, namespace, backend.service) is None:
-                return bool(did_you_mean(backend.service, (application.name, *services)))
+                # If a route reaches `shop`, a missing `shop-admin` is another application.
+                is_similar = bool(did_you_mean(backend.service, (name for _, name in unrouted)))
+                return is_similar or backend.service == application.name
             return backend.service in services
 
         shown = 0
-        async for entry in self._entries.check_all(namespace):
+        for entry in entries:
+            await yield_if_due(for_response=True)
             rules = [it for it in entry.rules if any(map(leads_here, it.backends))]
             if rules and entry.is_ours and shown < _SHOWN_MAX and await self._may_list_entry(entry.name):
                 behind = [observation for _, _, observation in await self._check_backends(entry, rules)]

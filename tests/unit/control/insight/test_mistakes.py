@@ -7,9 +7,9 @@ from orchestra.control.insight.why.mistakes import Symptoms, find_mistake
 from orchestra.pb import core
 
 
-def mistake(spec, reason="Error", policy="Always", **symptoms):
+def mistake(spec, reason="Error", policy="Always", state="running", **symptoms):
     pod = core.Pod(spec={"restartPolicy": policy, "containers": [spec]})
-    status = core.ContainerStatus(lastState={"terminated": {"reason": reason}})
+    status = core.ContainerStatus(state={state: {}}, lastState={"terminated": {"reason": reason}})
     found = find_mistake(Symptoms(pod, pod.spec.containers[0], status, **symptoms))
     return found.text if found else ""
 
@@ -50,6 +50,13 @@ def test_a_probe(failure, open_ports, bound_ports, said):
     failures = [f"Readiness probe failed: {failure}"]
     text = mistake(spec, probe_failures=failures, open_ports=open_ports, bound_ports=bound_ports)
     assert said in text if said else not text
+
+
+def test_a_crash_beside_a_sidecar_is_no_wrong_probe():
+    spec = {"readinessProbe": {"handler": {"tcpSocket": {"port": {"intVal": 80}}}}}
+    symptoms = {"probe_failures": ["Readiness probe failed"], "open_ports": [9100]}
+    assert mistake(spec, **symptoms)
+    assert not mistake(spec, state="waiting", **symptoms)
 
 
 @pytest.mark.parametrize("written", ["shpo", "sop", "sshop", "chop", "Shop", "shop-svc"])

@@ -10,11 +10,12 @@ import pytest
 
 from orchestra.base.errors import BadRequest, NotFound
 from orchestra.control.insight.history.storage import ClusterHistory
+from orchestra.control.insight.route_checks.selectors import may_select_role
 from orchestra.control.insight.route_checks.target_ports import unknown_name
 from orchestra.control.insight.service import InsightLeader
 from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.objects.codec.content import content_of, encoded_content
-from orchestra.objects.kinds import INGRESS_CLASS, POD, SERVICE
+from orchestra.objects.kinds import INGRESS_CLASS, POD, SERVICE, STATEFUL_SET
 from orchestra.objects.manifests import load_documents
 from orchestra.objects.network.dns_service import dns_service
 from orchestra.objects.network.gateways import GROUP
@@ -524,6 +525,8 @@ async def test_a_wrong_selector_names_the_workload_that_was_meant():
             workload("wiki", 0), service("wiki", "", 80),
             workload("mail", 0), service("key", "", 80, selector={"name": "mail"}),
             workload("api-v1", 0), service("blue", "api-v1", 80), service("green", "api-v2", 80),
+            workload("worker2", 0), service("worker1", "worker1", 80),
+            workload("lb", 0), service("db", "db", 80),
         )  # fmt: skip
         await asyncio.sleep(SETTLE_SECONDS)
         problems = await cluster.problems()
@@ -531,7 +534,8 @@ async def test_a_wrong_selector_names_the_workload_that_was_meant():
             assert problems[name].startswith("BAD")
             assert f"The pods of the Deployment {meant} have" in problems[name]
         assert '{"selector":{"name":null,"app":"mail"}}' in problems["key"]
-        assert problems["green"].startswith("BUSY No pod has the labels")
+        for name in ("green", "worker1", "db"):
+            assert problems[name].startswith("BUSY No pod has the labels")
 
 
 async def test_the_summary_counts_the_problems_that_it_leaves_out():
@@ -546,3 +550,22 @@ async def test_the_summary_counts_the_problems_that_it_leaves_out():
             (summary,) = [it.summary async for it in cluster.term.overview(request)]
             assert (len(summary.problems), summary.more_problems) == (listed, 32 - listed)
             assert summary.bad_routes == {"Ingress": 23}
+
+
+async def test_a_route_to_a_missing_service_is_not_blamed_on_a_neighbour():
+    async with running() as cluster:
+        for name in ("shop", "blog", "shop-admin-worker"):
+            await cluster.pod(name, "0.0.0.0:80")
+        await cluster.leader.create(
+            service("shop", "shop", 80), site("shop"), site("shop-admin"),
+            service("blog", "blog", 80), site("blog", "blog-svc"),
+        )  # fmt: skip
+        await asyncio.sleep(SETTLE_SECONDS)
+        for name, state in {"shop": pb.WELL, "shop-admin-worker": pb.WELL, "blog": pb.BAD}.items():
+            assert (await cluster.why("Pod", name))[0].state == state
+
+
+def test_a_database_that_writes_its_own_endpoints_needs_no_selector():
+    database = STATEFUL_SET.message(spec={"template": {"metadata": {"labels": {"app": "db"}}}})
+    assert may_select_role(service("db", "", 5432), database)
+    assert not may_select_role(service("db", "", 5432, selector={"name": "db"}), database)
