@@ -65,6 +65,7 @@ async def test_the_life_of_a_deleted_pods_log(tmp_path):
         await said("logs job/nightly", "password refused")
         await said("logs web", "serving", "was deleted")
         await said("why web", "That pod was deleted")
+        await said("why nightly", "That Job was deleted", "logs job/nightly", "exit 1")
 
         cluster.kill_machine(agent)
         await said("delete namespace shop", "exit 0")

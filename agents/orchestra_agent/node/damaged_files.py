@@ -27,7 +27,7 @@ _DAMAGED_FILES_MAX: Final = 8
 # - `spawner.tag.copy`: the same number with a checksum.
 # Two entries are not checked: `manifests`, where users put static pods, and `agent.lock`, which the agent has
 # already opened.
-_FOLDERS: Final = ("images", "kept", "layer-trial", "mount-points", "pods", "spawner")
+_FOLDERS: Final = ("deleted-pods", "images", "kept", "layer-trial", "mount-points", "pods", "spawner")
 _FILES: Final = ("spawner.log", "spawner.tag", "spawner.tag.copy")
 _SOCKETS: Final = ("spawner.sock",)
 

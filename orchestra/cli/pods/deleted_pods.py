@@ -2,7 +2,7 @@
 
 import shlex
 
-from orchestra.base.errors import Forbidden, NotSupported, OrchestraError, UsageError
+from orchestra.base.errors import ApiError, Forbidden, NotSupported, OrchestraError, UsageError
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.printing.tabs import align, printable
 from orchestra.cli.resources.arguments import select_built_in
@@ -36,8 +36,10 @@ async def find_deleted(session: Session, controller_uid: str = "") -> list[logs.
             controller_uid=controller_uid,
             labels=session.options.selector or "",
         )
-    except (Forbidden, NotSupported) as error:
+    except ApiError as error:
         if not is_requested:
+            if not isinstance(error, Forbidden | NotSupported):
+                session.warn(f"Warning: deleted pods were not searched: {error.message}")
             return []
         if isinstance(error, NotSupported):
             raise OrchestraError("the masters are too old to find deleted pods: upgrade them") from None

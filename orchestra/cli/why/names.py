@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
-from orchestra.base.errors import Forbidden, NotSupported
+from orchestra.base.errors import ApiError, Forbidden
 from orchestra.cli.session import Session
 from orchestra.compose.conversion.labels import PROJECT_LABEL
 from orchestra.objects import kinds
@@ -82,10 +82,14 @@ async def find_by_name(session: Session, name: str) -> list[ApiObject]:
 
 async def not_found_hint(session: Session, name: str) -> str:
     """Returns what to try after `find_by_name` has found nothing."""
-    with suppress(Forbidden, NotSupported):
+    with suppress(ApiError):
         for pod in (await session.client.deleted_pods(session.namespace, name=name)).pods:
             command = shlex.join(["orchestra", "logs", name, "-n", pod.namespace, *session.cluster_flags])
             return f"That pod was deleted ({outcome_of(pod)}). Read what it printed: {command}"
+        # ttlSecondsAfterFinished deletes a failed Job too.
+        for pod in (await session.client.deleted_pods(session.namespace, workload=f"Job/{name}")).pods:
+            words = ["orchestra", "logs", f"job/{name}", "-n", pod.namespace, *session.cluster_flags]
+            return f"That Job was deleted ({outcome_of(pod)}). Read what it printed: {shlex.join(words)}"
     scope = session.namespace if session.settings.is_namespace_explicit else ""
     known = await _applications(session, scope) or await _applications(session, session.namespace)
     text = "No application, Service or node that you may list has that name either."
