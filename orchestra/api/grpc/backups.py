@@ -48,6 +48,9 @@ _Outputs = AsyncGenerator[bytes | CopyResult, None]
 class BackupItems(Protocol):
     """The source of the images and the volumes in a scheduled backup."""
 
+    @property
+    def objects(self) -> ObjectStore: ...
+
     def parts(self, *, images: bool, volumes: bool) -> AsyncGenerator[pb.ItemPart, None]: ...
 
 
@@ -65,6 +68,11 @@ class BackupsService:
         self._agents = agents
         self._forwarding = forwarding
         self._registry = registry
+
+    @property
+    def objects(self) -> ObjectStore:
+        """Implements `BackupItems`."""
+        return self._objects
 
     async def Read(
         self, request: pb.ReadRequest, context: Context

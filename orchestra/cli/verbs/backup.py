@@ -83,8 +83,14 @@ async def _now(session: Session) -> int:
     return code
 
 
+def _is_uploading(report: pb.Report) -> bool:
+    """Whether an upload has outlasted its turn and goes on, which it does not while backups fail."""
+    ids = [problem.id for problem in report.problems]
+    return "backups/missed" not in ids and any(each.startswith("backups/unfinished/") for each in ids)
+
+
 async def _follow(session: Session, ticket: int) -> pb.Report:
-    """Prints the progress until a request has had its attempt, and returns the report after it."""
+    """Prints the progress until a request has had its attempt and all uploads have ended."""
     shown = ""
     answered_at = time.monotonic()
     while True:
@@ -98,7 +104,7 @@ async def _follow(session: Session, ticket: int) -> pb.Report:
         answered_at = time.monotonic()
         if not report.destination:
             raise OrchestraError("the master that leads now has no --backup-to")
-        if report.answered_ticket >= ticket:
+        if report.answered_ticket >= ticket and not _is_uploading(report):
             return report
         text = printing.activity_text(report.activity)
         if text and text != shown:

@@ -59,9 +59,11 @@ class Collector:
     async def collect(self) -> bool:
         """Returns False for a retry that has saved nothing. Raises: OrchestraError, OSError."""
         job = self._job
-        inventory = await self._inventory()
+        all_data = await self._all_data()
+        inventory = {data.saved: data for data in all_data if not data.left_out}
         sources = entries.enroll(self._ledger, inventory)
-        entries.mark_gone(self._ledger, inventory, job.backup.taken)
+        stopped = {data.saved for data in all_data if entries.is_stopped(data)}
+        entries.mark_gone(self._ledger, inventory, job.backup.taken, stopped)
         for saved, data in inventory.items():
             source = sources[saved]
             source.description = entries.shortened(data.description)
@@ -94,14 +96,14 @@ class Collector:
         newest = self._ledger.backups[-1]
         return plan.Backup(newest.taken, self._job.backup.series, newest.size)
 
-    async def _inventory(self) -> dict[SavedVolume, DataSource]:
+    async def _all_data(self) -> list[DataSource]:
         objects = {
             kind.resource: (
                 await self._client.list(kind, labels=INVENTORY_LABELS.get(kind.resource, ""))
             ).items
             for kind in INVENTORY_KINDS
         }
-        return {data.saved: data for data in data_sources(objects) if not data.left_out}
+        return data_sources(objects)
 
     async def _take_turn(self, data: DataSource, source: Source, position: str) -> bool:
         """Returns whether the source was saved. Otherwise `source.error` has the reason."""

@@ -17,7 +17,7 @@ from orchestra.aio.prometheus import Metrics
 from orchestra.aio.waiting import first_of, in_thread
 from orchestra.api.grpc.backups import BackupItems
 from orchestra.base.clock import Clock
-from orchestra.base.errors import OrchestraError
+from orchestra.base.errors import NotFound, OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.base.system.disk_space import format_mebibytes
 from orchestra.base.units import NS_PER_SECOND
@@ -36,6 +36,7 @@ from orchestra.master.backups.ledger.problems import find_problems
 from orchestra.master.backups.progress import BackupProgress
 from orchestra.master.backups.scratch import check_room
 from orchestra.master.backups.settings import BackupSettings
+from orchestra.objects.kinds import NODE
 from orchestra.pb import coordination
 from orchestra.pb.backups_v1_pb2 import ItemPart
 from orchestra.pb.ledger_v1_pb2 import Activity, BackUpRequest, Ledger
@@ -165,12 +166,20 @@ class ScheduledBackups:
         """Returns the next job once it is due, and the ticket of the last request before it."""
         while True:
             ticket, request = await progress.read_request(self._member.store, self._ledger)
+            await self._notice_returned_nodes()
             now = self._now()
             if job := self._due_job(last, request, now):
                 return job, ticket
             times = [turns.retry_time(each, now) for each in self._ledger.sources if each.error]
             latest = now + _SLEEP_SECONDS_MAX
             await self._sleep(min(latest, self._settings.schedule.next_after(now) or latest, *times) - now)
+
+    async def _notice_returned_nodes(self) -> None:
+        if self._items is not None:
+            for name in {each.node for each in self._ledger.sources if each.node and each.failures > 1}:
+                with suppress(NotFound):
+                    node = await self._items.objects.get(NODE, "", name)
+                    turns.end_backoff(self._ledger, node, self._now())
 
     async def _sleep(self, seconds: float) -> None:
         """Sleeps, unless a user asks for a backup."""

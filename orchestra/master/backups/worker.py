@@ -65,7 +65,8 @@ async def run_job(job: BackupJob, on_activity: Callable[[Activity], None] = lamb
             ledger.prune_failure = (
                 f"objects do not decrypt ({len(undecryptable)}): {', '.join(undecryptable[:5])}"
             )
-        elif not job.retried:
+        else:
+            # Also after a retry, because a round does not prune the repository of a source that it lacks.
             on_activity(Activity(step="deleting expired backups"))
             ledger.prune_failure = await _prune(job, ledger, destination, restic)
     return BackupOutcome(
@@ -134,8 +135,10 @@ async def _prune(
                 await destination.delete(plan.Backup(taken, ledger.series).name)
             entries.forget_backups(ledger, {taken})
         if restic is not None and job.keep and (expired or ledger.prune_failure):
-            await restic.prune(kept=plan.backups_among(await destination.sizes()))
-        if restic is not None:
+            # A retry's file needs the snapshots of its round, even if a user has deleted the round's file.
+            rounds = (plan.Backup(each.round, ledger.series) for each in ledger.backups)
+            await restic.prune(kept={*plan.backups_among(await destination.sizes()), *rounds})
+        if restic is not None and not job.retried:
             await restic.review_unsaved()
     except (OrchestraError, OSError) as error:
         return entries.shortened(str(error))

@@ -66,6 +66,7 @@ from orchestra.store.events import EventRecorder
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.election import LEADER_KEY, LeaderTerm
 from orchestra.store.mvcc.model import Put, Txn
+from orchestra.store.objects import ObjectStore
 
 log = get_logger("processes")
 
@@ -297,6 +298,11 @@ class Parent:
                         await term.over()
                     finally:
                         parts.extra_actors = self._tasks.status
+
+    @property
+    def objects(self) -> ObjectStore:
+        """Implements `BackupItems`."""
+        return self._parts.objects
 
     async def parts(self, *, images: bool, volumes: bool) -> AsyncGenerator[backup.ItemPart, None]:
         """Yields, in pieces, the built-in registry's images and the PersistentVolumes' data for a backup.

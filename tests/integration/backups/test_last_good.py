@@ -147,6 +147,24 @@ async def test_an_interrupted_upload_is_continued(folder, tmp_path):
         await run("umount", "--lazy")
 
 
+@needs("restic")
+@needs_root
+@pytest.mark.exhaustive
+async def test_a_volume_that_only_retries_save_is_pruned(folder, tmp_path):
+    backups = Backups(folder, tmp_path)
+    async with site_of() as site:
+        (data,) = await filled_claims(site, tmp_path, "a")
+        await backups.take(site, DAYS[0], keep=1)
+        data.rename(tmp_path / "away")
+        assert (await backups.take(site, DAYS[1], keep=1)).missing == 1
+        (tmp_path / "away").rename(data)
+        retried = frozenset(map(entries.saved_as, backups.ledger.sources))
+        await backups.take(site, DAYS[1] + 30, keep=1, retried=retried)
+    (snapshot,) = (name for name in await backups.files() if name.startswith("volumes/default/a/snapshots/"))
+    good = entries.last_good(backups.ledger.sources[0])
+    assert (good.taken, good.snapshot in snapshot) == (DAYS[1] + 30, True)
+
+
 @needs("restic", "/usr/bin/restic")
 @needs_root
 @pytest.mark.exhaustive

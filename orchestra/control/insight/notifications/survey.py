@@ -70,7 +70,10 @@ class Survey:
         for key, problem in self._problems.items():
             await yield_if_due()
             subject = ObjectName.from_ref(problem.subject)
-            if dead_node := self._dead_node_behind(subject):
+            topic, _, node_name = key.id.rpartition("/")
+            if topic == "backups/incomplete" and node_name in self._dead_nodes:
+                self._affected_by_node[node_name].append("the backups of its data")
+            elif dead_node := self._dead_node_behind(subject):
                 self._affected_by_node[dead_node].append(_display_name(subject))
             elif not problem.is_quiet and not any(mute.matches(*key) for mute in mutes):
                 wanted.append(key)

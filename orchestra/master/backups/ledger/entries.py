@@ -4,7 +4,8 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, MutableSequence
 from typing import Final, TypeVar
 
-from orchestra.objects.volumes.backups import SavedVolume, describe
+from orchestra.objects.volumes.backups import DataSource, SavedVolume, describe
+from orchestra.objects.volumes.folders import UNKNOWN_NODE
 from orchestra.pb.ledger_v1_pb2 import Copy, Ledger, Source
 
 _T = TypeVar("_T")
@@ -15,6 +16,8 @@ _EMPTIED_SHARE: Final = 0.25
 _EMPTIED_SHARE_OF_NEW_VOLUME: Final = 0.9
 # Below this share there is no warning, but the copy before it is kept like that of a deleted claim.
 _REPLACED_SHARE: Final = 0.5
+# The allowance for file names and headers, which count in the size of a full copy but not in restic's.
+_METADATA_BYTES: Final = 4096
 _TEXT_CHARS_MAX: Final = 400
 
 
@@ -88,13 +91,24 @@ def enroll(ledger: Ledger, present: Collection[SavedVolume]) -> dict[SavedVolume
     return found
 
 
-def mark_gone(ledger: Ledger, present: Collection[SavedVolume], now: int) -> None:
-    """Notes which sources backups no longer include. `present` has all others, which must be enrolled."""
+def is_stopped(data: DataSource) -> bool:
+    """Whether backups leave a source out only because its workload has no pod."""
+    return bool(data.left_out) and (data.type == "dump" or data.left_out.startswith(UNKNOWN_NODE))
+
+
+def mark_gone(
+    ledger: Ledger, present: Collection[SavedVolume], now: int, stopped: Collection[SavedVolume] = ()
+) -> None:
+    """Notes which sources backups no longer include. `present` has all others, which must be enrolled.
+
+    The `stopped` ones count as gone just now, so their last good backups do not expire.
+    """
     for source in ledger.sources:
         if saved_as(source) in present:
             source.gone_since = 0
         else:
-            source.gone_since = source.gone_since or now
+            if not source.gone_since or saved_as(source) in stopped:
+                source.gone_since = now
             clear_failure(source)
 
 
@@ -105,7 +119,8 @@ def add_copy(source: Source, copy: Copy) -> None:
         before = best[-1]
         is_new_volume = copy.volume != before.volume
         share = _EMPTIED_SHARE_OF_NEW_VOLUME if is_new_volume else _EMPTIED_SHARE
-        copy.is_emptied = copy.size < before.size * share
+        metadata = _METADATA_BYTES if copy.snapshot and not before.snapshot else 0
+        copy.is_emptied = copy.size < (before.size - metadata) * share
         is_other_data = is_new_volume or earlier[-1].is_emptied or copy.size < before.size * _REPLACED_SHARE
         if is_other_data and not copy.is_emptied:
             for each in best:

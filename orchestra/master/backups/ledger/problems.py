@@ -15,6 +15,8 @@ from orchestra.pb.ledger_v1_pb2 import Activity, Destination, Ledger, Problem, S
 # A backup is overdue if it has not begun this long after its time, or has made no progress for this long.
 _LATE_SECONDS: Final = 15 * 60
 _STALLED_SECONDS: Final = 2 * 3600
+# No attempt takes this long. So the attempts are cut short, for example by restarts of the master.
+_NEVER_ENDING_SECONDS: Final = 2 * 86400
 # How long a loss or a repair is reported.
 REMEMBERED_SECONDS: Final = 7 * 86400
 _CAUSES_MAX: Final = 3
@@ -61,13 +63,14 @@ def _last_good_text(source: Source, now: int) -> str:
 def _missed(ledger: Ledger, activity: Activity | None, schedule: Schedule, now: int) -> Iterator[Problem]:
     last = ledger.backups[-1].round if ledger.backups else 0
     due = schedule.next_after(last) if last else None
+    grace = _LATE_SECONDS if activity is None else _NEVER_ENDING_SECONDS
     remedy = "Check the destination, and the leading master's log."
     if ledger.failure:
         text = f"Backups fail: {ledger.failure}"
         remedy = _RUN_AGAIN
     elif activity is not None and now > activity.changed + _STALLED_SECONDS:
         text = f"The backup is overdue: it has been {activity.step} for {_age(activity.changed, now)}"
-    elif activity is None and due is not None and now > due + _LATE_SECONDS:
+    elif due is not None and now > due + grace:
         text = f"The backup of {time_text(due)} is overdue"
     else:
         return

@@ -7,6 +7,7 @@ so those turns are as long as the schedule allows.
 
 from typing import Final
 
+from orchestra.pb import core
 from orchestra.pb.ledger_v1_pb2 import Ledger, Source
 
 _HOUR: Final = 3600
@@ -27,6 +28,15 @@ def retry_time(source: Source, now: int) -> int:
     if source.is_unfinished or source.tried > now:
         return now
     return source.tried + retry_delay(source.failures)
+
+
+def end_backoff(ledger: Ledger, node: core.Node, now: int) -> None:
+    """Resets the back-off of the sources whose node has come back since their last attempt."""
+    ready = (each for each in node.status.conditions if (each.type, each.status) == ("Ready", "True"))
+    ready_since = max((each.lastTransitionTime.seconds for each in ready), default=0)
+    for source in ledger.sources:
+        if source.error and source.node == node.metadata.name and source.tried < ready_since <= now:
+            source.failures = 1
 
 
 def to_retry(ledger: Ledger, now: int, *, is_round_due: bool) -> list[Source]:

@@ -20,6 +20,8 @@ from orchestra.master.backups.restic import layout, scrubbing
 from orchestra.master.backups.restic.repository import OnProgress, Repository
 from orchestra.master.backups.restic.sources import save_source
 from orchestra.master.backups.survey import SHORT_ID_CHARS
+from orchestra.objects.kinds import NODE
+from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.volumes.inventory import DataSource
 from orchestra.pb import trust_v1_pb2 as trust
 from orchestra.pb.ledger_v1_pb2 import Ledger, Source
@@ -94,6 +96,9 @@ class ResticBackup:
         # An emptied source cannot supply the data again, so its damaged files are better than none.
         is_healing = source.HasField("damage") and not (source.damage.files and entries.is_emptied(source))
         if is_healing:
+            # Most of a damaged file still restores, which matters most when the node is lost.
+            if not data.node or not is_ready(await client.get(NODE, "", data.node)):
+                raise OrchestraError("its node is not ready")
             await scrubbing.set_damaged_files_aside(repository, source)
         if is_healing or source.has_unindexed_data:
             # restic uploads exactly what its index lacks. Newer versions also call this `repair index`.

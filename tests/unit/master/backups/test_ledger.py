@@ -12,8 +12,9 @@ from orchestra.master.backups.restic.scrubbing import next_share
 from orchestra.master.backups.survey import enter_backup
 from orchestra.objects.schedules import parse_schedule
 from orchestra.objects.volumes.backups import SavedVolume
+from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import HostFolder
-from orchestra.pb.ledger_v1_pb2 import Activity, Destination, Ledger, Source, StoredBackup
+from orchestra.pb.ledger_v1_pb2 import Activity, Copy, Destination, Ledger, Source, StoredBackup
 
 HOUR, DAY = 3600, 86400
 HOLD = 30 * DAY
@@ -32,11 +33,11 @@ class Nights:
         # The destination: each file's volumes, by its time.
         self.files = {}
 
-    def back_up(self, volumes, days=1, lacks=()):
+    def back_up(self, volumes, days=1, lacks=(), stopped=()):
         self.now += days * DAY
         self.files[self.now] = volumes
         entries.enroll(self.ledger, volumes)
-        entries.mark_gone(self.ledger, volumes, self.now)
+        entries.mark_gone(self.ledger, volumes, self.now, stopped)
         enter_backup(self.ledger, StoredBackup(taken=self.now, round=self.now, lacks=lacks), volumes)
         for source in self.ledger.sources:
             retention.trim(source)
@@ -128,6 +129,34 @@ def test_a_folder_that_was_created_anew_is_like_a_new_volume():
     assert (nights.days(), nights.problems()) == ([1, 2], {})
 
 
+def test_a_stopped_workload_keeps_its_last_dump_until_it_is_deleted():
+    nights = Nights(keep=1)
+    nights.back_up({A: GOOD})
+    for _ in range(3):
+        nights.back_up({}, days=40, stopped={A})
+    assert nights.days() == [1, 121]
+    nights.back_up({}, days=40)
+    assert nights.days() == [161]
+
+
+@pytest.mark.parametrize(("full_size", "is_emptied"), [(200, False), (200_000, True)])
+def test_a_change_to_restic_does_not_make_an_unused_volume_emptied(full_size, is_emptied):
+    source = Source(copies=[Copy(taken=1, size=full_size)])
+    entries.add_copy(source, Copy(taken=2, size=0, snapshot="1234abcd"))
+    assert entries.is_emptied(source) == is_emptied
+
+
+@pytest.mark.parametrize(
+    ("status", "since", "retries"), [("Unknown", 150, 0), ("True", 50, 0), ("True", 150, 1), ("True", DAY, 0)]
+)
+def test_a_node_that_comes_back_ends_the_back_off(status, since, retries):
+    ledger = Ledger(sources=[Source(node=node, error="away", failures=9, tried=100) for node in ("n1", "n2")])
+    node = core.Node(metadata={"name": "n1"})
+    node.status.conditions.add(type="Ready", status=status, lastTransitionTime={"seconds": since})
+    turns.end_backoff(ledger, node, now=200)
+    assert len(turns.to_retry(ledger, 200, is_round_due=False)) == retries
+
+
 def test_a_problem_does_not_quote_a_dump_command():
     nights = Nights(keep=1)
     nights.back_up({A: VolumeInBackup(0, "its command has failed: password hunter2 is wrong")})
@@ -149,6 +178,8 @@ def test_an_overdue_a_stalled_and_a_failing_backup_are_the_same_problem():
     assert nights.problems(DAY + 60) == nights.problems(DAY + HOUR, running) == {}
     assert "overdue" in nights.problems(DAY + HOUR)["backups/missed"]
     assert "saving for 3h" in nights.problems(DAY + 3 * HOUR, running)["backups/missed"]
+    restarted = Activity(step="saving", changed=5 * DAY)
+    assert "overdue" in nights.problems(4 * DAY, restarted)["backups/missed"]
     nights.ledger.failure = "no room"
     assert nights.problems(DAY, running) == {
         "backups/missed": "Backups fail: no room. The last backup was 24h ago."

@@ -11,6 +11,7 @@ from orchestra.objects.kinds import CRON_JOB, NODE, POD, STORAGE_CLASS
 from orchestra.objects.volumes import PROVISIONER
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
+from orchestra.pb.insight_v1_pb2 import Problem
 from tests.unit.control.insight.route_checks.test_route_checks import running, service, site, workload
 from tests.unit.store import samples
 
@@ -65,6 +66,8 @@ async def test_a_dead_node_stands_for_its_applications_and_ends_none_of_its_prob
         await cluster.leader.create(service("web", "web", 8080), site("web"))
         await cluster.objects.mutate(NODE, "", "n1", lambda node: setattr(node.spec, "unschedulable", True))
         assert not (await survey_of(cluster)).reports
+        cluster.term.publisher.backup_problems = [Problem(id="backups/incomplete/n1", text="It lacks a.")]
+        assert list((await survey_of(cluster)).reports) == [("", "backups/incomplete/n1")]
         await cluster.agent.disconnect()
         await asyncio.sleep(60)
         survey = await survey_of(cluster)
