@@ -14,7 +14,7 @@ from orchestra.master.backups import folder_plan
 from orchestra.master.backups.namespace_plan import without_assigned_fields
 from orchestra.master.backups.restic.layout import VolumeInBackup
 from orchestra.master.backups.stored_objects import SavedObject
-from orchestra.objects.kinds import CONFIG_MAP, CRON_JOB, JOB, NODE, POD, ApiObject, Kind
+from orchestra.objects.kinds import CONFIG_MAP, JOB, NODE, POD, ApiObject, Kind
 from orchestra.objects.volumes.backups import DataSource, SavedVolume, describe
 from orchestra.objects.volumes.inventory import (
     INVENTORY_KINDS,
@@ -28,7 +28,7 @@ from orchestra.pb.backups_v1_pb2 import VolumeInput
 from orchestra.pb.copies_v1_pb2 import CopyResult, HostFolder
 
 _DELETION_ROUNDS = 10
-_MOVED_KINDS: tuple[Kind, ...] = (*WORKLOAD_KINDS, CRON_JOB, CONFIG_MAP)
+_MOVED_KINDS: tuple[Kind, ...] = (*WORKLOAD_KINDS, CONFIG_MAP)
 
 
 class FolderRestore:
@@ -142,6 +142,7 @@ class FolderRestore:
         session = self._session
         backup = self.sources.backup
         target = VolumeInput(host_folder=folder, restores_folder=True, force=session.options.force)
+        target.host_folder.size = data.size
         if data.reference is None:
             return await session.client.put_folder(target, full_copy(backup, saved))
         async with open_repository(session, backup, data.reference.repository) as repository:

@@ -25,7 +25,8 @@ from orchestra.compose.conversion.locations import Locations
 from orchestra.compose.conversion.options import add_tmpfs
 from orchestra.compose.model import Mount
 from orchestra.compose.project import KeyPath
-from orchestra.pb import core
+from orchestra.objects.volumes.backups import EXCLUDE, entries_of, pattern_below, settings_of
+from orchestra.pb import core, meta
 
 # On the claim of an anonymous volume: it stands for a VOLUME of the image, and not for an entry in the file.
 _FROM_IMAGE: Final = "orchestra.dev/compose-image-volume"
@@ -320,6 +321,8 @@ class _Mounts:
             group.local_claims.add(claim)
         if not volume_mount.readOnly:
             group.is_stateful = True
+            if claim in self._claims.added:
+                _add_exclusions(self._claims.added[claim].metadata, member, volume_mount.subPath)
 
     def _pin_to_machine(self, group: Group, member: Member) -> None:
         """Pins a pod that has a device, or whose clients know it by its machine's address."""
@@ -331,6 +334,17 @@ class _Mounts:
                 group.is_stateful = True
         if member.service.get("network_mode") == "host" and group.replicas <= 1:
             self._binds.pin_resource(group, member, "the host's network", member.path("network_mode"))
+
+
+def _add_exclusions(claim: meta.ObjectMeta, member: Member, sub_path: str) -> None:
+    """Passes the patterns that a service excludes from backups on to a claim that it writes to."""
+    settings = {**member.service.get("labels", {}), **member.service.get("annotations", {})}
+    patterns = entries_of(settings, EXCLUDE)
+    if sub_path:
+        # A comma would end the pattern.
+        patterns = [pattern_below("/" + sub_path.replace(",", "?"), each) for each in patterns]
+    if patterns:
+        claim.annotations[EXCLUDE] = ", ".join(sorted({*entries_of(settings_of(claim), EXCLUDE), *patterns}))
 
 
 def _normalize(target: str) -> str:

@@ -123,6 +123,13 @@ def entries_of(settings: Mapping[str, str], key: str) -> list[str]:
     return [entry for each in re.split("[,\n]", settings.get(key, "")) if (entry := each.strip())]
 
 
+def pattern_below(folder: str, pattern: str) -> str:
+    """Restricts an entry of EXCLUDE to a subfolder, such as `/db`."""
+    if pattern.startswith(("/", "./")):
+        return folder + pattern.removeprefix(".")
+    return f"{folder}/**/{pattern}"
+
+
 def backup_entry_for(volume: storage.PersistentVolume) -> SavedVolume | None:
     """Returns the SavedVolume under which a backup includes a volume, or None if the volume is left out.
 

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from orchestra.objects.pods.static_pods import MIRROR
 from orchestra.objects.volumes import backups
-from orchestra.objects.volumes.backups import DataSource, entries_of, settings_of
+from orchestra.objects.volumes.backups import DataSource, SavedVolume, entries_of, pattern_below, settings_of
 from orchestra.objects.volumes.host_paths import (
     can_hold_data,
     host_path_of,
@@ -81,35 +81,50 @@ def folder_sources(
     located = {(place.namespace, place.path) for place in mounts if place.nodes}
     found = []
     saved: dict[_Place, HostFolder] = {}
+    # The parts of saved folders that are left out.
+    skipped: dict[_Place, HostFolder] = {}
+    names: set[SavedVolume] = set()
     # A folder sorts before those inside it.
     for place in sorted(mounts):
         if not place.nodes and (place.namespace, place.path) in located:
             continue
         source = _source(place, mounts[place], _why_left_out(place, mounts[place]))
+        if source.saved in names:
+            # Only some of a project's services have moved, so there are two folders with this title.
+            entry = backups.folder_entry(place.namespace, place.path, f"{source.node} {place.path}")
+            source = source._replace(saved=entry)
+        names.add(source.saved)
+        if above := _folder_around(place, skipped):
+            found.append(source._replace(left_out=f"{backups.SKIP_PATHS} names {above.title}"))
+            continue
         assert source.folder is not None
-        outer = _saved_folder_around(place, saved)
+        outer = _folder_around(place, saved)
         is_skipped = any(mount.is_listed_in(backups.SKIP_PATHS) for mount in mounts[place])
         if outer is not None:
             relative = place.path.removeprefix(outer.path)
             if not is_skipped:
                 outer.nested.append(place.path)
-                outer.excludes.extend(_below(relative, each) for each in source.folder.excludes)
+                outer.excludes.extend(pattern_below(relative, each) for each in source.folder.excludes)
                 continue
             outer.excludes.append(relative)
+            skipped[place] = source.folder
         if not source.left_out:
             saved[place] = source.folder
         is_noise = _SYSTEM_PATH.fullmatch(place.path) and not any(each.project for each in mounts[place])
         if not (source.left_out and is_noise):
             found.append(source)
-    deployed = {
-        (pod.metadata.namespace, pod.metadata.labels.get(PROJECT_LABEL)) for pod in (*pods, *templates)
-    }
+    return [*found, *_folders_of_removed_projects([*pods, *templates], project_paths)]
+
+
+def _folders_of_removed_projects(
+    pods: Iterable[core.Pod], project_paths: Mapping[tuple[str, str, str], _ProjectPath]
+) -> Iterator[DataSource]:
+    deployed = {(pod.metadata.namespace, pod.metadata.labels.get(PROJECT_LABEL)) for pod in pods}
     for (namespace, project, path), known in project_paths.items():
         if known.is_in_project and can_hold_data(path) and (namespace, project) not in deployed:
             why = "its Compose project is down: `compose stop` would keep it in the backups"
             mount = _Mount(project, known.source, set(), {})
-            found.append(_source(_Place(namespace, known.nodes, path), [mount], why))
-    return found
+            yield _source(_Place(namespace, known.nodes, path), [mount], why)
 
 
 def _project_paths(config_map: core.ConfigMap) -> list[tuple[tuple[str, str, str], _ProjectPath]]:
@@ -191,15 +206,10 @@ def _source(place: _Place, mounts: Sequence[_Mount], left_out: str) -> DataSourc
     return DataSource(saved, "folder", backups.describe(saved, folder), node, left_out, folder)
 
 
-def _saved_folder_around(place: _Place, saved: Mapping[_Place, HostFolder]) -> HostFolder | None:
+def _folder_around(place: _Place, folders: Mapping[_Place, HostFolder]) -> HostFolder | None:
     path = place.path
     while path := path.rpartition("/")[0]:
-        outer = saved.get(place._replace(path=path))
+        outer = folders.get(place._replace(path=path))
         if outer is not None:
             return outer
     return None
-
-
-def _below(folder: str, pattern: str) -> str:
-    """Restricts a pattern to a subfolder."""
-    return folder + pattern if pattern.startswith("/") else f"{folder}/**/{pattern}"

@@ -18,7 +18,13 @@ from orchestra.pb.copies_v1_pb2 import HostFolder
 
 __all__ = ["INVENTORY_KINDS", "INVENTORY_LABELS", "DataSource", "data_sources"]
 
-WORKLOAD_KINDS: Final[tuple[Kind, ...]] = (kinds.DEPLOYMENT, kinds.STATEFUL_SET, kinds.DAEMON_SET, kinds.JOB)
+WORKLOAD_KINDS: Final[tuple[Kind, ...]] = (
+    kinds.DEPLOYMENT,
+    kinds.STATEFUL_SET,
+    kinds.DAEMON_SET,
+    kinds.JOB,
+    kinds.CRON_JOB,
+)
 # The kinds whose objects `data_sources` needs, from all namespaces.
 INVENTORY_KINDS: Final[tuple[Kind, ...]] = (
     kinds.PERSISTENT_VOLUME,
@@ -53,9 +59,12 @@ def data_sources(objects: Mapping[str, Sequence[Message]]) -> list[DataSource]:
 def _first_pods(kind: Kind, workloads: Iterable[kinds.ApiObject]) -> Iterator[core.Pod]:
     """Yields a pod as each workload would create it, so that the data of stopped ones is found too."""
     for workload in workloads:
-        assert isinstance(workload, apps.Deployment | apps.StatefulSet | apps.DaemonSet | batch.Job)
+        assert isinstance(
+            workload, apps.Deployment | apps.StatefulSet | apps.DaemonSet | batch.Job | batch.CronJob
+        )
         metadata = workload.metadata
-        template = workload.spec.template
+        spec = workload.spec.jobTemplate.spec if isinstance(workload, batch.CronJob) else workload.spec
+        template = spec.template
         pod = core.Pod(metadata=template.metadata)
         if template.spec.volumes:
             pod.spec.CopyFrom(template.spec)

@@ -6,7 +6,9 @@ import shutil
 import pytest
 import pytest_asyncio
 
+from orchestra.base.errors import BadRequest
 from orchestra.objects.kinds import POD
+from orchestra.pb.backups_v1_pb2 import VolumeInput
 from tests.integration.backups import restic_clusters
 from tests.integration.compose.site import open_site
 from tests.needs import needs, needs_root
@@ -94,6 +96,19 @@ async def test_a_full_copy_restores_folders_and_files_and_keeps_what_was_there(s
     assert (await vault.type(f"snapshot restore-volumes {file}")).out.count("is restored") == 2
     assert ((data / "rows").read_text(), (vault.path / "state.json").read_text()) == ("saved", "{}")
     assert (await vault.type(f"snapshot restore-volumes {file}")).out.count("keeps the data") == 2
+
+
+async def test_a_restore_that_cannot_fit_stops_no_pod(site, vault):
+    async def chunks():
+        yield b""
+
+    name = vault.path.name
+    before = await running_pods(site, name)
+    node = (await site.client.get(POD, name, "app-0")).spec.nodeName
+    folder = {"namespace": name, "path": str(vault.path / "data"), "nodes": [node], "size": 1 << 60}
+    with pytest.raises(BadRequest, match="its disk can spare"):
+        await site.client.put_folder(VolumeInput(host_folder=folder), chunks())
+    assert await running_pods(site, name) == before
 
 
 async def test_restic_saves_folders_and_exact_dumps_and_a_failed_dump_leads_to_the_last_good_one(

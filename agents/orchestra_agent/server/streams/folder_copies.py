@@ -6,11 +6,12 @@ import os
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.system.disk_space import DiskBudget, format_mebibytes
 from orchestra.objects.volumes.host_paths import can_hold_data, is_within, normalized
 from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult, HeldPods, HostFolder
 from orchestra_agent.node.pressure import disk_thresholds
-from orchestra_agent.node.tree_removal import remove_tree
+from orchestra_agent.node.tree_removal import mounts_below, remove_tree
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.runtime.spawner.linux import mountinfo, process_tags
 from orchestra_agent.server.streams.call import StreamCall
@@ -83,8 +84,7 @@ class _Folder:
     async def hold(self, call: StreamCall) -> None:
         """Keeps new pods from the folder, until the master closes the stream."""
         catalog = self._context.volumes
-        if is_within(self._data_dir, self._real):
-            raise OrchestraError(f"{self._folder.path} cannot be replaced: it has the agent's data directory")
+        await asyncio.to_thread(self._check_replaceable)
         if any(is_within(self._real, each) or is_within(each, self._real) for each in catalog.held_folders):
             raise OrchestraError(f"another restore uses {self._folder.path}")
         catalog.held_folders.add(self._real)
@@ -92,12 +92,36 @@ class _Folder:
             held = HeldPods()
             for pod in await self._users():
                 held.pods.add(namespace=pod.metadata.namespace, name=pod.metadata.name, uid=pod.metadata.uid)
+            if held.pods:
+                await asyncio.to_thread(self._check_room)
             await call.send(data=held.SerializeToString())
             await catalog.wait_for(lambda: all(pod.uid not in catalog.host_path_users for pod in held.pods))
             await call.send(data=b"stopped")
             await asyncio.Event().wait()
         finally:
             catalog.held_folders.remove(self._real)
+
+    def _check_replaceable(self) -> None:
+        refusal = f"{self._folder.path} cannot be replaced"
+        if is_within(self._data_dir, self._real):
+            raise OrchestraError(f"{refusal}: it has the agent's data directory")
+        for point in mounts_below(Path(self._real)):
+            if point != self._real or self._folder.is_file:
+                raise OrchestraError(f"{refusal} while something is mounted at {mountinfo.printable(point)}")
+
+    def _check_room(self) -> None:
+        """Refuses a restore before pods are stopped for it. Only the copier can count without the holes."""
+        disk = self._nearest_existing()
+        free = DiskBudget(disk, disk_thresholds(disk, self._context.settings.eviction)).remaining()[0]
+        if self._folder.size > free:
+            raise OrchestraError(
+                f"it needs {format_mebibytes(self._folder.size)}, and its disk can spare "
+                f"{format_mebibytes(free)}: make room, or stop its pods first if its files are sparse"
+            )
+
+    def _nearest_existing(self) -> Path:
+        path = Path(self._real)
+        return next(filter(Path.exists, (path, *path.parents)))
 
     async def save(self, call: StreamCall, command: CopyCommand) -> CopyResult:
         if is_within(self._data_dir, self._real):
@@ -114,12 +138,11 @@ class _Folder:
     async def restore(self, call: StreamCall, command: CopyCommand) -> CopyResult:
         if self._real not in self._context.volumes.held_folders or await self._users():
             raise OrchestraError(f"pods may still use {self._folder.path}: try again")
-        path = Path(self._real)
-        existing = await asyncio.to_thread(next, filter(Path.exists, (path, *path.parents)))
+        existing = await asyncio.to_thread(self._nearest_existing)
         try:
             return await self._run_copier(call, command, str(existing))
         finally:
-            await asyncio.to_thread(lambda: remove_tree(work_folder_of(path)))
+            await asyncio.to_thread(lambda: remove_tree(work_folder_of(Path(self._real))))
 
     async def _run_copier(self, call: StreamCall, command: CopyCommand, written: str) -> CopyResult:
         """`written` is a path on the disk to which the copier writes."""
@@ -127,6 +150,7 @@ class _Folder:
             raise OrchestraError(f"no pod of the namespace has mounted {self._folder.path}")
         if self._record is None:
             await asyncio.to_thread(self._records.put, self._folder.path, Record(self._real))
+        await asyncio.to_thread(self._records.expire_caches, in_use=self._folder.path)
         # The copier follows no link in this path.
         command.source = self._real
         thresholds = await asyncio.to_thread(disk_thresholds, Path(written), self._context.settings.eviction)

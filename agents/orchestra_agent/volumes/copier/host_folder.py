@@ -18,8 +18,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.system.disk_space import DiskBudget
 from orchestra.objects.volumes.copies import STAGING_FOLDER
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
-from orchestra_agent.node.tree_removal import mounts_below, remove_tree
-from orchestra_agent.runtime.spawner.linux import mountinfo
+from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.volumes.copier.folder_names import ASIDE_INFIX, WORK_SUFFIX, work_folder_of
 from orchestra_agent.volumes.copier.frames import FrameStream
 from orchestra_agent.volumes.copier.live.policy import CopyPolicy
@@ -72,11 +71,6 @@ def _pinned(path: Path) -> Iterator[Path]:
 
 def _restore(command: CopyCommand, frames: FrameStream, thresholds: Sequence[int]) -> CopyResult:
     path = Path(command.source)
-    for point in mounts_below(path):
-        if point != str(path) or command.host_folder.is_file:
-            raise OrchestraError(
-                f"{path} cannot be replaced while something is mounted at {mountinfo.printable(point)}"
-            )
     _make_parents(path)
     work = work_folder_of(path)
     remove_tree(work)

@@ -1,7 +1,7 @@
 """Remembers which namespaces' pods have mounted which host paths for writing.
 
 Only admitted pods reach a node, so a record proves that the namespace may use the path, even while its pods
-are stopped.
+are stopped. Records never expire, because they also tell where pods may have left symbolic links.
 """
 
 import asyncio
@@ -10,6 +10,7 @@ import hashlib
 import json
 import os
 import threading
+import time
 from collections.abc import AsyncIterator, Iterable
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -17,15 +18,18 @@ from typing import Final, NamedTuple
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.objects.volumes import claim_name, host_paths
+from orchestra.objects.volumes.copies import STAGING_FOLDER
 from orchestra.pb import core
 from orchestra.store.persistence.disk import SystemDisk, replace_file
 from orchestra_agent.node.data_dir import HOST_FOLDERS_FOLDER
+from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
 log = get_logger("agent.volumes")
 
 _RECORD_FILE: Final = "record.json"
+_CACHE_SECONDS: Final = 60 * 24 * 3600
 # As in Linux.
 _LINKS_MAX: Final = 40
 # Pods that share a folder start in different threads, and would use the same temporary file.
@@ -120,6 +124,13 @@ class FolderRecords:
         """Stores a record durably. Raises: OSError."""
         self._write(self.home(path) / _RECORD_FILE, json.dumps(record))
 
+    def expire_caches(self, *, in_use: str) -> None:
+        """Removes restic's caches of the folders that no namespace backs up any more. Raises: OSError."""
+        os.utime(self.home(in_use))
+        for home in self._top.iterdir():
+            if home.stat().st_mtime < time.time() - _CACHE_SECONDS:
+                remove_tree(home / STAGING_FOLDER)
+
     def _write(self, file: Path, text: str) -> None:
         self._top.mkdir(mode=0o700, exist_ok=True)
         file.parent.mkdir(mode=0o700, exist_ok=True)
@@ -189,6 +200,8 @@ class FolderRecords:
         if real == path or (record and real == record.real_path):
             return real
         writable = [each.real_path for each in map(_read, self._top.glob("*")) if each]
+        # The records of `resume` are not resolved.
+        writable += [os.path.realpath(each) for each in writable]
         resolved = "/"
         names = path.split("/")
         links = 0

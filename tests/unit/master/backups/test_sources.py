@@ -11,7 +11,7 @@ from orchestra.objects.kinds import kind_of
 from orchestra.objects.volumes import backups
 from orchestra.objects.volumes.dumps import command_of, dumping_pods
 from orchestra.objects.volumes.inventory import data_sources
-from orchestra.pb import core, storage
+from orchestra.pb import batch, core, storage
 from orchestra.pb.copies_v1_pb2 import HostFolder
 from tests.unit.compose.conversion.converting import NODES, node, run, service
 
@@ -50,13 +50,55 @@ def test_shared_and_nested_mounts_are_saved_once_with_their_exclusions():
         project(f"""
         services:
           a: {{image: a, volumes: [./data:/d, ./data/tmp:/t], labels: {{{backups.SKIP_PATHS}: ./data/tmp}}}}
-          b: {{image: a, volumes: [./data/db:/d], labels: {{{backups.EXCLUDE}: "*.log, /wal"}}}}
+          b: {{image: a, volumes: [./data/db:/d], labels: {{{backups.EXCLUDE}: "*.log, ./wal"}}}}
           c: {{image: a, volumes: [./data:/d, ./data2:/e], labels: {{{backups.BACKUP}: "false"}}}}
         """)
     )
     assert [title for title, each in found.items() if not each.left_out] == ["./data"]
     assert found.keys() == {"./data", "./data/tmp", "./data2"}
     assert found["./data"].folder.excludes == ["/db/**/*.log", "/db/wal", "/tmp"]
+
+
+def test_a_mount_inside_a_skipped_one_is_listed_as_left_out():
+    mounts = "./data:/d, ./data/tmp:/t, ./data/tmp/db:/b"
+    found = folders(project(service(f"volumes: [{mounts}], labels: {{{backups.SKIP_PATHS}: /t}}")))
+    assert found["./data/tmp/db"].left_out == f"{backups.SKIP_PATHS} names ./data/tmp"
+
+
+def test_a_services_exclusions_reach_the_volumes_that_it_writes_to():
+    objects = project(f"""
+        services:
+          a:
+            image: a
+            volumes:
+              - whole:/w
+              - read:/r:ro
+              - {{type: volume, source: part, target: /p, volume: {{subpath: a}}}}
+            labels: {{{backups.EXCLUDE}: "*.log, /wal"}}
+        volumes: {{whole: {{labels: {{{backups.EXCLUDE}: own}}}}, read: {{}}, part: {{}}}}
+        """)
+    claims = [each.metadata for each in objects if isinstance(each, storage.PersistentVolumeClaim)]
+    assert {each.name: backups.settings_of(each).get(backups.EXCLUDE) for each in claims} == {
+        "whole": "*.log, /wal, own",
+        "read": None,
+        "part": "/a/**/*.log, /a/wal",
+    }
+
+
+def test_a_cron_jobs_folder_is_saved_between_its_runs():
+    cron_job = batch.CronJob()
+    template = cron_job.spec.jobTemplate.spec.template
+    template.metadata.annotations[backups.PATHS] = "/srv/reports"
+    template.spec.nodeName = "n1"
+    template.spec.volumes.add(name="data").volumeSource.hostPath.path = "/srv/reports"
+    template.spec.containers.add().volumeMounts.add(name="data", mountPath="/data")
+    assert not folders([cron_job])["/srv/reports"].left_out
+
+
+def test_both_folders_of_a_partly_moved_project_are_saved():
+    text = service("volumes: [./data:/d]")
+    found = sources_of([*project(text, directory="/srv/old"), *project(text, directory="/srv/new")])
+    assert {each.folder.path for each in found if not each.left_out} == {"/srv/old/data", "/srv/new/data"}
 
 
 def test_a_folder_keeps_its_name_when_its_project_moves_or_is_down():

@@ -1,7 +1,12 @@
+import os
+
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra_agent.volumes.persistent_volumes.host_folders import FolderRecords, HostMount
+from orchestra.objects.volumes.copies import STAGING_FOLDER
+from orchestra.pb import core
+from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+from orchestra_agent.volumes.persistent_volumes.host_folders import FolderRecords, HostMount, resume
 
 
 def test_only_a_writable_mount_of_the_same_namespace_is_recorded(tmp_path):
@@ -39,3 +44,33 @@ def test_the_parent_of_a_created_folder_is_new_until_its_data_is_put_back(tmp_pa
     data.rename(tmp_path / "aside")
     (tmp_path / "original").rename(data)
     assert not records.origin(str(data))
+
+
+def test_a_pod_from_an_agent_without_records_gets_them_and_its_links_are_not_followed(tmp_path):
+    disk, data = tmp_path / "disk", tmp_path / "data"
+    disk.mkdir()
+    data.symlink_to(disk)
+    (disk / "inner").symlink_to(tmp_path / "private")
+    pod = core.Pod(metadata={"namespace": "shop", "uid": "1"})
+    pod.spec.volumes.add(name="data").volumeSource.hostPath.path = str(data)
+    pod.spec.containers.add().volumeMounts.add(name="data", mountPath="/data")
+    catalog = VolumeCatalog()
+    resume(pod, catalog, tmp_path, is_running=True)
+    records = FolderRecords(tmp_path, "shop")
+    assert catalog.host_path_users == {"1": pod}
+    assert records.get(str(data))
+    assert records.resolve(str(data)) == str(disk)
+    with pytest.raises(OrchestraError, match="that a pod may have made"):
+        records.resolve(str(data / "inner"))
+
+
+def test_an_unused_cache_expires_and_its_record_stays(tmp_path):
+    records = FolderRecords(tmp_path, "shop")
+    paths = ["/srv/old", "/srv/used"]
+    for path in paths:
+        records.note([HostMount(path, True)], is_starting=False)
+        (records.home(path) / STAGING_FOLDER).mkdir()
+        os.utime(records.home(path), (0, 0))
+    records.expire_caches(in_use="/srv/used")
+    assert [path for path in paths if (records.home(path) / STAGING_FOLDER).exists()] == ["/srv/used"]
+    assert records.get("/srv/old")
