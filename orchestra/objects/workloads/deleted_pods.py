@@ -16,8 +16,8 @@ def is_failure(run: logs.KeptRun) -> bool:
 
 
 def has_failed(pod: logs.DeletedPod) -> bool:
-    """Whether the pod was evicted, could not start, or has a failed run."""
-    return bool(pod.reason) or any(map(is_failure, pod.runs))
+    """Whether the pod was evicted, could not start, left a Job unfinished, or has a failed run."""
+    return bool(pod.reason) or pod.is_unfinished or any(map(is_failure, pod.runs))
 
 
 def main_run(pod: logs.DeletedPod) -> logs.KeptRun | None:
@@ -39,4 +39,4 @@ def outcome_of(pod: logs.DeletedPod) -> str:
         return pod.reason
     if is_failure(run):
         return f"{run.reason}, exit code {run.exit_code}"
-    return "Completed" if run.reason == "Completed" else "Stopped"
+    return "Completed" if run.reason == "Completed" and not pod.is_unfinished else "Stopped"

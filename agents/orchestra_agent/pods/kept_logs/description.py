@@ -28,7 +28,14 @@ def describe(pod: core.Pod, status: core.PodStatus, now: float) -> logs.DeletedP
         deleted=now,
         reason=reason,
         message=message[:_MESSAGE_CHARS_MAX],
+        is_unfinished=_is_unfinished(pod, status),
     )
+
+
+def _is_unfinished(pod: core.Pod, status: core.PodStatus) -> bool:
+    is_of_job = any(each.controller and each.kind == "Job" for each in pod.metadata.ownerReferences)
+    # A program may exit with 0 on SIGTERM. Only a pod that has not ended gets a grace period.
+    return is_of_job and (status.phase == "Failed" or pod.metadata.deletionGracePeriodSeconds > 0)
 
 
 def _start_failure(status: core.PodStatus) -> tuple[str, str]:

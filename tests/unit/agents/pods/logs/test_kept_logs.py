@@ -18,12 +18,13 @@ def records(*lines):
     return "".join(f"2026-01-01T00:00:00.000000000Z stdout F {line}\n" for line in lines)
 
 
-def delete(tmp_path, files, uid="u", **status):
+def delete(tmp_path, files, uid="u", phase="", grace=0, now=0, **status):
     owner = {"kind": "Job", "name": "backup-29981460", "controller": True}
     metadata = {
         "namespace": "shop",
         "name": "p",
         "uid": uid,
+        "deletionGracePeriodSeconds": grace,
         "resourceVersion": "7",
         "ownerReferences": [owner],
     }
@@ -34,8 +35,8 @@ def delete(tmp_path, files, uid="u", **status):
         (directory.logs / "c" / name).write_text(text)
     # The copy that a node has after a reboot lacks it.
     pod.metadata.resourceVersion = ""
-    final = core.PodStatus(containerStatuses=[{"name": "c", **status}])
-    LogArchive(tmp_path / "archive").add(pod, final, directory, LIMITS, now=0)
+    final = core.PodStatus(phase=phase, containerStatuses=[{"name": "c", **status}])
+    LogArchive(tmp_path / "archive").add(pod, final, directory, LIMITS, now)
     directory.remove()
 
 
@@ -55,6 +56,15 @@ def test_the_failed_run_is_shown_rather_than_the_one_that_the_deletion_stopped(t
     assert (run.exit_code, run.last_lines, run.is_previous) == (3, "refused\n", bool(last_output))
     assert not find(tmp_path, namespace="other")
     assert not find(tmp_path, label_selector="app=web")
+
+
+@pytest.mark.parametrize(("phase", "exit_code", "grace"), [("Failed", 137, 0), ("Succeeded", 0, 30)])
+def test_a_pod_stopped_at_its_jobs_deadline_outlasts_successes(tmp_path, phase, exit_code, grace):
+    files = {"1.log": records("x")}
+    delete(tmp_path, files, "late", phase, grace, state={"terminated": {"exitCode": exit_code}})
+    for number in range(1, 12):
+        delete(tmp_path, files, str(number), "Succeeded", now=number)
+    assert {pod.uid for pod in find(tmp_path)} == {"late", *map(str, range(2, 12))}
 
 
 def test_the_end_of_a_rotated_log_is_kept_in_whole_lines(tmp_path):
