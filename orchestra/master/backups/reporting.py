@@ -46,7 +46,9 @@ class BackupReporter:
             destination=str(self.settings.location),
             next_time=self.settings.schedule.next_after(now) or 0,
             activity=activity,
-            problems=find_problems(ledger, activity, self.settings.schedule, now),
+            problems=find_problems(
+                ledger, activity, self.settings.schedule, now, with_sources=self.settings.volumes
+            ),
             answered_ticket=ledger.answered_ticket,
         )
         if ledger.backups:

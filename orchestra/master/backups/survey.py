@@ -14,6 +14,7 @@ from orchestra.master.backups.ledger import entries, mounts
 from orchestra.master.backups.ledger.retention import COPIES_MAX
 from orchestra.master.backups.restic.layout import KEYS_ITEM, VolumeInBackup, volumes_in
 from orchestra.master.backups.scratch import check_room
+from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.volumes.backups import SavedVolume
 from orchestra.pb.ledger_v1_pb2 import Copy, Destination, Ledger, StoredBackup
 from orchestra.store.image_records import BACKUP_ITEM_PREFIX
@@ -69,20 +70,29 @@ def _read_mounts(path: str) -> dict[PurePath, str]:
 async def catch_up(
     job: BackupJob, ledger: Ledger, destination: BackupDestination, place: Destination
 ) -> list[plan.Backup]:
-    """Enters unknown backups in the ledger, and removes those that are gone. Returns the series' backups."""
+    """Enters unknown backups in the ledger, and removes those that are gone. Returns the usable backups."""
     now = job.backup.taken
     if ledger.destination.location != place.location:
         ledger.ClearField("destination")
         entries.forget_backups(ledger, {each.taken for each in ledger.backups})
-    # Backups from the future neither count nor expire until their time has come.
-    horizon = now + plan.SKEW_SECONDS
-    entries.forget_backups(ledger, {each.taken for each in ledger.backups if each.taken > horizon})
+    horizon = forget_future(ledger, now)
     listed = plan.backups_among(await destination.sizes())
     stored = [each for each in listed if each.series == job.backup.series and each.taken <= horizon]
     known = {each.taken for each in ledger.backups}
+    unreadable = {}
     for backup in stored if job.keep else stored[-COPIES_MAX:]:
-        if backup.taken not in known:
-            await _adopt(ledger, destination, backup, job.file.with_name("earlier"))
+        if backup.taken in known:
+            continue
+        try:
+            volumes, lacks = await stored_items(destination, backup, job.file.with_name("earlier"))
+        except (OrchestraError, OSError) as error:
+            # Outside the ledger, neither the file nor its restic snapshots expire.
+            unreadable[backup.name] = _read_failure(error)
+        else:
+            adopt(ledger, backup, volumes, lacks, now)
+    if unreadable:
+        cause = entries.shortened(next(iter(unreadable.values())))
+        place.unreadable = f"{abbreviate_names(list(unreadable))} ({cause})"
     sizes = {each.taken: each.size for each in stored}
     vanished = {each.taken for each in ledger.backups if sizes.get(each.taken) != each.size}
     if loss := _loss(ledger, vanished, place):
@@ -92,7 +102,20 @@ async def catch_up(
         place.loss = ledger.destination.loss
         place.loss_time = ledger.destination.loss_time
     ledger.destination.CopyFrom(place)
-    return stored
+    return [each for each in stored if each.name not in unreadable]
+
+
+def _read_failure(error: OrchestraError | OSError) -> str:
+    if isinstance(error, AnnexDamaged):
+        return "the file is damaged"
+    return error.strerror if isinstance(error, OSError) and error.strerror else str(error)
+
+
+def forget_future(ledger: Ledger, now: int) -> int:
+    """Returns the time after which backups neither count nor expire yet, and removes those."""
+    horizon = now + plan.SKEW_SECONDS
+    entries.forget_backups(ledger, {each.taken for each in ledger.backups if each.taken > horizon})
+    return horizon
 
 
 def _loss(ledger: Ledger, vanished: set[int], place: Destination) -> str:
@@ -109,13 +132,14 @@ def _loss(ledger: Ledger, vanished: set[int], place: Destination) -> str:
     return ""
 
 
-async def _adopt(ledger: Ledger, destination: BackupDestination, backup: plan.Backup, scratch: Path) -> None:
-    """Enters a backup that an older release, or an interrupted attempt, has stored."""
-    try:
-        volumes, lacks = await stored_items(destination, backup, scratch)
-    except AnnexDamaged:
-        volumes = {}
-        lacks = ["all images and volumes: its file is damaged"]
+def adopt(
+    ledger: Ledger,
+    backup: plan.Backup,
+    volumes: Mapping[SavedVolume, VolumeInBackup],
+    lacks: list[str],
+    now: int,
+) -> None:
+    """Enters a backup of an older release or an interrupted attempt, or one that was out of reach."""
     entry = StoredBackup(taken=backup.taken, round=backup.taken, size=backup.size, lacks=lacks)
     # A retry refers to snapshots of its round.
     round_of = {each.taken: each.round for each in ledger.backups}
@@ -124,10 +148,20 @@ async def _adopt(ledger: Ledger, destination: BackupDestination, backup: plan.Ba
         for copy in source.copies:
             if snapshot and copy.snapshot == snapshot:
                 entry.round = round_of[copy.taken]
-    enter_backup(ledger, entry, volumes)
+    _insert(ledger, entry, volumes)
+    # The holds may have begun by a clock that was behind.
+    entries.restart_holds(ledger, now)
 
 
 def enter_backup(ledger: Ledger, backup: StoredBackup, volumes: Mapping[SavedVolume, VolumeInBackup]) -> None:
+    """Enters the backup that was just taken."""
+    _insert(ledger, backup, volumes)
+    for source in ledger.sources:
+        if any(copy.taken == backup.taken and entries.is_clean(copy) for copy in source.copies):
+            source.last_saved = backup.taken
+
+
+def _insert(ledger: Ledger, backup: StoredBackup, volumes: Mapping[SavedVolume, VolumeInBackup]) -> None:
     """Enters a stored backup, with the copies that its round did not have yet."""
     same_round = {each.taken for each in ledger.backups if each.round == backup.round}
     position = sum(each.taken < backup.taken for each in ledger.backups)

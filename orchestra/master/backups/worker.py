@@ -140,6 +140,7 @@ async def _prune(
             await restic.prune(kept={*plan.backups_among(await destination.sizes()), *rounds})
         if restic is not None and not job.retried:
             await restic.review_unsaved()
+            await restic.delete_abandoned()
     except (OrchestraError, OSError) as error:
         return entries.shortened(str(error))
     return ""

@@ -6,19 +6,27 @@ import random
 import shutil
 import ssl
 import subprocess
+from contextlib import closing
 
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from orchestra.base.errors import OrchestraError
+from orchestra.client import Credentials
 from orchestra.master.backups.destinations import open_destination
-from orchestra.master.backups.job import BackupJob, BackupOutcome
+from orchestra.master.backups.job import BackupJob, BackupOutcome, ResticJob
+from orchestra.master.backups.ledger.problems import find_problems
 from orchestra.master.backups.plan import Backup
+from orchestra.master.backups.restic.layout import volumes_folder
+from orchestra.master.backups.restic.saving import ResticBackup
 from orchestra.master.backups.s3 import PART_BYTES
 from orchestra.master.backups.settings import BucketAddress
 from orchestra.master.backups.worker import run_job
+from orchestra.objects.schedules import parse_schedule
+from orchestra.pb.ledger_v1_pb2 import Ledger
 from orchestra.store.mvcc.model import Put, Range, Txn
+from orchestra.store.persistence.backup_archive import AnnexWriter
 from orchestra.store.replication.backups.backup import write_backup
 from orchestra.store.replication.member import Member
 from tests.integration.access.secure_master import secure_master, typed
@@ -62,6 +70,43 @@ async def test_old_backups_go_only_after_a_good_new_one(where, tmp_path):
         assert set(await place.sizes()) == names(1, 3, 4)
         assert await attempt(5, "good") == BackupOutcome(Backup(5, SERIES))
         assert set(await place.sizes()) == names(5)
+
+
+async def test_an_unreadable_backup_stays_and_stops_no_other(folder, tmp_path):
+    async with secure_master(tmp_path / "m1") as master:
+        await master.good(f"snapshot save {tmp_path}/good")
+    folder.location.mkdir()
+    old = folder.location / Backup(1, SERIES).name
+    with closing(AnnexWriter(shutil.copyfile(tmp_path / "good", old))) as annex:
+        annex.write("restic/shop/a/pv-a", b"no reference")
+    file = shutil.copyfile(tmp_path / "good", tmp_path / "backup")
+    outcome = await run_job(BackupJob(file, Backup(2, SERIES), 0, folder.location, 1, tmp_path / "good.keys"))
+    assert (outcome.backup.taken, old.exists()) == (2, True)
+    (problem,) = find_problems(outcome.ledger, None, parse_schedule("@daily"), 2)
+    assert (problem.is_warning, old.name in problem.text) == (True, True)
+
+
+@needs("restic")
+async def test_only_an_abandoned_first_upload_is_deleted(folder, tmp_path):
+    (tmp_path / "password").write_text("correct horse battery staple")
+    settings = ResticJob(str(tmp_path / "password"), tmp_path / "cache", True, "", Credentials())
+    job = BackupJob(tmp_path / "backup", Backup(10**9, SERIES), 0, folder.location, 0, tmp_path / "keys")
+    ledger = Ledger(destination={"loss_time": job.backup.taken})
+    ledger.sources.add(namespace="shop", claim="deleted", gone_since=1)
+    ledger.sources.add(namespace="shop", claim="uploading")
+    top = f"{volumes_folder(SERIES)}/shop"
+    claims = ["deleted", "forgotten", "saved", "uploading"]
+    async with open_destination(folder.location, create=True) as place:
+        for claim in claims:
+            await place.write(f"{top}/{claim}/config", b"x")
+            await place.write(f"{top}/{claim}/data/00/00", b"x")
+        await place.write(f"{top}/saved/snapshots/00", b"x")
+        restic = ResticBackup(job, settings, place, ledger)
+        await restic.delete_abandoned()
+        assert await place.folders(top) == claims
+        ledger.ClearField("destination")
+        await restic.delete_abandoned()
+        assert await place.folders(top) == ["saved", "uploading"]
 
 
 async def test_a_list_has_all_pages(bucket, tmp_path):

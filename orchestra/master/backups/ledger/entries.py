@@ -66,6 +66,11 @@ def best_copies(copies: Collection[Copy]) -> list[Copy]:
     return [copy for copy in filled if not copy.flaw][-1:] + filled[-1:]
 
 
+def last_saved(source: Source) -> list[Copy]:
+    """Returns the clean copy that was made last, whatever the clock said, if it is known."""
+    return [copy for copy in source.copies if copy.taken == source.last_saved and is_clean(copy)]
+
+
 def match(ledger: Ledger, present: Collection[SavedVolume]) -> dict[SavedVolume, Source]:
     """Returns the entries of sources. A claim's new volume gets the entry of a volume that is gone."""
     entries = {saved_as(source): source for source in ledger.sources}
@@ -112,8 +117,26 @@ def mark_gone(
             clear_failure(source)
 
 
+def restart_holds(ledger: Ledger, now: int) -> None:
+    """Counts all deleted and replaced data as lost just now."""
+    for source in ledger.sources:
+        if source.gone_since:
+            source.gone_since = max(source.gone_since, now)
+        for copy in source.copies:
+            if copy.replaced:
+                copy.replaced = max(copy.replaced, now)
+
+
 def add_copy(source: Source, copy: Copy) -> None:
-    """Adds a copy, and decides by the copies before it whether the data was emptied or replaced."""
+    """Adds a copy, and judges it and any later ones."""
+    position = sum(each.taken < copy.taken for each in source.copies)
+    source.copies.insert(position, copy)
+    for each in source.copies[position:]:
+        _judge(source, each)
+
+
+def _judge(source: Source, copy: Copy) -> None:
+    """Decides by the copies before this one whether the data was emptied or replaced."""
     earlier = [each for each in source.copies if each.taken < copy.taken]
     if best := best_copies(earlier):
         before = best[-1]
@@ -123,15 +146,15 @@ def add_copy(source: Source, copy: Copy) -> None:
         copy.is_emptied = copy.size < (before.size - metadata) * share
         is_other_data = is_new_volume or earlier[-1].is_emptied or copy.size < before.size * _REPLACED_SHARE
         if is_other_data and not copy.is_emptied:
-            for each in best:
-                each.replaced = copy.taken
-    source.copies.insert(len(earlier), copy)
+            for each in (*best, *last_saved(source)):
+                if each.taken < copy.taken:
+                    each.replaced = copy.taken
 
 
 def accept_emptied(source: Source, now: int) -> None:
     """Makes the newest copy the measure for later ones."""
     if is_emptied(source):
-        for each in best_copies(source.copies):
+        for each in (*best_copies(source.copies), *last_saved(source)):
             each.replaced = now
         source.copies[-1].is_emptied = False
 

@@ -24,14 +24,17 @@ _RUN_AGAIN: Final = "Remove the cause, and run `orchestra backup now`."
 _ACCEPT_DESTINATION: Final = "Check it. If it is right, run `orchestra backup now --accept-destination`."
 
 
-def find_problems(ledger: Ledger, activity: Activity | None, schedule: Schedule, now: int) -> list[Problem]:
+def find_problems(
+    ledger: Ledger, activity: Activity | None, schedule: Schedule, now: int, *, with_sources: bool = True
+) -> list[Problem]:
     """Returns all problems, the warnings last."""
+    sources = ledger.sources if with_sources else ()
     found = [
         *_missed(ledger, activity, schedule, now),
-        *_incomplete(ledger, now),
+        *_incomplete(ledger, sources, now),
         *_of_destination(ledger, now),
     ]
-    for source in ledger.sources:
+    for source in sources:
         found += _of_source(source, now)
     # Two volumes of one claim have one name.
     return sorted({each.id: each for each in found}.values(), key=lambda each: each.is_warning)
@@ -78,12 +81,12 @@ def _missed(ledger: Ledger, activity: Activity | None, schedule: Schedule, now: 
     yield Problem(id="backups/missed", text=f"{text}. {before}.", remedy=remedy)
 
 
-def _incomplete(ledger: Ledger, now: int) -> Iterator[Problem]:
+def _incomplete(ledger: Ledger, all_sources: Sequence[Source], now: int) -> Iterator[Problem]:
     """Yields one problem for what the master could not save, and one for each node's sources."""
     lacks = list(ledger.backups[-1].lacks) if ledger.backups else []
     by_node = defaultdict(list)
     with_same_cause = []
-    for source in ledger.sources:
+    for source in all_sources:
         if not source.error or source.is_unfinished or source.HasField("damage"):
             continue
         if any(each.endswith(source.error) for each in lacks):
@@ -133,6 +136,12 @@ def _of_destination(ledger: Ledger, now: int) -> Iterator[Problem]:
     if doubt := _doubt_about(ledger.destination, now):
         text = f"The backups' destination {ledger.destination.location} {doubt}."
         yield Problem(id="backups/destination", text=text, remedy=_ACCEPT_DESTINATION, is_warning=True)
+    if unreadable := ledger.destination.unreadable:
+        text = f"Old backups cannot be read, and so do not expire: {unreadable}."
+        remedy = (
+            "Make them readable, or delete them if you do not need them. Then run `orchestra backup now`."
+        )
+        yield Problem(id="backups/unreadable", text=text, remedy=remedy, is_warning=True)
     lacks = ledger.backups[-1].lacks if ledger.backups else ()
     # A master without restic or its password can neither save nor prune.
     has_known_cause = any(each.partition(": ")[2] in ledger.prune_failure for each in lacks)

@@ -7,7 +7,7 @@ rounds, and so does not stop the others from expiring.
 
 from typing import Final
 
-from orchestra.master.backups.ledger.entries import best_copies, is_clean, remove_where
+from orchestra.master.backups.ledger.entries import best_copies, is_clean, last_saved, remove_where
 from orchestra.pb.ledger_v1_pb2 import Ledger, Source
 
 # The most copies of one sort that a source holds on to. The ledger must fit into one value of the store.
@@ -32,11 +32,11 @@ def _needed(source: Source, keep: int, cutoff: int) -> set[int]:
     copies = list(source.copies)
     needed = [copy for copy in copies if copy.replaced and copy.replaced >= cutoff]
     if not source.gone_since:
-        needed += copies[-keep:]
+        needed += [*copies[-keep:], *last_saved(source)]
         needed += [copy for copy in copies if not copy.is_emptied][-keep:]
         needed += [copy for copy in copies if is_clean(copy)][-1:]
     elif source.gone_since >= cutoff:
-        needed += [*best_copies(copies), *copies[-1:]]
+        needed += [*best_copies(copies), *copies[-1:], *last_saved(source)]
     return {copy.taken for copy in needed}
 
 

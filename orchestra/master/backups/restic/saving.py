@@ -151,25 +151,46 @@ class ResticBackup:
                 if any(copy.snapshot for copy in source.copies):
                     await self._check(repository, source)
 
+    async def _stored_paths(self) -> dict[str, str]:
+        """Returns the repositories by NAMESPACE/CLAIM, also those of claims that no longer exist."""
+        folder = layout.volumes_folder(self._job.backup.series)
+        return {
+            f"{namespace}/{claim}": f"{folder}/{namespace}/{claim}"
+            for namespace in await self._destination.folders(folder)
+            for claim in await self._destination.folders(f"{folder}/{namespace}")
+        }
+
+    async def delete_abandoned(self) -> None:
+        """Deletes the repositories whose first upload has not ended, and will not be continued."""
+        # One that has lost its snapshots looks the same, and `restic recover` may still save its data.
+        if self._job.backup.taken < self._ledger.destination.loss_time + self._job.keep_deleted_seconds:
+            return
+        needed = {
+            self._path_of(source)
+            for source in self._ledger.sources
+            if source.copies or (self._settings.volumes and not source.gone_since)
+        }
+        for path in (await self._stored_paths()).values():
+            if path not in needed and not await self._destination.sizes_below(f"{path}/snapshots"):
+                repository = self._repository(path)
+                if await repository.exists():
+                    await repository.delete()
+
     async def prune(self, kept: Collection[plan.Backup]) -> None:
         """Deletes the data that only expired backups, or attempts that have failed, refer to.
 
         A failure in one repository does not stop the work on the others.
         """
-        folder = layout.volumes_folder(self._job.backup.series)
         problems = []
         # Pruning would discard what an interrupted attempt has uploaded.
         unfinished = {self._path_of(source) for source in self._ledger.sources if source.error}
-        # This includes the repositories of claims that no longer exist.
-        for namespace in await self._destination.folders(folder):
-            for claim in await self._destination.folders(f"{folder}/{namespace}"):
-                path = f"{folder}/{namespace}/{claim}"
-                if path in unfinished:
-                    continue
-                try:
-                    await self._prune(self._repository(path), kept)
-                except OrchestraError as error:
-                    problems.append(f"the data of {namespace}/{claim}: {error}")
+        for name, path in (await self._stored_paths()).items():
+            if path in unfinished:
+                continue
+            try:
+                await self._prune(self._repository(path), kept)
+            except OrchestraError as error:
+                problems.append(f"the data of {name}: {error}")
         if problems:
             raise OrchestraError("; ".join(problems[:5]))
 

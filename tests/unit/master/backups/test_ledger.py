@@ -7,9 +7,10 @@ import pytest
 
 from orchestra.master.backups.ledger import entries, mounts, retention, turns
 from orchestra.master.backups.ledger.problems import find_problems
-from orchestra.master.backups.restic.layout import VolumeInBackup
+from orchestra.master.backups.plan import Backup
+from orchestra.master.backups.restic.layout import SnapshotReference, VolumeInBackup
 from orchestra.master.backups.restic.scrubbing import next_share
-from orchestra.master.backups.survey import enter_backup
+from orchestra.master.backups.survey import adopt, enter_backup, forget_future
 from orchestra.objects.schedules import parse_schedule
 from orchestra.objects.volumes.backups import SavedVolume
 from orchestra.pb import core
@@ -25,6 +26,10 @@ EMPTY = VolumeInBackup(10, "")
 A, B = SavedVolume("shop", "a", "pv-a"), SavedVolume("shop", "b", "pv-b")
 
 
+def in_restic(data, snapshot):
+    return data if data.problem else data._replace(reference=SnapshotReference("", snapshot, data.size))
+
+
 class Nights:
     def __init__(self, keep):
         self.keep = keep
@@ -32,9 +37,16 @@ class Nights:
         self.now = 0
         # The destination: each file's volumes, by its time.
         self.files = {}
+        self.unreadable = set()
 
     def back_up(self, volumes, days=1, lacks=(), stopped=()):
         self.now += days * DAY
+        horizon = forget_future(self.ledger, self.now)
+        for taken in sorted(
+            self.files.keys() - self.unreadable - {each.taken for each in self.ledger.backups}
+        ):
+            if taken <= horizon:
+                adopt(self.ledger, Backup(taken, ""), self.files[taken], [], self.now)
         self.files[self.now] = volumes
         entries.enroll(self.ledger, volumes)
         entries.mark_gone(self.ledger, volumes, self.now, stopped)
@@ -47,52 +59,67 @@ class Nights:
             del self.files[taken]
 
     def retry(self, saved):
-        taken = max(self.files) + 60
-        self.files[taken] = self.files[max(self.files)] | {saved: GOOD}
+        previous = self.ledger.backups[-1].taken
+        taken = previous + 60
+        self.files[taken] = self.files[previous] | {saved: in_restic(GOOD, f"r{taken // 60:x}")}
         enter_backup(self.ledger, StoredBackup(taken=taken, round=self.now), self.files[taken])
+        return taken
 
     def days(self):
         return sorted({taken // DAY for taken in self.files})
 
-    def problems(self, later=0, activity=None):
-        found = find_problems(self.ledger, activity, parse_schedule("@daily"), self.now + later)
+    def problems(self, later=0, activity=None, **options):
+        found = find_problems(self.ledger, activity, parse_schedule("@daily"), self.now + later, **options)
         return {each.id: each.text for each in found}
 
 
 @pytest.mark.parametrize("seed", range(60))
-def test_no_last_good_backup_is_lost_and_the_rest_expires(seed):
+@pytest.mark.parametrize("fault", ["none", "ledger", "clock"])
+def test_no_last_good_backup_is_lost_and_the_rest_expires(seed, fault):
     rng = random.Random(seed)
     nights = Nights(keep=rng.choice((1, 2, 3, 7)))
+    nights.now = 5000 * DAY
     state = {}
     # By volume: the times of its good copies, those of all with its data, and (time, night) of its deletion.
     good, filled, deleted = {}, {}, {}
-    for night in range(120):
+    # How far the clock is behind.
+    lag = 0
+    for night in range(120 if fault == "none" else 60):
+        if fault == "ledger" and rng.random() < 0.1:
+            nights.ledger = Ledger()
+        if fault == "clock" and night == 20:
+            lag = rng.choice((2, 10, 50, 4000)) * DAY + HOUR
+            nights.now -= lag
+        elif lag and max(nights.files) > nights.now + DAY and rng.random() < 0.15:
+            nights.now += lag
+            lag = 0
         days = rng.choice((40, 400)) if rng.random() < 0.04 else 1
         for claim in "abc":
             saved = next((each for each in state if each.claim == claim), None)
             if saved and rng.random() < 0.04:
                 del state[saved]
-                deleted[saved] = nights.now + days * DAY, night
+                deleted[saved] = nights.now + lag + days * DAY, night
                 saved = None
             if saved is None and rng.random() < 0.3:
                 state[SavedVolume("shop", claim, f"pv{night}")] = rng.choice((GOOD, EMPTY, FAILED))
             elif saved and rng.random() < 0.15:
                 state[saved] = rng.choice((GOOD, GOOD, FAILED, FLAWED, EMPTY))
-        nights.back_up(dict(state), days)
+        nights.back_up({saved: in_restic(data, str(night)) for saved, data in state.items()}, days)
         for saved, data in state.items():
             is_retried = data is FAILED and rng.random() < 0.2
-            if is_retried:
-                nights.retry(saved)
-            taken = max(nights.files) if is_retried else nights.now
+            taken = nights.retry(saved) if is_retried else nights.now
             if is_retried or data is GOOD:
                 good.setdefault(saved, []).append(taken)
             if is_retried or data in (GOOD, FLAWED):
                 filled.setdefault(saved, []).append(taken)
         for saved, times in good.items():
             if saved in state:
-                assert {times[-1], *filled[saved][-nights.keep :]} <= nights.files.keys()
-            elif nights.now < deleted[saved][0] + HOLD or night < deleted[saved][1] + nights.keep:
+                # The older copies expire by their times, even if those are wrong.
+                newest = () if fault == "clock" else filled[saved][-nights.keep :]
+                assert {times[-1], *newest} <= nights.files.keys()
+            elif nights.now + lag < deleted[saved][0] + HOLD or night < deleted[saved][1] + nights.keep:
                 assert times[-1] in nights.files
+    nights.now += lag
     for _ in range(31):
         nights.back_up(dict.fromkeys(state, GOOD))
     assert (len(nights.files), len(nights.ledger.sources), nights.problems()) == (nights.keep, len(state), {})
@@ -107,6 +134,19 @@ def test_one_broken_volume_keeps_its_good_backups_and_no_others(data, kept):
     (text,) = nights.problems().values()
     assert "claim shop/a" in text
     assert "(last good backup 197d ago)" in text
+    assert nights.problems(with_sources=False) == {}
+
+
+@pytest.mark.parametrize("later", [{}, {A: EMPTY}, {A: FAILED}, {A._replace(volume="new"): GOOD}])
+def test_a_last_good_backup_stays_when_it_becomes_readable(later):
+    nights = Nights(keep=1)
+    nights.back_up({A: GOOD})
+    nights.ledger = Ledger()
+    nights.unreadable = {DAY}
+    nights.back_up(later)
+    nights.unreadable = set()
+    nights.back_up(later, days=40)
+    assert nights.days() == [1, 42]
 
 
 def test_a_fresh_database_is_reported_until_it_is_accepted():
