@@ -148,14 +148,15 @@ async def _prune(
 
 def _left_out(contents: Contents) -> str:
     """Names the data that a backup without problems omits, with the flag that would include it."""
-    # "Pushed images" are the container images that users have uploaded to the masters' built-in registry.
-    counts = {
-        "pushed images (--backup-images)": contents.images,
-        "volumes (--backup-volumes)": contents.volumes,
-    }
-    # `known` counts the images or volumes that the cluster has, and `held` those whose data is in the backup.
-    left_out = (f"{count.known} {what}" for what, count in counts.items() if count.known and not count.held)
-    return " and ".join(left_out)
+    counts = (
+        ("pushed image", "--backup-images", contents.images),
+        ("volume", "--backup-volumes", contents.volumes),
+    )
+    return " and ".join(
+        f"{count.known} {noun}{'' if count.known == 1 else 's'} ({flag})"
+        for noun, flag, count in counts
+        if count.known and not count.held
+    )
 
 
 def _exit_with_master() -> None:
