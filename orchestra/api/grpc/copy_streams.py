@@ -51,6 +51,7 @@ async def run_with_claims_limit(
     hub: "AgentHub", objects: ObjectStore, commands: Sequence[tuple[str, CopyCommand]]
 ) -> CopyResult:
     """Works like `run_commands`, and pauses pods for no longer than their claim allows."""
+    from orchestra.objects.volumes.backups import settings_of
     from orchestra.objects.volumes.pauses import max_pause_seconds
 
     for _, command in commands:
@@ -62,7 +63,7 @@ async def run_with_claims_limit(
             if reference.name:
                 claim = await objects.get(PERSISTENT_VOLUME_CLAIM, reference.namespace, reference.name)
                 command.MergeFrom(
-                    CopyCommand(max_pause_seconds=max_pause_seconds(claim.metadata.annotations))
+                    CopyCommand(max_pause_seconds=max_pause_seconds(settings_of(claim.metadata)))
                 )
     return await run_commands(hub, commands)
 
