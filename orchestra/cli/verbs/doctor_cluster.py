@@ -14,7 +14,16 @@ from collections.abc import Awaitable, Sequence
 from typing import Final, TypeVar
 
 from orchestra import __version__
-from orchestra.base.errors import ApiError, Forbidden, NotFound, NotSupported, OrchestraError, Unauthorized
+from orchestra.base.errors import (
+    ApiError,
+    DeadlineExceeded,
+    Forbidden,
+    NotFound,
+    NotSupported,
+    OrchestraError,
+    Unauthorized,
+    Unavailable,
+)
 from orchestra.base.restic.locating import NO_RESTIC
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.errors import is_connection_failure
@@ -209,6 +218,10 @@ class ClusterChecks:
             # Masters before 0.7.0 report only with Events.
             events = await client.list(EVENT, "default", fields="involvedObject.name=backups")
             found = list(backup_findings(events.items))
+        except (Unavailable, DeadlineExceeded) as error:
+            # Only the leader answers. The remaining checks also work during an election.
+            self.skipped.append(f"the backups ({error.message})")
+            return
         self.findings += found
         self.lacks_restic = any(NO_RESTIC in each.problem for each in found)
 

@@ -50,3 +50,8 @@ async def test_a_dead_webhook_is_found_and_its_remedy_helps(shell: Shell) -> Non
     remedy = err.partition("unchecked with `orchestra ")[2].partition("`")[0]
     assert (await shell(remedy))[0] == 0
     assert (await shell("create configmap a"))[0] == 0
+
+
+async def test_backups_are_skipped_while_no_leader_answers(shell: Shell) -> None:
+    report = json.loads((await shell("doctor -o json"))[1])
+    assert any(each.startswith("the backups (") for each in report["skipped"])
