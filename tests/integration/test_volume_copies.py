@@ -109,8 +109,9 @@ async def test_a_volume_is_snapshotted_moved_and_restored():
         assert f"has snapshot one on node {here}" in await db.type("snapshot data one")
         assert is_of_one_moment(*(db.home(here) / "snapshots").iterdir())
         limit = partial(client.patch, PERSISTENT_VOLUME_CLAIM, "default", "data")
-        with pytest.raises(ApiError, match="must be a duration"):
-            await limit({"metadata": {"annotations": {MAX_PAUSE: "10"}}}, "merge")
+        for field in ("annotations", "labels"):
+            with pytest.raises(ApiError, match="must be a duration"):
+                await limit({"metadata": {field: {MAX_PAUSE: "10"}}}, "merge")
         await limit({"metadata": {"annotations": {MAX_PAUSE: "0s"}}}, "merge")
         assert MAX_PAUSE in await db.type("snapshot data unpaused", 1)
         await limit({"metadata": {"annotations": {MAX_PAUSE: None}}}, "merge")

@@ -108,11 +108,13 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
         from orchestra.objects.volumes.pauses import MAX_PAUSE, max_pause_seconds
 
         validate_claim_spec(errors, obj.spec, "spec")
-        try:
-            max_pause_seconds(obj.metadata.annotations)
-        except BadRequest:
-            value = obj.metadata.annotations[MAX_PAUSE]
-            errors.invalid(f"metadata.annotations[{MAX_PAUSE}]", value, "must be a duration, such as 30s")
+        # A Compose volume sets the limit with a label.
+        for field, settings in (("labels", obj.metadata.labels), ("annotations", obj.metadata.annotations)):
+            try:
+                max_pause_seconds(settings)
+            except BadRequest:
+                path = f"metadata.{field}[{MAX_PAUSE}]"
+                errors.invalid(path, settings[MAX_PAUSE], "must be a duration, such as 30s")
 
     def validate_update(
         self, errors: FieldErrors, new: storage.PersistentVolumeClaim, old: storage.PersistentVolumeClaim
