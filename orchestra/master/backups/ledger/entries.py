@@ -128,14 +128,14 @@ def restart_holds(ledger: Ledger, now: int) -> None:
 
 
 def add_copy(source: Source, copy: Copy) -> None:
-    """Adds a copy, and judges it and any later ones."""
+    """Adds a copy, and evaluates it and any later ones."""
     position = sum(each.taken < copy.taken for each in source.copies)
     source.copies.insert(position, copy)
     for each in source.copies[position:]:
-        _judge(source, each)
+        _evaluate(source, each)
 
 
-def _judge(source: Source, copy: Copy) -> None:
+def _evaluate(source: Source, copy: Copy) -> None:
     """Decides by the copies before this one whether the data was emptied or replaced."""
     earlier = [each for each in source.copies if each.taken < copy.taken]
     if best := best_copies(earlier):
