@@ -1,8 +1,7 @@
 """`Client`, the public asyncio client of Orchestra's gRPC API.
 
-This module has the methods that get, list, watch, patch, delete and scale objects, and that read logs. The
-base classes in `calls/` add the others. A master is an API server of the cluster; `connection.py` chooses one
-and retries failed calls.
+This module has the methods that get, list, watch, patch, delete and scale objects. The base classes in `calls/`
+add the others. `connection.py` chooses a master, and retries failed calls.
 
 The API has one set of RPCs for all kinds. `kind_fields` returns the request field that names the kind, and
 `from_envelope` takes the object out of `api.Object`, the message that can hold an object of any kind.
@@ -28,7 +27,7 @@ from orchestra.client.calls.writes import WriteCalls
 from orchestra.client.connection import RETRY_SECONDS_DEFAULT, Connection
 from orchestra.client.credentials import Credentials, find_credentials, find_server
 from orchestra.client.requests import from_envelope, kind_fields
-from orchestra.client.streams import LogStream, Watch
+from orchestra.client.streams import Watch
 from orchestra.client.types import ObjectList, PatchType, Propagation
 from orchestra.objects.kinds import Kind, ObjectOrAnyT
 from orchestra.pb import api_v1_pb2 as api
@@ -362,70 +361,7 @@ class Client(
             lambda endpoint: endpoint.objects.UpdateScale, request, write=True, timeout=timeout
         )
 
-    def logs(
-        self,
-        namespace: str,
-        pod: str,
-        container: str = "",
-        *,
-        follow: bool = False,
-        previous: bool = False,
-        tail_lines: int | None = None,
-        since_seconds: int | None = None,
-        since_time: meta.Time | None = None,
-        timestamps: bool = False,
-        limit_bytes: int | None = None,
-        deleted: api.DeletedPod | None = None,
-    ) -> LogStream:
-        """Streams a container's log: `async for data in client.logs("default", "web-1", follow=True)`.
-
-        container: may be left out if the pod has only one.
-        previous: streams the log of the run before the last restart.
-        deleted: an item of `deleted_pods`, to stream the log that its node has kept.
-        """
-        options = api.LogOptions(
-            container=container,
-            follow=follow,
-            previous=previous,
-            tail_lines=tail_lines,
-            since_seconds=since_seconds,
-            since_time=since_time,
-            timestamps=timestamps,
-            limit_bytes=limit_bytes,
-        )
-        request = api.LogRequest(namespace=namespace, pod=pod, options=options)
-        if deleted is not None:
-            request.deleted_uid = deleted.uid
-            request.deleted_node = deleted.node
-        return LogStream(self._connection, request)
-
-    async def deleted_pods(
-        self,
-        namespace: str,
-        *,
-        name: str = "",
-        workload: str = "",
-        controller_uid: str = "",
-        labels: str = "",
-        timeout: float | None = None,
-    ) -> api.DeletedPodList:
-        """Lists the deleted pods whose logs their nodes still keep, the newest first.
-
-        workload: a kind and a name, such as "CronJob/backup".
-        Raises: NotSupported if the masters run 0.6.0 or older.
-        """
-        request = api.DeletedPodsRequest(
-            namespace=namespace,
-            name=name,
-            workload=workload,
-            controller_uid=controller_uid,
-            label_selector=labels,
-        )
-        return await self._call(
-            lambda endpoint: endpoint.logs.ListDeleted, request, write=False, timeout=timeout
-        )
-
-    # The next three methods call the Insight service, which diagnoses the cluster's health. They import its
+    # The next methods call the Insight service, which diagnoses the cluster's health. They import its
     # messages at first use, so that commands that do not call them start faster.
 
     async def explain(

@@ -1,4 +1,4 @@
-"""The methods of `Client` that reach pods: evict, exec, attach, port-forward, and scaling up from zero.
+"""The methods of `Client` that reach pods: logs, evict, exec, attach, port-forward, and scaling up from zero.
 
 Most return an `Exchange`, a bidirectional byte stream that is opened with `async with`.
 """
@@ -8,6 +8,8 @@ from collections.abc import Mapping, Sequence
 from orchestra.client.connection import Connection
 from orchestra.client.exchange import Exchange
 from orchestra.client.forward import PortForward
+from orchestra.client.streams import LogStream
+from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core, meta, policy
 from orchestra.pb import streams_v1_pb2 as streams
 
@@ -139,3 +141,66 @@ class PodCalls:
         local_port: 0 takes a free port.
         """
         return PortForward(lambda: self.connect(namespace, pod, port), address, local_port)
+
+    def logs(
+        self,
+        namespace: str,
+        pod: str,
+        container: str = "",
+        *,
+        follow: bool = False,
+        previous: bool = False,
+        tail_lines: int | None = None,
+        since_seconds: int | None = None,
+        since_time: meta.Time | None = None,
+        timestamps: bool = False,
+        limit_bytes: int | None = None,
+        deleted: api.DeletedPod | None = None,
+    ) -> LogStream:
+        """Streams a container's log: `async for data in client.logs("default", "web-1", follow=True)`.
+
+        container: may be left out if the pod has only one.
+        previous: streams the log of the run before the last restart.
+        deleted: an item of `deleted_pods`, to stream the log that its node has kept.
+        """
+        options = api.LogOptions(
+            container=container,
+            follow=follow,
+            previous=previous,
+            tail_lines=tail_lines,
+            since_seconds=since_seconds,
+            since_time=since_time,
+            timestamps=timestamps,
+            limit_bytes=limit_bytes,
+        )
+        request = api.LogRequest(namespace=namespace, pod=pod, options=options)
+        if deleted is not None:
+            request.deleted_uid = deleted.uid
+            request.deleted_node = deleted.node
+        return LogStream(self._connection, request)
+
+    async def deleted_pods(
+        self,
+        namespace: str,
+        *,
+        name: str = "",
+        workload: str = "",
+        controller_uid: str = "",
+        labels: str = "",
+        timeout: float | None = None,
+    ) -> api.DeletedPodList:
+        """Lists the deleted pods whose logs their nodes still keep, the newest first.
+
+        workload: a kind and a name, such as "CronJob/backup".
+        Raises: NotSupported if the masters run 0.6.0 or older.
+        """
+        request = api.DeletedPodsRequest(
+            namespace=namespace,
+            name=name,
+            workload=workload,
+            controller_uid=controller_uid,
+            label_selector=labels,
+        )
+        return await self._connection.unary(
+            lambda endpoint: endpoint.logs.ListDeleted, request, write=False, timeout=timeout
+        )

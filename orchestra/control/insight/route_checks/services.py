@@ -1,35 +1,19 @@
 """Checks whether a port of a Service leads to a pod that accepts connections.
 
-This is part of the diagnosis behind the dashboard, `orchestra why` and `orchestra doctor`. `monitor.py` and
-`insight/why` each create a `ServiceChecks` for one pass over the informer caches of the leader (the master
-that runs the controllers). The checks rely on the EndpointSlices, which decide where traffic goes, and look
-at pods only to find the cause of a fault. The `SocketCache` has the ports on which pods listen. To "probe" a
-pod here means that its node's agent reports those ports, and is unrelated to Kubernetes' probes.
-
-Each result is an `Observation`, whose state is BAD (requests fail), BUSY (a warning, or something still in
-progress), IDLE (inactive on purpose) or WELL. `health.of_pod` also uses these states, for a pod. A BUSY
-observation is "minor" if it is harmless or will probably go away. `orchestra why` shows minor observations,
-but `orchestra doctor` does not. An observation also has the RBAC permissions that a user needs to see it, and
-`listing` returns the permission to list a kind. For GRACE_NS after a change, something that is missing counts
-as in progress, and not as a fault.
-
-Unlike Kubernetes, Orchestra can scale an unused workload to zero until the next connection. The workload then
-"sleeps". `waking_replicas` returns the replica count that it will get back, or 0 if it is not asleep. "The
-proxy" is the nodes' HTTP proxy for Ingresses and Gateways. A "route" is an Ingress, an HTTPRoute or a
-GRPCRoute, and the "backend" of one of its rules is a Service's port.
+The checks rely on the EndpointSlices, which decide where traffic goes, and look at pods only to find the
+cause of a fault. To "probe" a pod here means that its agent reports the ports on which it listens. For
+GRACE_NS after a change, something that is missing counts as in progress, and not as a fault.
 """
 
 from collections.abc import Iterator, Sequence
 from dataclasses import field, replace
 from itertools import islice
-from typing import Final, NamedTuple, TypeVar, cast
+from typing import Final, NamedTuple, TypeVar
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.records import dataclass
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
 from orchestra.control.insight import health
-from orchestra.control.insight.addresses import selects
-from orchestra.control.insight.formatting import NAMES_COMPARED_MAX, command, sentence
 from orchestra.control.insight.permissions import listing
 from orchestra.control.insight.refs import ObjectName, application_of_pod
 from orchestra.control.insight.route_checks import selectors, target_ports
@@ -38,19 +22,15 @@ from orchestra.control.insight.route_checks.observations import GRACE_NS, Cause,
 from orchestra.control.insight.route_checks.policies import ProxyPolicies
 from orchestra.control.insight.route_checks.rules import RuleBackend
 from orchestra.control.insight.route_checks.sockets import PodId, SocketCache
+from orchestra.control.insight.route_checks.workloads import ServiceWorkloads, explain_no_pods
 from orchestra.control.insight.sources import InsightSources
 from orchestra.control.scheduling.advice.formatting import count_text
 from orchestra.objects import kinds
-from orchestra.objects.kinds import kind_of
-from orchestra.objects.kinds.families import RevisionedObject
 from orchestra.objects.network.dns_service import is_served_by_nodes
 from orchestra.objects.pods.readiness import is_ready
-from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.selectors import selector_from_map
-from orchestra.objects.traffic.indexes import LabelIndex
-from orchestra.objects.workloads.rollouts import progress_of
-from orchestra.objects.workloads.scale_to_zero import service_may_sleep, waking_replicas
+from orchestra.objects.workloads.scale_to_zero import service_may_sleep
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.informer import Informers, Key
@@ -76,11 +56,6 @@ SAMPLE_MAX: Final = 8
 # At most this many of a Service's pods, and this many of its ports, are checked.
 _PODS_MAX: Final = 500
 _PORTS_MAX: Final = 1000
-_WORKLOADS: Final[tuple[kinds.Kind[RevisionedObject], ...]] = (
-    kinds.DEPLOYMENT,
-    kinds.STATEFUL_SET,
-    kinds.DAEMON_SET,
-)
 
 
 class _Endpoint(NamedTuple):
@@ -127,8 +102,7 @@ class ServiceChecks:
         self._endpoints: dict[Key, _Endpoints] = {}
         # The results of `check_backend`, by its arguments.
         self._backends: dict[tuple[RuleBackend, bool], Observation] = {}
-        # By namespace: its workloads, by the labels of their templates.
-        self._workloads: dict[str, LabelIndex[ObjectName]] = {}
+        self._workloads = ServiceWorkloads(self._informers, now_ns)
 
     async def pods_to_probe(self, service: core.Service) -> list[PodId]:
         """Returns the pods whose sockets the caller must load into the SocketCache before the checks."""
@@ -235,7 +209,7 @@ class ServiceChecks:
                 return Observation(
                     pb.WELL, f"Its port {port.port} has {count_text(count, 'ready endpoint')}.", permissions
                 )
-            mistake = None if endpoints.counts else await self._wrong_selector(service)
+            mistake = None if endpoints.counts else await self._workloads.wrong_selector(service)
             if mistake is not None:
                 return mistake
             named = f'the port name "{port.name}"' if port.name else "a port without a name"
@@ -343,9 +317,9 @@ class ServiceChecks:
             is_recent = self._now_ns < since_ns + GRACE_NS
             text = "None of its pods is ready yet, so it cannot answer."
             return Observation(pb.BUSY, text, permissions, is_minor=is_recent, cause=Cause.UNREADY_PODS)
-        if workloads := await self._workloads_of(service):
-            return _explain_no_pods(workloads)
-        mistake = None if states else await self._wrong_selector(service)
+        if workloads := await self._workloads.selected_by(service):
+            return explain_no_pods(workloads)
+        mistake = None if states else await self._workloads.wrong_selector(service)
         if mistake is not None:
             return mistake
         which = "No running pod" if states else "No pod"
@@ -365,46 +339,6 @@ class ServiceChecks:
             is_minor=is_recent,
             cause=Cause.SELECTOR,
         )
-
-    async def _wrong_selector(self, service: core.Service) -> Observation | None:
-        """Returns a fault if a Service without pods was evidently meant for a certain workload."""
-        # An operator's Service may select a role that no pod has yet, and Compose's a stopped service.
-        if service.metadata.ownerReferences or SERVICE_LABEL in service.metadata.labels:
-            return None
-        workload = await self._intended_workload(service)
-        if workload is None:
-            return None
-        is_recent = self._now_ns < time_ns(service.metadata.creationTimestamp) + GRACE_NS
-        return selectors.wrong_selector(service, workload, is_recent=is_recent)
-
-    async def _intended_workload(self, service: core.Service) -> RevisionedObject | None:
-        """Returns the workload of the Service's name, or else one with similar labels and no Service."""
-        namespace = service.metadata.namespace
-        for kind in _WORKLOADS:
-            if (found := self._informers.find(kind, namespace, service.metadata.name)) is not None:
-                return None if selectors.may_select_role(service, found) else found
-        if not service.spec.selector:
-            return None
-        for kind in _WORKLOADS:
-            for name in self._informers.of(kind).names(namespace)[:NAMES_COMPARED_MAX]:
-                await yield_if_due(for_response=True)
-                found = self._informers.find(kind, namespace, name)
-                if (
-                    found is not None
-                    and selectors.nearly_selects(service, found)
-                    and not await self._has_service(found)
-                ):
-                    return found
-        return None
-
-    async def _has_service(self, workload: RevisionedObject) -> bool:
-        namespace = workload.metadata.namespace
-        for name in self._informers.of(kinds.SERVICE).names(namespace):
-            await yield_if_due(for_response=True)
-            service = self._informers.find(kinds.SERVICE, namespace, name)
-            if service is not None and selects(service, workload.spec.template.metadata.labels):
-                return True
-        return False
 
     async def is_meant_for(self, service: core.Service, application: ObjectName) -> bool:
         """Whether a Service has no pods, and was evidently meant for this application."""
@@ -428,31 +362,6 @@ class ServiceChecks:
             if fault.pod in ("", pod.metadata.name)
         )
 
-    async def _workloads_of(self, service: core.Service) -> list[RevisionedObject]:
-        """Returns up to _PODS_MAX workloads whose pod templates a Service's selector matches."""
-        namespace = service.metadata.namespace
-        if (index := self._workloads.get(namespace)) is None:
-            index = self._workloads[namespace] = LabelIndex[ObjectName]()
-            for kind in _WORKLOADS:
-                for name in self._informers.of(kind).names(namespace):
-                    await yield_if_due(for_response=True)
-                    if (found := self._informers.find(kind, namespace, name)) is not None:
-                        index.add(ObjectName.of(found), namespace, dict(found.spec.template.metadata.labels))
-        selector = selector_from_map(service.spec.selector)
-        workloads = []
-        # `candidates` may include workloads that do not match, so the selector is checked again below.
-        for each in index.candidates(namespace, selector)[:_PODS_MAX]:
-            await yield_if_due(for_response=True)
-            # `each.workload` is the object's Kind if that is a workload kind, as it always is in this index.
-            if not each.workload:
-                continue
-            found = self._informers.find(
-                cast("kinds.Kind[RevisionedObject]", each.workload), namespace, each.name
-            )
-            if found is not None and selector.matches(found.spec.template.metadata.labels):
-                workloads.append(found)
-        return workloads
-
     async def _blocking_policies(self, service: core.Service, port: core.ServicePort) -> Observation | None:
         """Returns a fault if NetworkPolicies block the proxy from the first sampled pod with this port."""
         for pod, endpoint in self._ready_pods(service, await self._endpoints_of(service)):
@@ -465,38 +374,3 @@ def _evenly_spaced(items: Sequence[T]) -> list[T]:
     """Returns up to SAMPLE_MAX evenly spaced items, so that a sample has both old and new pods."""
     count = min(len(items), SAMPLE_MAX)
     return [items[index * len(items) // count] for index in range(count)]
-
-
-def _explain_no_pods(workloads: Sequence[RevisionedObject]) -> Observation:
-    """Explains a Service whose selector matches these workloads, but matches no running or starting pod."""
-    # `wanted` is the workload's desired number of pods.
-    workload = max(workloads, key=lambda each: (progress_of(each).wanted, waking_replicas(each)))
-    name = ObjectName.of(workload)
-    what = f"The {name.kind} {name.name}"
-    permissions = (listing(kind_of(workload), name.namespace),)
-    # The message of a ReplicaFailure condition or an exceeded progress deadline, or "".
-    if failure := health.failure_message(workload):
-        text = f"{what} cannot create its pods. {sentence(failure)}"
-        return Observation(pb.BAD, text, permissions, cause=Cause.UNREADY_PODS)
-    if progress_of(workload).wanted:
-        return Observation(pb.BUSY, f"{what} is about to create its pods.", permissions, is_minor=True)
-    if waking_replicas(workload):
-        return Observation(pb.IDLE, "Its pods sleep, and wake at a connection.", permissions)
-    if kind_of(workload) is kinds.DAEMON_SET:
-        return Observation(
-            pb.IDLE,
-            f"{what} wants a pod on no node, so the Service cannot answer.",
-            permissions,
-            cause=Cause.SCALED_TO_ZERO,
-        )
-    text = f"{what} is scaled to zero, so the Service cannot answer."
-    # This gives `orchestra scale KIND/NAME --replicas=1 -n NAMESPACE`.
-    command_line = command("scale", name, "--replicas=1")
-    return Observation(
-        pb.IDLE,
-        text,
-        permissions,
-        "Scale it up, unless that is intended.",
-        command_line,
-        cause=Cause.SCALED_TO_ZERO,
-    )
