@@ -1,7 +1,7 @@
 """`Client`, the public asyncio client of Orchestra's gRPC API.
 
-This module has the methods that get, list, watch, patch, delete and scale objects. The base classes in `calls/`
-add the others. `connection.py` chooses a master, and retries failed calls.
+This module has the methods that get, list, watch, patch, delete and scale objects. The base classes in
+`calls/` add the others. `connection.py` chooses a master, and retries failed calls.
 
 The API has one set of RPCs for all kinds. `kind_fields` returns the request field that names the kind, and
 `from_envelope` takes the object out of `api.Object`, the message that can hold an object of any kind.

@@ -18,7 +18,14 @@ from orchestra.objects.volumes.mirrors import MIRROR_FOLDER
 from orchestra_agent.daemon.cleanup import stop_leftovers
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import KernelNames
-from orchestra_agent.node.data_dir import DELETED_PODS_FOLDER, MESH_FOLDER, NETWORK_FILE, VPN_FOLDER, locked
+from orchestra_agent.node.data_dir import (
+    DELETED_PODS_FOLDER,
+    HOST_FOLDERS_FOLDER,
+    MESH_FOLDER,
+    NETWORK_FILE,
+    VPN_FOLDER,
+    locked,
+)
 from orchestra_agent.node.kubelet_root import FOLDER_NAME, KubeletRoot
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
 from orchestra_agent.plugins.device_loader import CLAIMS_FILE, DEVICES_FILE
@@ -38,7 +45,7 @@ _FOLDERS: Final = (
     "held",
     # The folder "kept" has copies of the node's pods and their configuration, to start them while offline.
     "kept",
-    "host-folders",
+    HOST_FOLDERS_FOLDER,
     # The records of mounted CSI volumes.
     "csi",
     # The manifests of static pods.

@@ -40,7 +40,7 @@ def source_row(source: pb.SourceReport, now: int) -> list[str]:
     """Returns the cells for COLUMNS."""
     good = (_ago(source.good_time, now), size_text(source.good_size)) if source.good_time else ("none", "")
     state = f"{source.state}: {source.reason}" if source.reason else source.state
-    cells = source.namespace, source.name, source.type, source.node, *good, state
+    cells = source.namespace, source.title, source.type, source.node, *good, state
     return [printable(cell) or "-" for cell in cells]
 
 
@@ -80,7 +80,7 @@ def report_data(report: pb.Report) -> dict[str, object]:
 
 def _source_data(source: pb.SourceReport) -> dict[str, object]:
     good = {"name": source.good_name, "taken": _time(source.good_time), "size": source.good_size}
-    texts = ("namespace", "name", "type", "description", "node", "state", "reason")
+    texts = ("namespace", "name", "title", "type", "description", "node", "state", "reason")
     return {**{name: getattr(source, name) for name in texts}, "lastGood": good if source.good_time else None}
 
 

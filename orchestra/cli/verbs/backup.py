@@ -61,10 +61,15 @@ async def _status(session: Session) -> int:
     return _exit_code(report)
 
 
+def _with_namespace(name: str, namespace: str) -> str:
+    has_namespace = "/" in name and not name.startswith((".", "/", "~"))
+    return name if has_namespace else f"{namespace}/{name}"
+
+
 async def _now(session: Session) -> int:
     session.reject_arguments()
     options = session.options
-    accepted = [name if "/" in name else f"{session.settings.namespace}/{name}" for name in options.accept]
+    accepted = [_with_namespace(name, session.settings.namespace) for name in options.accept]
     request = pb.BackUpRequest(accepted_sources=accepted, accepts_destination=options.accept_destination)
     with _explaining_old_masters():
         before = await session.client.backups.report()

@@ -68,6 +68,7 @@ class Collector:
             source = sources[saved]
             source.description = entries.shortened(data.description)
             source.node = data.node
+            source.title = entries.shortened(data.title)
         taken_over = {}
         if job.retried and self._ledger.backups:
             earlier, _ = await survey.stored_items(self._destination, self._previous, self._earlier_file)

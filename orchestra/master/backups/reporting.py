@@ -75,9 +75,8 @@ class BackupReporter:
                 "backups are off: give the masters --backup-to, or use `orchestra snapshot save FILE`"
             )
         ledger = await progress.read_ledger(self.store, self.cluster)
-        emptied = {entries.name_of(source) for source in ledger.sources if entries.is_emptied(source)}
         for name in request.accepted_sources:
-            if name not in emptied:
+            if not entries.emptied_sources(ledger, name):
                 raise BadRequest(f'`orchestra backup status` does not list "{name[:320]}" as Emptied')
         return pb.BackUpResponse(ticket=await progress.add_request(self.store, request, ledger))
 

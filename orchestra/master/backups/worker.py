@@ -106,8 +106,8 @@ async def _add_data(
 
 def _enter(job: BackupJob, ledger: Ledger, backup: plan.Backup) -> None:
     """Enters the verified backup, which is in `job.file`."""
-    for source in ledger.sources:
-        if entries.name_of(source) in job.request.accepted_sources:
+    for name in job.request.accepted_sources:
+        for source in entries.emptied_sources(ledger, name):
             entries.accept_emptied(source, backup.taken)
     volumes, lacks = survey.items_of(job.file)
     adopted = next((each for each in ledger.backups if each.taken == backup.taken), None)

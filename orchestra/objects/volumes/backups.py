@@ -69,6 +69,10 @@ class DataSource(NamedTuple):
     left_out: str = ""
     folder: HostFolder | None = None
 
+    @property
+    def title(self) -> str:
+        return title_of(self.saved, self.folder)
+
 
 def _hashed_name(text: str, identity: str) -> str:
     words = re.findall("[a-z0-9]+", text.lower()[-60:])
@@ -86,6 +90,13 @@ def dump_entry(namespace: str, kind: str, workload: str) -> SavedVolume:
     # An ownerReference may have any text.
     name = _DUMP_PREFIX + (name if re.fullmatch("[a-z][a-z0-9.-]{0,200}", name) else _hashed_name(name, name))
     return SavedVolume(namespace, name, name)
+
+
+def title_of(saved: SavedVolume, folder: HostFolder | None) -> str:
+    """Returns the name that users know: a claim, a path, or a dump's workload."""
+    if saved.type == "dump":
+        return saved.workload
+    return folder.title if folder else saved.claim or saved.volume
 
 
 def describe(saved: SavedVolume, folder: HostFolder | None = None) -> str:

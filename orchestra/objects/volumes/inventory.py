@@ -152,5 +152,6 @@ def _inline_nfs_sources(pods: Iterable[core.Pod]) -> Iterator[DataSource]:
             if nfs.server and not nfs.readOnly and host_paths.writable_targets(pod.spec, volume.name):
                 export = f"{nfs.server}:{nfs.path}"
                 saved = backups.folder_entry(pod.metadata.namespace, export, export)
-                description = backups.describe(saved, HostFolder(title=export))
-                yield DataSource(saved, "folder", description, "", f"it is on an NFS server: {_USE_A_DUMP}")
+                folder = HostFolder(title=export)
+                why = f"it is on an NFS server: {_USE_A_DUMP}"
+                yield DataSource(saved, "folder", backups.describe(saved, folder), "", why, folder)

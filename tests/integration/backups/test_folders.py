@@ -98,6 +98,13 @@ async def test_a_full_copy_restores_folders_and_files_and_keeps_what_was_there(s
     assert (await vault.type(f"snapshot restore-volumes {file}")).out.count("keeps the data") == 2
 
 
+async def test_listings_name_folders_and_dumps_as_a_restore_takes_them(site, vault):
+    name = vault.path.name
+    rows = (await vault.type(f"backup status -n {name} --no-headers")).out.splitlines()
+    assert sorted(row.split()[1] for row in rows) == ["./data", "./data/cache", "./state.json", "service/app"]
+    assert f"./data in {name}" in (await site.client.backups.report()).notes[0]
+
+
 async def test_a_restore_that_cannot_fit_stops_no_pod(site, vault):
     async def chunks():
         yield b""

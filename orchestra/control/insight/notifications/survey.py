@@ -51,7 +51,7 @@ class Survey:
     def __init__(self, publisher: OverviewPublisher) -> None:
         self._publisher = publisher
         self._index = publisher.index
-        # What is worth a message. `_problems` also has those that are quiet, muted or due to a dead node.
+        # The problems to send. `_problems` also has quiet and muted ones, and the effects of dead nodes.
         self.reports: dict[ProblemKey, Report] = {}
         self._problems: dict[ProblemKey, pb.Problem] = {}
         # When each node that is not ready became so, in nanoseconds.

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, MutableSequence
 from typing import Final, TypeVar
 
-from orchestra.objects.volumes.backups import DataSource, SavedVolume, describe
+from orchestra.objects.volumes.backups import DataSource, SavedVolume, describe, title_of
 from orchestra.objects.volumes.folders import UNKNOWN_NODE
 from orchestra.pb.ledger_v1_pb2 import Copy, Ledger, Source
 
@@ -27,7 +27,7 @@ def saved_as(source: Source) -> SavedVolume:
 
 
 def name_of(source: Source | SavedVolume) -> str:
-    """Returns the NAMESPACE/NAME by which users know a source."""
+    """Returns NAMESPACE/NAME, where a folder or a dump has a generated name."""
     return f"{source.namespace}/{source.claim or source.volume}"
 
 
@@ -90,7 +90,11 @@ def enroll(ledger: Ledger, present: Collection[SavedVolume]) -> dict[SavedVolume
     for saved in present:
         if saved not in found:
             found[saved] = ledger.sources.add(
-                namespace=saved.namespace, claim=saved.claim, type=saved.type, description=describe(saved)
+                namespace=saved.namespace,
+                claim=saved.claim,
+                type=saved.type,
+                title=title_of(saved, None),
+                description=describe(saved),
             )
         found[saved].volume = saved.volume
     return found
@@ -149,6 +153,15 @@ def _evaluate(source: Source, copy: Copy) -> None:
             for each in (*best, *last_saved(source)):
                 if each.taken < copy.taken:
                     each.replaced = copy.taken
+
+
+def emptied_sources(ledger: Ledger, name: str) -> list[Source]:
+    """Returns the emptied sources with this NAMESPACE/NAME or NAMESPACE/TITLE."""
+    return [
+        source
+        for source in ledger.sources
+        if is_emptied(source) and name in (name_of(source), f"{source.namespace}/{source.title}")
+    ]
 
 
 def accept_emptied(source: Source, now: int) -> None:

@@ -49,7 +49,12 @@ def source_reports(
 def _row(ledger: Ledger, source: Source, full_name: str, about: DataSource | Source) -> SourceReport:
     namespace, _, name = full_name.partition("/")
     row = SourceReport(
-        namespace=namespace, name=name, type=about.type, description=about.description, node=about.node
+        namespace=namespace,
+        name=name,
+        title=about.title or name,
+        type=about.type,
+        description=about.description,
+        node=about.node,
     )
     if good := entries.last_good(source):
         row.good_name = Backup(good.taken, ledger.series).name
@@ -80,11 +85,15 @@ def _state(source: Source, data: DataSource, now: int) -> tuple[str, str]:
     return ("Flawed", f"its newest backup {flaw}") if flaw else ("Saved", "")
 
 
+def _in_words(namespace: str, source: DataSource | Source) -> str:
+    return f"{namespace}/{source.title}" if source.type == "volume" else f"{source.title} in {namespace}"
+
+
 def notes(
     inventory: Sequence[DataSource], ledger: Ledger, settings: BackupSettings | None, masters: int, now: int
 ) -> Iterator[str]:
     """Yields what the owner should know, but need not be told about at once."""
-    included = sorted({entries.name_of(data.saved) for data in inventory if not data.left_out})
+    included = sorted({_in_words(data.saved.namespace, data) for data in inventory if not data.left_out})
     why = _why_off(settings)
     if included and why:
         flags = "--backup-volumes" if settings else "--backup-to and --backup-volumes"
@@ -93,7 +102,8 @@ def notes(
     if settings is None:
         return
     repaired = [each for each in ledger.sources if now < each.repaired + REMEMBERED_SECONDS]
-    if names := abbreviate_names([entries.name_of(each) for each in repaired if not each.HasField("damage")]):
+    sound = [_in_words(each.namespace, each) for each in repaired if not each.HasField("damage")]
+    if names := abbreviate_names(sound):
         yield f"Backups of {names} were damaged, and are sound again. Check the destination's disk."
     destination = ledger.destination
     if masters > 1 and mounts.is_local(destination):

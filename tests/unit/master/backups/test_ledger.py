@@ -155,7 +155,10 @@ def test_a_fresh_database_is_reported_until_it_is_accepted():
     nights.back_up({A: GOOD})
     nights.back_up(fresh)
     assert "came back with 80% of its size" in nights.problems()["backups/emptied/shop/a"]
-    entries.accept_emptied(nights.ledger.sources[0], nights.now)
+    nights.ledger.sources[0].title = "./data"
+    assert not entries.emptied_sources(nights.ledger, "other/./data")
+    (emptied,) = entries.emptied_sources(nights.ledger, "shop/./data")
+    entries.accept_emptied(emptied, nights.now)
     nights.back_up(fresh, days=29)
     assert (nights.days(), nights.problems()) == ([1, 31], {})
     nights.back_up(fresh)
