@@ -91,8 +91,8 @@ async def backup() -> list[Figure]:
 
 
 async def backup_with_reflinks() -> list[Figure]:
-    """The same on XFS and btrfs, but with tiny files, since their size does not affect the pause."""
-    volumes = (Volume(each, 12 * GB, 500_000, 100, 3 * GB) for each in ("xfs", "btrfs"))
+    """The same database on XFS and btrfs, beside 100,000 tiny files."""
+    volumes = (Volume(each, 12 * GB, 100_000, 100, 3 * GB) for each in ("xfs", "btrfs"))
     return [figure for volume in volumes for figure in await measure(volume)]
 
 
