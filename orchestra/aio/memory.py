@@ -10,7 +10,9 @@ from typing import Final
 from weakref import WeakSet
 
 _RELEASE_DELAY_SECONDS: Final = 3.0
-# The parameter of mallopt(3) that limits the number of arenas.
+# Parameters of mallopt(3).
+_M_TRIM_THRESHOLD: Final = -1
+_M_MMAP_THRESHOLD: Final = -3
 _M_ARENA_MAX: Final = -8
 # `release_memory_soon` calls `malloc_trim` only while `sys.getallocatedblocks()`, roughly the number of live
 # objects, is below this. On a larger heap, the call would stall the event loop for too long.
@@ -31,6 +33,17 @@ def use_one_malloc_arena() -> None:
     # Only glibc has `malloc_trim`, so its presence identifies the C library.
     if hasattr(libc, "malloc_trim"):
         libc.mallopt(_M_ARENA_MAX, 1)
+
+
+def reuse_buffers(bytes_max: int) -> None:
+    """Makes glibc keep a few freed buffers of up to this size, which saves faulting their pages in again."""
+    import ctypes
+
+    use_one_malloc_arena()
+    libc = ctypes.CDLL(None)
+    if hasattr(libc, "mallopt"):
+        libc.mallopt(_M_MMAP_THRESHOLD, bytes_max)
+        libc.mallopt(_M_TRIM_THRESHOLD, 4 * bytes_max)
 
 
 def release_memory() -> None:

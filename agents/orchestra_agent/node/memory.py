@@ -6,21 +6,15 @@ agent's start, and each batch of changed objects that it receives from the contr
 
 import asyncio
 import contextlib
-import ctypes
 import gc
 import sys
 
-from orchestra.aio.memory import collect_all, release_memory, use_one_malloc_arena
+from orchestra.aio.memory import collect_all, release_memory, reuse_buffers
 from orchestra_agent.runtime.spawner.linux.code_pages import avoid_huge_pages, release_code_pages
 
 _OOM_SCORE = "-999"
-# Parameters of mallopt(3).
-_M_TRIM_THRESHOLD = -1
-_M_MMAP_THRESHOLD = -3
-# malloc uses mmap only for blocks of at least _MMAP_BYTES, and shrinks the heap only when _TRIM_BYTES at its
-# top are free. Both exceed the size of the agent's I/O buffers, so malloc keeps a freed buffer for reuse.
-_MMAP_BYTES = 1 << 20
-_TRIM_BYTES = 4 << 20
+# More than the size of the agent's I/O buffers.
+_BUFFER_BYTES_MAX = 1 << 20
 # The least time between activity and a trim, which returns free memory to the operating system.
 _WAIT_S = 10.0
 # A trim costs CPU time, so the pause between two trims doubles up to this limit.
@@ -29,11 +23,7 @@ _PAUSE_MAX_S = 600.0
 
 def limit_arenas() -> None:
     """Makes glibc use one malloc arena for all threads, and reuse large buffers."""
-    use_one_malloc_arena()
-    libc = ctypes.CDLL(None)
-    if hasattr(libc, "mallopt"):
-        libc.mallopt(_M_TRIM_THRESHOLD, _TRIM_BYTES)
-        libc.mallopt(_M_MMAP_THRESHOLD, _MMAP_BYTES)
+    reuse_buffers(_BUFFER_BYTES_MAX)
 
 
 def lower_oom_score() -> None:

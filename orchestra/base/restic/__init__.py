@@ -13,3 +13,5 @@ from typing import Final
 # The limit for one file of a repository, which is held in memory. restic's files have 4 to 12 MiB. Only the
 # listing of a directory with a million entries would be much larger.
 FILE_BYTES_MAX: Final = 128 << 20
+# Enough for all ordinary files.
+PACK_BYTES_MAX: Final = 16 << 20

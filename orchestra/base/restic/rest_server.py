@@ -54,11 +54,12 @@ class _Handler(BaseHTTPRequestHandler):
         if size > FILE_BYTES_MAX:
             self.send_error(HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
             return
-        request = RestRequest(method=self.command, path=self.path, body=self.rfile.read(size))
+        content = self.rfile.read(size)
+        request = RestRequest(method=self.command, path=self.path, body=content)
         if byte_range := re.fullmatch(r"bytes=(\d+)-(\d*)", self.headers.get("Range", "")):
             request.offset = int(byte_range[1])
             request.length = int(byte_range[2]) + 1 - request.offset if byte_range[2] else 0
-        is_whole = len(request.body) == size
+        is_whole = len(content) == size
         response = self.server.answer(request) if is_whole else None
         if response is None:
             self.close_connection = True

@@ -11,7 +11,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from orchestra.aio.memory import reuse_buffers
 from orchestra.base.errors import OrchestraError
+from orchestra.base.restic import PACK_BYTES_MAX
 from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.master.backups import plan, survey
 from orchestra.master.backups.contents import Contents, contents_of
@@ -174,6 +176,7 @@ def _send(message: Activity | BackupOutcome | str) -> None:
 def main() -> None:
     """Runs the job of `job.run_in_child`."""
     job = pickle.load(sys.stdin.buffer)
+    reuse_buffers(PACK_BYTES_MAX)
     threading.Thread(target=_exit_with_master, daemon=True).start()
     # When memory runs out, the kernel should kill this process first. Some containers forbid the setting.
     with contextlib.suppress(OSError):

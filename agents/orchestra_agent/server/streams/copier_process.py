@@ -16,7 +16,8 @@ from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.server.streams.call import StreamCall
 from orchestra_agent.volumes import freezer
 
-_PIECE_BYTES: Final = 256 << 10
+# With its headers, a piece fits one HTTP/2 frame, and needs no reassembly.
+_PIECE_BYTES: Final = 255 << 10
 # The command is passed in hex, and Linux limits an argument to 128 KiB.
 _COMMAND_BYTES_MAX: Final = 60_000
 

@@ -26,7 +26,9 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Final
 
+from orchestra.aio.memory import reuse_buffers
 from orchestra.base.errors import OrchestraError
+from orchestra.base.restic import PACK_BYTES_MAX
 from orchestra.base.restic.locating import require_restic
 from orchestra.base.restic.running import Restic, ResticFailed
 from orchestra.base.system.disk_space import DiskBudget
@@ -213,6 +215,7 @@ def _open_packs(restic: Restic, task: ResticTask, work: Path) -> Packs:
 def _restic_in(work: Path, link: _Link) -> Iterator[Restic]:
     """Creates and locks the work folder, and yields a restic that works there."""
     program = require_restic("it")
+    reuse_buffers(PACK_BYTES_MAX)
     work.mkdir(mode=0o700, exist_ok=True)
     with tree.opened(work, os.O_RDONLY | os.O_DIRECTORY) as lock:
         try:

@@ -31,8 +31,8 @@ from orchestra.pb.restic_v1_pb2 import Progress, ResticTask, RestRequest, RestRe
 if TYPE_CHECKING:
     from orchestra.client import Client
 
-# The largest piece of a message on the stream to a node.
-_CHUNK_BYTES: Final = 256 << 10
+# The largest piece of a message on the stream to a node. With its headers, it fits one HTTP/2 frame.
+_CHUNK_BYTES: Final = 255 << 10
 # A request has one file of the repository, and a few short fields.
 _REQUEST_BYTES_MAX: Final = FILE_BYTES_MAX + 4096
 # restic's words when a lock keeps it from running.
@@ -196,8 +196,8 @@ class Repository:
             while True:
                 message = await messages.get()
                 self.traffic.to_nodes += len(message)
-                message = len(message).to_bytes(4) + message
-                for start in range(0, len(message), _CHUNK_BYTES):
+                yield len(message).to_bytes(4) + message[:_CHUNK_BYTES]
+                for start in range(_CHUNK_BYTES, len(message), _CHUNK_BYTES):
                     yield message[start : start + _CHUNK_BYTES]
 
         received = bytearray()
