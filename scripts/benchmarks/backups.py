@@ -111,6 +111,7 @@ async def measure(volume: Volume) -> list[Figure]:
             site = Site(cluster, client)
             with _new_disk(disk, volume):
                 data = await _start_database(site, disk, volume)
+                await _run("sync")
                 usage = shutil.disk_usage(disk)
                 await _run(*restic, f"--repo={folder}/plain", "init")
                 command = [*restic, f"--repo={folder}/plain", "backup", str(data), "--exclude=db-journal"]
@@ -166,7 +167,9 @@ def _new_disk(point: Path, volume: Volume) -> Iterator[None]:
     point.mkdir()
     with tempfile.NamedTemporaryFile(dir=point.parent) as image:
         image.truncate(volume.disk_bytes >> 20 << 20)
-        subprocess.run([f"mkfs.{volume.file_system}", "-q", image.name], check=True)
+        subprocess.run(
+            [f"mkfs.{volume.file_system}", "-q", image.name], check=True, stdout=subprocess.DEVNULL
+        )
         # Without direct I/O, all data would be in the page cache twice.
         attach = ["losetup", "--find", "--show", "--direct-io=on", image.name]
         device = subprocess.check_output(attach, text=True).strip()
