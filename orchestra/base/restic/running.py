@@ -155,11 +155,9 @@ class Restic:
             environment["TMPDIR"] = str(self.work_folder)
         cache = (f"--cache-dir={self.cache}", "--cleanup-cache") if self.cache else ("--no-cache",)
         pipe = subprocess.PIPE
-        # Each connection holds a file in memory, and `restic prune` needs two. A restore has one worker for
-        # each, which either downloads or writes.
-        connections = 4 if arguments[0] == "restore" else 2
         return subprocess.Popen(
-            [self.program, *arguments, *cache, f"--option=rest.connections={connections}"],
+            # Each connection holds a file in memory, and `restic prune` needs two.
+            [self.program, *arguments, *cache, "--option=rest.connections=2"],
             stdin=pipe,
             stdout=pipe,
             stderr=pipe,
