@@ -52,8 +52,8 @@ class Member(SimulatedAgent):
         try:
             await stub.PushUsage(report)
         except CallError as error:
-            # A test may revoke this node while its report is on the way.
-            if "was revoked" not in error.details:
+            # A test may revoke this node, or end its session, while its report is on the way.
+            if "was revoked" not in error.details and "the channel was closed" not in error.details:
                 raise
 
 

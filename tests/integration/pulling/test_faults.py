@@ -118,6 +118,9 @@ def small_disk(tmp_path):
 
 @needs_root
 async def test_a_full_disk_loses_nothing_and_gets_its_space_back(small_disk, node, registry):
+    # Each layer's thread may write one piece after its last check, so the reserve must hold several pieces.
+    subprocess.run(["mount", "-o", "remount,size=16m", small_disk], check=True)
+    (small_disk / "other data").write_bytes(bytes(12 << 20))
     registry.push("a:1", [BASE])
     registry.push("b:1", [BASE, layer({"fits": "1"}), layer({"b": TEXT * 3}), layer({"c": "c" * 3_000_000})])
     image = await node.ensure(NAME)
@@ -127,7 +130,7 @@ async def test_a_full_disk_loses_nothing_and_gets_its_space_back(small_disk, nod
         await node.ensure("r.test/b:1")
     assert os.statvfs(small_disk).f_bfree == free
     with pytest.raises(OSError, match="No space"):
-        (small_disk / "filler").write_bytes(bytes(2 << 20))
+        (small_disk / "filler").write_bytes(bytes(4 << 20))
     assert await node.ensure(NAME, "Always") == image
     await node.restart()
     assert files(await node.ensure(NAME, "Never")) == {"base": TEXT}
