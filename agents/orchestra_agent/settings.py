@@ -1,10 +1,9 @@
 """The settings of a node's agent. The command `orchestra agent` builds them from its flags."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 
-from orchestra.base.records import dataclass
 from orchestra.security.auth.tokens import JoinString
 from orchestra_agent.node.pressure import EvictionSignal
 

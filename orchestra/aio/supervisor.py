@@ -9,13 +9,13 @@ import asyncio
 import contextlib
 import random
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from types import TracebackType
 from typing import Self
 
 from orchestra.aio.backoff import Backoff
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 
 log = get_logger("supervisor")
 

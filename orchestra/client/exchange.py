@@ -9,11 +9,11 @@ cancels that call and sets `_closed`.
 """
 
 import asyncio
+from dataclasses import dataclass
 from typing import Final, Self
 
 from orchestra.aio.rpc.contract import CallError
 from orchestra.base.errors import ApiError, Unavailable
-from orchestra.base.records import dataclass
 from orchestra.client.connection import Connection
 from orchestra.client.streams import Stream
 from orchestra.pb import streams_v1_pb2 as streams

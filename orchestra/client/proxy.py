@@ -10,12 +10,12 @@ import socket
 import ssl
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from dataclasses import dataclass
 from typing import Final
 
 import h11
 
 from orchestra.base.errors import BadRequest, DeadlineExceeded, Unavailable
-from orchestra.base.records import dataclass
 from orchestra.client.client import Client
 from orchestra.client.exchange import PIECE_BYTES, Exchange
 from orchestra.client.forward import pump

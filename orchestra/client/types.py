@@ -5,10 +5,10 @@ type variable `ObjectT_co` stands for the class of such objects.
 """
 
 from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import Generic, Literal
 
 from orchestra.base.errors import NotFound
-from orchestra.base.records import dataclass
 from orchestra.objects.kinds import Kind, ObjectT_co, kind_named
 
 EventType = Literal["ADDED", "MODIFIED", "DELETED", "BOOKMARK"]

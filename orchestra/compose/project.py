@@ -5,10 +5,9 @@ errors a file and a line.
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TypeAlias
 
-from orchestra.base.records import dataclass
 from orchestra.compose.model import Model
 
 # The keys and list indexes that lead to a value, such as ("services", "web", "ports", 0).

@@ -14,9 +14,9 @@ Source: RFC 826 and RFC 5227 (ARP), RFC 4861 (NDP), RFC 2464 (IPv6 over Ethernet
 """
 
 import struct
+from dataclasses import dataclass
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.linux.ip import checksum
 
 # EtherTypes.

@@ -6,12 +6,11 @@ external etcd. The "leader" is the master that runs the controllers. With Raft, 
 """
 
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from orchestra.base.addresses import LOCAL_API_HOST
-from orchestra.base.records import dataclass
 from orchestra.master.backups.settings import BackupSettings
 from orchestra.objects.network.https import AcmeSettings
 from orchestra.objects.network.ranges import ClusterRanges

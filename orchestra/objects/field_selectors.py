@@ -9,6 +9,7 @@ fields if it is an object.
 """
 
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from dataclasses import field as dataclass_field
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
@@ -16,7 +17,6 @@ from typing import Any, Final, NamedTuple
 from google.protobuf.message import Message
 
 from orchestra.base.errors import BadRequest
-from orchestra.base.records import dataclass
 from orchestra.objects.codec.encode import value_to_json
 from orchestra.objects.codec.schema import Field, Shape, schema_of
 from orchestra.objects.codec.suggestions import nearest

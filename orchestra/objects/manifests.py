@@ -13,11 +13,10 @@ unquoted scalar as it was written. Its children are in `members` for a mapping, 
 import json
 import re
 from collections.abc import Iterator
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, cast
 
 from orchestra.base.errors import Violation
-from orchestra.base.records import dataclass
 from orchestra.objects import kinds
 from orchestra.objects.codec import FieldProblem, decode, decode_manifest, render_path
 from orchestra.objects.codec.problems import MapKey

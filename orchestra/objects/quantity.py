@@ -5,11 +5,11 @@ zero, so that no resource request becomes 0.
 """
 
 import re
+from dataclasses import dataclass
 from functools import lru_cache, total_ordering
 from typing import Final
 
 from orchestra.base.lazy_patterns import lazy_pattern
-from orchestra.base.records import dataclass
 
 # The nano-units in one unit, and in one thousandth of a unit.
 NANO: Final = 1_000_000_000

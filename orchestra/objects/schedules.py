@@ -8,6 +8,7 @@ converts those to timestamps, and handles clock changes (daylight saving time) i
 """
 
 import re
+from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta, tzinfo
 from functools import lru_cache
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
@@ -15,7 +16,6 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from cronsim import CronSim, CronSimError
 
 from orchestra.base.lazy_patterns import lazy_pattern
-from orchestra.base.records import dataclass
 
 _PREDEFINED_SCHEDULES = {
     "@yearly": "0 0 1 1 *",

@@ -7,13 +7,12 @@ module also re-exports the field selectors of `field_selectors`.
 
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Final
 
 from orchestra.base.errors import BadRequest
 from orchestra.base.lazy_patterns import lazy_pattern
-from orchestra.base.records import dataclass
 from orchestra.objects.field_selectors import FieldSelector, parse_field_selector
 from orchestra.objects.names import label_value, qualified_name
 from orchestra.pb import meta

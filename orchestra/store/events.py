@@ -11,6 +11,7 @@ import asyncio
 import random
 from collections import Counter, OrderedDict
 from collections.abc import Callable
+from dataclasses import dataclass
 from itertools import islice
 from typing import Literal, NamedTuple, Protocol
 
@@ -18,7 +19,6 @@ from orchestra.aio.backoff import Backoff
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import ApiError, DeadlineExceeded, Forbidden, NotFound, Unavailable
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
 from orchestra.objects.kinds import ApiObject, api_version_of, kind_of

@@ -5,9 +5,8 @@ its own from a range for documentation, so no two sites are neighbours.
 """
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from ipaddress import IPv4Network
-
-from orchestra.base.records import dataclass
 
 _LINK_SUBNETS = list(IPv4Network("198.51.100.0/24").subnets(new_prefix=29))[1:]
 # The first host of a link's subnet is the internet's router. The site has one of the others.

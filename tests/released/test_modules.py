@@ -13,6 +13,8 @@ from tests.released.versions import RELEASED
 
 # Each line has a module, and after it the names that programs may take from it. 0.3.0 has no such list.
 MODULES = [line.split() for path in RELEASED.glob("*/modules.txt") for line in path.read_text().splitlines()]
+# Internal modules and packages that are gone. No release offered a name in them.
+DELETED = ("orchestra.base.records",)
 
 
 def is_in_the_tree(module: str) -> bool:
@@ -23,6 +25,9 @@ def is_in_the_tree(module: str) -> bool:
 def test_an_old_path_yields_the_module_of_today() -> None:
     assert len(MODULES) > 500
     for path, *names in MODULES:
+        if any(f"{path}.".startswith(f"{deleted}.") for deleted in DELETED):
+            assert (names, is_in_the_tree(path)) == ([], False), path
+            continue
         current = path if is_in_the_tree(path) else new_path(path)
         if current != path:
             # `from package import module` comes first, because the other form would leave it nothing to find.

@@ -1,9 +1,9 @@
 """Connects the node's long lease to its pods, its spawner and its network probes."""
 
 from collections.abc import Collection, Sequence
+from dataclasses import dataclass
 
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.objects.pods.fencing import LEASE_LOST
 from orchestra_agent.masters.session.long_lease import best_candidates
 from orchestra_agent.network.node_network import NodeNetwork

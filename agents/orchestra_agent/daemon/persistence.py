@@ -6,10 +6,10 @@ still runs its pods and serves its Services. `agent.py` restores the Services it
 """
 
 import asyncio
+from dataclasses import dataclass
 from typing import Final
 
 from orchestra.aio.supervisor import Supervisor
-from orchestra.base.records import dataclass
 from orchestra_agent.daemon.local_store import NodeStateStore, StoredState
 from orchestra_agent.daemon.updates import UpdateHandler
 from orchestra_agent.masters.session.master_session import MasterSession

@@ -10,11 +10,11 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio import notify
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.objects.pods.critical import is_critical
 from orchestra.objects.pods.fencing import needs_long_lease
 from orchestra.pb import agent_v1_pb2 as wire

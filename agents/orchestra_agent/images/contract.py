@@ -9,11 +9,10 @@ a base image: it contains only /app, and its containers get all other files from
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 from orchestra.images.oci import labels
 
 # Kubernetes' reasons for a container in the Waiting state.

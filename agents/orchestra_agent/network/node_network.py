@@ -21,12 +21,12 @@ probes. It reports the network's state in two Node conditions of Orchestra's: Po
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.objects.pods.network import HOST, PODS, VXLAN
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core

@@ -8,11 +8,11 @@ agent (Orchestra's kubelet) reports them. An `isolation` parameter is the contai
 import os
 import time
 from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
 from pathlib import Path
 
 import orchestra
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 from orchestra.base.versions import REPORTED_VERSION
 from orchestra.images.oci.labels import VARIANT
 from orchestra.objects.pods.isolation import IDS_LABEL, NAMESPACES, RUNTIME_LABEL, USER_LABEL

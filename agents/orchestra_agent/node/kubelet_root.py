@@ -17,11 +17,11 @@ pods look too. Either way pods and plugins know the folder only as /var/lib/kube
 import contextlib
 import os
 import threading
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
 from orchestra_agent.runtime.spawner.linux import mountinfo, syscalls
 

@@ -8,12 +8,11 @@ Source: Kubernetes, "Node-pressure Eviction"; pkg/kubelet/eviction (thresholds, 
 
 import os
 from collections.abc import Iterable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
 
 from orchestra.base.errors import UsageError
-from orchestra.base.records import dataclass
 from orchestra.base.system.disk_space import BYTES_THRESHOLD, INODES_THRESHOLD, capped_percentage
 from orchestra.objects.pods.resources import pod_amounts
 from orchestra.objects.pods.static_pods import is_static

@@ -5,9 +5,8 @@ A rootless agent, which an unprivileged user has started, enters a user namespac
 """
 
 import os
+from dataclasses import dataclass
 from typing import Final
-
-from orchestra.base.records import dataclass
 
 
 @dataclass

@@ -3,11 +3,11 @@
 `registration.py` calls the `PluginHandler` of CSI drivers, DRA drivers or device plugins.
 """
 
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 
 CSI_PLUGIN: Final = "CSIPlugin"
 DRA_PLUGIN: Final = "DRAPlugin"

@@ -12,6 +12,7 @@ import contextlib
 import os
 import stat
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeAlias
 
@@ -20,7 +21,6 @@ from orchestra.aio.rpc.contract import CallError
 from orchestra.aio.rpc.services import stub
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.pb import plugin_registration_pb2 as pb
 from orchestra_agent.node.folder_watch import FolderWatch
 from orchestra_agent.node.kubelet_root import KubeletRoot

@@ -6,11 +6,10 @@ The master is the control plane, to which the agent reports.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
 from orchestra.base.clock import Clock
-from orchestra.base.records import dataclass
 from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core

@@ -4,7 +4,8 @@ A message is one of the two classes here, or an `events.Event`. The latter is no
 input for the state machine of the pod's lifecycle, such as the exit of a container.
 """
 
-from orchestra.base.records import dataclass
+from dataclasses import dataclass
+
 from orchestra.pb import core
 from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.runtime.contract import Exit

@@ -16,11 +16,10 @@ be of an older release of Orchestra. The other classes here are the arguments an
 """
 
 from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.protocol.request_parts import DockerSettings, EditSettings

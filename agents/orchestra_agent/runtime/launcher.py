@@ -15,10 +15,10 @@ import sys
 import time
 import zlib
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 import orchestra
-from orchestra.base.records import dataclass
 from orchestra_agent.runtime import spawner
 from orchestra_agent.runtime.contract import RuntimeFailure
 from orchestra_agent.runtime.spawner.linux import process_tags

@@ -25,9 +25,9 @@ import contextlib
 import os
 import time
 from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
 
-from orchestra.base.records import dataclass
 from orchestra.pb import core
 from orchestra_agent.node.data_dir import DATA_DIR_MODE
 from orchestra_agent.node.kubelet_root import KubeletRoot

@@ -6,10 +6,10 @@ A *view* is a bind mount of a volume at pods/<uid>/volumes/<plugin>/<name>, in t
 import contextlib
 import os
 from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra_agent.node.kubelet_root import KubeletRoot
 from orchestra_agent.runtime.spawner.linux import mountinfo, syscalls
 

@@ -8,7 +8,7 @@ COMPRESSED is a metadata entry. If a caller or a handler sends it, the messages 
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Final, NoReturn, Protocol, Self
 
 from orchestra.aio.http2.grpc.metadata import COMPRESSED as COMPRESSED
@@ -16,7 +16,6 @@ from orchestra.aio.http2.grpc.status import Code as Code
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.limits import Keepalive
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 
 # Keys are lower case. Values of keys that end in "-bin" are bytes, all others text.
 Metadata = tuple[tuple[str, str | bytes], ...]

@@ -16,6 +16,7 @@ breaks does not mean that the node is down.
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator
+from dataclasses import dataclass
 from typing import Final
 
 from orchestra.aio.batches import LONG_PAUSE_SECONDS, call_in_batches
@@ -25,7 +26,6 @@ from orchestra.aio.rpc.limits import LARGE_CLUSTER_KEEPALIVE, STREAMS_PER_CONNEC
 from orchestra.aio.rpc.metadata import RELAY_VIA_FOLLOWER
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import Unavailable
-from orchestra.base.records import dataclass
 from orchestra.control.agents.heartbeat_intervals import keepalive_of
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.kv.election import Leader

@@ -6,7 +6,7 @@ runs the scheduler and the controllers. If the masters form a Raft group, it is 
 """
 
 from collections.abc import AsyncGenerator, Callable, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
@@ -18,7 +18,6 @@ from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.grpc.members import Members
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import NotSupported
-from orchestra.base.records import dataclass
 from orchestra.objects import kinds
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.store.kv.election import Leader

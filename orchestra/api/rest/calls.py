@@ -15,6 +15,7 @@ the parsed path and query of a request.
 
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, cast
 
@@ -30,7 +31,6 @@ from orchestra.api.rest.request_info import RequestTarget
 from orchestra.api.rest.status import invalid_options
 from orchestra.base.errors import BadRequest, TooLarge, TooManyRequests
 from orchestra.base.offloading import estimate_work_bytes
-from orchestra.base.records import dataclass
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.strategy import Strategy, strategy_of

@@ -5,6 +5,7 @@ Kubernetes accepts.
 """
 
 import re
+from dataclasses import dataclass
 from datetime import datetime
 from typing import Final
 
@@ -12,7 +13,6 @@ from orchestra.base.go_x509 import der
 from orchestra.base.go_x509.der import CONSTRUCTED, PRIMITIVE, DerReader, Malformed
 from orchestra.base.go_x509.extensions import Extensions, parse_extensions
 from orchestra.base.go_x509.signatures import Algorithm, PublicKey, parse_algorithm, parse_public_key
-from orchestra.base.records import dataclass
 
 _COMMON_NAME: Final = "2.5.4.3"
 _UTF8_STRING: Final = 0x0C

@@ -14,13 +14,12 @@ The context-specific tag [n] is `PRIMITIVE + n` or `CONSTRUCTED + n`, so either 
 import ipaddress
 import re
 from collections.abc import Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
 from orchestra.base.go_x509 import der, names
 from orchestra.base.go_x509.der import CONSTRUCTED, PRIMITIVE, DerReader, Malformed
 from orchestra.base.go_x509.names import IpAddress
-from orchestra.base.records import dataclass
 
 # The tags of the types of GeneralName that Go knows.
 EMAIL: Final = PRIMITIVE + 1

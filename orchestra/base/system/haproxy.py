@@ -10,10 +10,10 @@ The agent runs the program in a pod without an image. That pod sees the node's s
 import os
 import re
 import subprocess
+from dataclasses import dataclass
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 from orchestra.base.system.portability import cache_folder, is_program
 
 VERSION_MIN: Final = (2, 4)

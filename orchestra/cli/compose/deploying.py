@@ -6,10 +6,10 @@ provides the images and changes no object, and then through `Update.apply`.
 
 import contextlib
 from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.base.errors import NotFound, OrchestraError, PreconditionFailed, Reported
-from orchestra.base.records import dataclass
 from orchestra.cli.compose import workloads
 from orchestra.cli.compose.facts import read_existing, read_target
 from orchestra.cli.compose.images import ImagePolicy, provide_images

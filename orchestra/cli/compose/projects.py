@@ -8,12 +8,12 @@ import io
 import os
 import time
 from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from orchestra.base.errors import OrchestraError, Reported
-from orchestra.base.records import dataclass
 from orchestra.cli.compose.containers import ServiceContainer, list_containers
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.session import Session

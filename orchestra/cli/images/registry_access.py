@@ -15,12 +15,11 @@ import os
 import re
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from orchestra.base.errors import Forbidden, OrchestraError, Unavailable, UsageError
-from orchestra.base.records import dataclass
 from orchestra.cli.images.building_flags import BUILDER, registries_file
 from orchestra.cli.images.masters_images import masters_registry
 from orchestra.cli.printing.sizes import size_text

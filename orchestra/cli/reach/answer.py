@@ -20,10 +20,9 @@ port or a hostPort, the target's `entry` is the pair (TrafficEndpoint of the dia
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Final
 
-from orchestra.base.records import dataclass
 from orchestra.cli.reach.cluster_reader import ReachabilityReader
 from orchestra.cli.reach.paths import Path
 from orchestra.objects import intstr

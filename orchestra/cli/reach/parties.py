@@ -17,11 +17,10 @@ proxy and a DNS server built into each node. This module uses these terms:
 """
 
 from collections.abc import Iterator
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from ipaddress import ip_address
 
 from orchestra.base.errors import NotFound, OrchestraError, UsageError
-from orchestra.base.records import dataclass
 from orchestra.cli.pods.pod_arguments import object_named, selected_pods
 from orchestra.cli.reach.cluster_reader import ReachabilityReader
 from orchestra.objects.kinds import (

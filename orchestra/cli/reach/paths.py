@@ -22,13 +22,12 @@ pods.
 """
 
 from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from ipaddress import ip_address, ip_network
 from itertools import product
 from typing import Final, TypeVar
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 from orchestra.cli.reach.parties import ConnectionTarget
 from orchestra.objects.pods.network import POD_NETWORK, why_no_policies
 from orchestra.objects.traffic.peers import (

@@ -8,12 +8,11 @@ import hashlib
 import json
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 from orchestra.base.errors import UsageError
-from orchestra.base.records import dataclass
 from orchestra.base.system.files import kind_of_file
 from orchestra.objects import names
 from orchestra.objects.syntax.encodings import decode_text

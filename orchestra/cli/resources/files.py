@@ -6,11 +6,10 @@ exception `Reported` carries such lines.
 
 import sys
 from collections.abc import Iterator, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from orchestra.base.errors import Reported, UsageError
-from orchestra.base.records import dataclass
 from orchestra.cli.resources.sources import KUSTOMIZATION_PREFIX, reject_templates
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, NAMESPACE, ApiObject, kind_of
 from orchestra.objects.manifests import BYTES_MAX, ManifestObject, load_documents

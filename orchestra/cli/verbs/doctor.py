@@ -9,10 +9,9 @@ A machine can run two daemons, called its roles: "master" (control plane) and "a
 """
 
 import os
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.base.records import dataclass
 from orchestra.base.restic.locating import find_restic
 from orchestra.base.system.portability import IS_LINUX, SYSTEM_NAME, linux_only_error
 from orchestra.base.system.wireguard import find_wireguard_go

@@ -5,10 +5,10 @@ object. Its `is_client_dry_run` and `is_server_dry_run` stand for --dry-run=clie
 """
 
 from collections.abc import Callable, Coroutine, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 from orchestra.base.errors import OrchestraError, Reported, UsageError
-from orchestra.base.records import dataclass
 from orchestra.cli.command import Command
 from orchestra.cli.errors import format_error
 from orchestra.cli.flags import (

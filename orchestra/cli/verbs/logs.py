@@ -9,10 +9,10 @@ user has typed (`given_flags`), and the API client. Its `warn` and `warn_all` pr
 import asyncio
 import time
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, cast
 
 from orchestra.base.errors import ApiError, NotFound, OrchestraError, UsageError
-from orchestra.base.records import dataclass
 from orchestra.cli.command import Command
 from orchestra.cli.errors import format_error
 from orchestra.cli.flags import SELECTOR, Flag

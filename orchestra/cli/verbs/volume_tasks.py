@@ -14,10 +14,10 @@ A `Session` holds the flags (`options`), the API client and the output of one ru
 import asyncio
 import secrets
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final, TypeVar
 
 from orchestra.base.errors import Conflict, OrchestraError
-from orchestra.base.records import dataclass
 from orchestra.cli.session import Session
 from orchestra.client.waiting.watches import watch_object_until
 from orchestra.objects import volumes

@@ -12,7 +12,7 @@ has all their writes. `redundancy.py` waits for mirrored volumes. A "master" is 
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
@@ -28,7 +28,6 @@ from orchestra.base.errors import (
     TooManyRequests,
     Unavailable,
 )
-from orchestra.base.records import dataclass
 from orchestra.client.client import Client
 from orchestra.client.waiting.last_copies import wait_for_last_copies
 from orchestra.client.waiting.redundancy import RedundancyWaiter

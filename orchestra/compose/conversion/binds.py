@@ -16,10 +16,9 @@ import posixpath
 import re
 import stat
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.compose.conversion.claims import Claims
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.extension import EXTENSION

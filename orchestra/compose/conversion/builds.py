@@ -4,8 +4,8 @@ The command line builds what `plan_builds` lists, and passes the results to `con
 """
 
 from collections.abc import Collection
+from dataclasses import dataclass
 
-from orchestra.base.records import dataclass
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.labels import dns_name
 from orchestra.compose.model.build import Build

@@ -7,11 +7,10 @@ later steps fill in each group's pod template.
 
 import re
 from collections.abc import Iterator
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import IntEnum
 from graphlib import CycleError, TopologicalSorter
 
-from orchestra.base.records import dataclass
 from orchestra.compose.conversion.builds import choose_image
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.extension import ServiceExtension, service_extension

@@ -7,10 +7,9 @@ reads and writes the locations, and `placement.py` chooses the nodes of those th
 
 import json
 from collections.abc import Collection, Iterable
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.groups import Group
 from orchestra.compose.conversion.labels import DATA_LABEL, PERMANENT, dns_name

@@ -5,10 +5,10 @@ of `down --volumes`. An *orphan* is an object of a service that the project's fi
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from graphlib import CycleError, TopologicalSorter
 from typing import NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.compose.conversion.binds import is_on_every_machine
 from orchestra.compose.conversion.claims import is_deletable_volume
 from orchestra.compose.conversion.context import object_key

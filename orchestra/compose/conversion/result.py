@@ -1,9 +1,9 @@
 """The result of converting a Compose project: its objects, and notes for the user."""
 
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
 from enum import StrEnum
 
-from orchestra.base.records import dataclass
 from orchestra.compose.conversion.labels import SERVICE_LABEL
 from orchestra.compose.project import Problem
 from orchestra.objects.kinds import ApiObject

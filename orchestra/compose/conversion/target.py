@@ -5,10 +5,9 @@ manifests can be printed without a cluster.
 """
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
 
-from orchestra.base.records import dataclass
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN

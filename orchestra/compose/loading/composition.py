@@ -6,8 +6,8 @@ resources are added to the including file. `extends` merges a service over anoth
 
 import re
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 
-from orchestra.base.records import dataclass
 from orchestra.compose.loading.context import LoadContext, suggestion
 from orchestra.compose.loading.defaults import set_defaults
 from orchestra.compose.loading.env_files import read_variables

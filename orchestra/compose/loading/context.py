@@ -7,9 +7,9 @@ only report their consequences.
 
 import codecs
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import NoReturn
 
-from orchestra.base.records import dataclass
 from orchestra.compose.loading.paths import Paths
 from orchestra.compose.loading.readers import STANDARD_INPUT, Reader
 from orchestra.compose.project import ComposeError, KeyPath, Location, Problem

@@ -6,8 +6,8 @@ read both before and after the search.
 """
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 
-from orchestra.base.records import dataclass
 from orchestra.compose.loading.context import NOWHERE, LoadContext
 from orchestra.compose.loading.env_files import read_variables
 from orchestra.compose.loading.readers import STANDARD_INPUT

@@ -6,9 +6,9 @@ steps pass over such a node and leave the message to `schema`.
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import TypeAlias
 
-from orchestra.base.records import dataclass
 from orchestra.compose.loading.context import LoadContext
 from orchestra.compose.project import KeyPath, Location
 

@@ -9,10 +9,9 @@ import math
 import re
 import struct
 from collections.abc import Callable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TypeAlias
 
-from orchestra.base.records import dataclass
 from orchestra.compose.loading.commands import split_command
 from orchestra.compose.loading.context import LoadContext, suggestion
 from orchestra.compose.loading.nodes import Node

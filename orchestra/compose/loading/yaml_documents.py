@@ -6,11 +6,11 @@ gave a key, and `!override` replaces that value instead of being merged with it.
 """
 
 import re
+from dataclasses import dataclass
 from typing import TypeAlias
 
 import yaml
 
-from orchestra.base.records import dataclass
 from orchestra.compose.loading.context import LoadContext
 from orchestra.compose.loading.nodes import Node, Scalar
 from orchestra.compose.loading.scalars import resolve_unquoted

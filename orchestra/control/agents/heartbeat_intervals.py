@@ -8,10 +8,10 @@ A *session* is the long-lived gRPC stream between a node's agent and the leader 
 controllers). The leader sends the pace in the session's Welcome message (see `feeds/cluster_info.py`).
 """
 
+from dataclasses import dataclass
 from typing import Final
 
 from orchestra.aio.rpc.limits import LARGE_CLUSTER_KEEPALIVE, SESSION_KEEPALIVE, Keepalive
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.pb import agent_v1_pb2 as agent
 

@@ -11,6 +11,7 @@ The *spawner* is the process on a node that starts the containers, and outlives 
 """
 
 from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -18,7 +19,6 @@ from orchestra.aio.rpc.contract import CallError
 from orchestra.base.clock import Clock
 from orchestra.base.errors import BadRequest
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.feeds.cluster_info import WelcomeSender
 from orchestra.control.agents.feeds.csi import CsiFeed

@@ -6,6 +6,7 @@ then writes the Node object, and queues the initial snapshot: all objects that t
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -13,7 +14,6 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.control.agents.delivery.outbox import Outbox
 from orchestra.control.agents.delivery.pod_token import PodTokenSigner
 from orchestra.control.agents.delivery.rounds import Rounds

@@ -8,9 +8,9 @@ Heartbeats also drive the site leases (`health/site_leases.py`), which a cluster
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from orchestra.base.records import dataclass
 from orchestra.control.agents.feeds.cluster_info import WelcomeSender
 from orchestra.control.agents.health.crash_detection import CrashDetector
 from orchestra.control.agents.session import AgentSession

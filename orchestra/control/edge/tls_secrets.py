@@ -7,6 +7,7 @@ The controllers for Ingresses and Gateways, and the one that obtains certificate
 import base64
 import re
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from cryptography import x509
@@ -17,7 +18,6 @@ from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.x509.oid import NameOID
 
 from orchestra.base.errors import BadRequest
-from orchestra.base.records import dataclass
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.store.informer import Informer

@@ -7,9 +7,9 @@ requests do not reach their pods.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from orchestra.base.records import dataclass
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.controllers.framework.selector_index import PodSelectorIndex
 from orchestra.pb import api_v1_pb2 as api

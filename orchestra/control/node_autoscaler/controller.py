@@ -21,7 +21,7 @@ SHAPE_LABEL, so copying them would let any node obtain the restricted labels of 
 import asyncio
 import contextlib
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -29,7 +29,6 @@ from orchestra.aio.backoff import Backoff
 from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.base.errors import ApiError, Conflict, NotFound, TooManyRequests
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import ControllerContext, key_of
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone

@@ -12,10 +12,9 @@ The scheduler also provides `ClusterView`, its record of the nodes and the pods 
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.node.plans.lifecycle import UNSCHEDULABLE_TAINT
 from orchestra.control.node_autoscaler.shapes import NodeShape, shape_name
 from orchestra.control.node_autoscaler.state import ShapeRecord

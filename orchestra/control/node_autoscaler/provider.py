@@ -11,10 +11,10 @@ import os
 import signal
 import tempfile
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.control.node_autoscaler.shapes import NodeShape
 
 # "demand" is the node autoscaler's name in the logs: it adds nodes on demand.

@@ -7,11 +7,11 @@ NodeRestriction admission plugin.
 """
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Any, Final
 
 import yaml
 
-from orchestra.base.records import dataclass
 from orchestra.objects import names
 from orchestra.objects.pods.network import POD_NETWORK, POLICIES_ENFORCED
 from orchestra.objects.pods.resources import is_extended

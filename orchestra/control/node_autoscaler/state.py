@@ -8,11 +8,10 @@ node that is being removed has an annotation with its *stage*. All times are sec
 
 import json
 from collections.abc import Sequence
-from dataclasses import asdict, replace
+from dataclasses import asdict, dataclass, replace
 from typing import Final, NamedTuple
 
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.node.plans.lifecycle import UNSCHEDULABLE_TAINT
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core

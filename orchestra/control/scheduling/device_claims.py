@@ -13,6 +13,7 @@ its predecessors, and it schedules only once its informers show everything that 
 
 import heapq
 from collections.abc import Callable, Coroutine, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
@@ -20,7 +21,6 @@ from orchestra.aio.long_work import compute_in_thread
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, Conflict, Forbidden, Invalid, NotFound
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.control.scheduling.cache import SchedulerCache
 from orchestra.control.scheduling.devices.constraints import (
     DeviceNeeds,

@@ -11,10 +11,9 @@ there before its volume exists.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.control.scheduling import volume_limits
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.nodes import NodeView

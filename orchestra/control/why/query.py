@@ -7,10 +7,10 @@ control plane servers) and explains unhealthy objects. A *subject* is a pod, or 
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
-from orchestra.base.records import dataclass
 from orchestra.control.scheduling.advice.explanation import SchedulingExplanation, advise, examine
 from orchestra.control.scheduling.advice.model import SimulatedCluster
 from orchestra.control.scheduling.advice.request_sizing import Usages

@@ -14,7 +14,7 @@ import lzma
 import os
 import re
 from collections.abc import Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from typing import Final
@@ -25,7 +25,6 @@ import aiohttp
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 from orchestra.hosts.debian import packages
 from orchestra.hosts.debian.packages import Package
 from orchestra.hosts.debian.signatures import DEBIAN_KEYS, signed_text

@@ -9,12 +9,11 @@ may repeat.
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from ipaddress import IPv4Network, ip_address
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 from orchestra.base.system.wireguard import PROGRAM_NAMES
 from orchestra.hosts.doctor.firewalls import FirewallChain, find_dropping_chains
 from orchestra.objects.network.sites import is_private

@@ -6,11 +6,10 @@ which installs Orchestra on machines over SSH, takes them from the user's list o
 """
 
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from orchestra.base.addresses import API_PORT, KUBELET_PORT, PEER_PORT
-from orchestra.base.records import dataclass
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS, INSTALL_DIR, MASTER
 from orchestra.objects.network.sites import MESH_PORT
 

@@ -8,14 +8,13 @@ and a token, with which a new master or agent joins the cluster.
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 from packaging.version import Version
 
 from orchestra.base.addresses import API_PORT, PEER_PORT, host_and_port, host_port
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.labels import agent_flags
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS, MASTER, ROLES

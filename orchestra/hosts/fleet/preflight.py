@@ -18,10 +18,10 @@ import secrets
 import time
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 from orchestra.hosts.doctor import probe
 from orchestra.hosts.doctor.between_hosts import (
     ExaminedHost,
@@ -64,7 +64,7 @@ class CandidateHost:
     roles: frozenset[str]
     # The roles whose daemons are installed on the host already.
     installed: frozenset[str] = frozenset()
-    place: Place = Place()
+    place: Place = field(default_factory=Place)
 
 
 def _flags(entry: InventoryHost) -> dict[str, Mapping[str, object]]:

@@ -12,13 +12,12 @@ import asyncio
 import contextlib
 import json
 from collections.abc import Awaitable, Callable
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from posixpath import basename
 from typing import Final
 
 from orchestra.base.addresses import API_PORT
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.fleet import preflight
@@ -111,7 +110,7 @@ class RemoteHost:
     facts: MachineFacts = field(default_factory=MachineFacts)
     installed: Installation = field(default_factory=Installation)
     # How the host is connected to the others. Only `fleet up` and `fleet add` find that out.
-    place: Place = Place()
+    place: Place = field(default_factory=Place)
     # Why the `orchestra fleet` command has given up on this host, or "" if it has not.
     failure: str = ""
     # Whether the host is uninstalled except for its releases, which `removal.finish` deletes.

@@ -13,12 +13,12 @@ list of the hosts and their settings.
 
 import math
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from orchestra.base.addresses import PEER_PORT, host_port
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.services.layout import AGENT, MASTER

@@ -13,11 +13,10 @@ now. Its `timeout_seconds` is the time limit of each step, from --timeout.
 import asyncio
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import nullcontext
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.operation import FleetOperation

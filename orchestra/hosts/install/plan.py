@@ -6,10 +6,9 @@ have.
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.base.records import dataclass
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.plans import FOLLOW_ADDRESS, Installation, Settings
 from orchestra.hosts.fleet.recognizing import with_installed_settings

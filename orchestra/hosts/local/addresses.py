@@ -10,11 +10,11 @@ import random
 import socket
 from collections import deque
 from collections.abc import Collection
+from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 
 # The default port of a master's API.
 DEFAULT_PORT = 7070

@@ -15,11 +15,10 @@ import signal
 import sys
 import time
 from collections.abc import Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Self, TypedDict
 
-from orchestra.base.records import dataclass
 from orchestra.hosts.services.layout import FLAG_VARIABLE_PREFIXES
 
 LOG_TAIL_BYTES = 64 << 10

@@ -7,11 +7,10 @@ built into its masters (the control plane servers), whose endpoint the function 
 
 import base64
 from collections.abc import Callable, Iterable
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from orchestra.aio.rpc.contract import Tls
-from orchestra.base.records import dataclass
 
 
 class Login(NamedTuple):

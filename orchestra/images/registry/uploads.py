@@ -8,10 +8,10 @@ and is lost when that master stops. Its "draft" is a `PartialFile`: a temporary 
 import contextlib
 import time
 from collections.abc import AsyncIterator
+from dataclasses import dataclass
 from typing import Final
 
 from orchestra.base.errors import TooManyRequests
-from orchestra.base.records import dataclass
 from orchestra.images.registry.disk import PartialFile, RegistryDisk
 from orchestra.images.registry.errors import RegistryApiError
 

@@ -6,11 +6,10 @@ an instance metadata service.
 
 import os
 import re
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 
 _NAMES = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
 # Only this many characters of a credentials file are read.

@@ -11,11 +11,10 @@ import contextlib
 import pickle
 import sys
 from collections.abc import Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 from orchestra.client.credentials import Credentials
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.settings import KEEP_DELETED_SECONDS, Location

@@ -7,10 +7,9 @@ since the epoch.
 
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
-from orchestra.base.records import dataclass
 from orchestra.objects.schedules import Schedule
 
 SUFFIX = ".snapshot"

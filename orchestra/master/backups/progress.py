@@ -8,12 +8,11 @@ import re
 import secrets
 import zlib
 from collections.abc import Sequence
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 
 from google.protobuf.message import DecodeError
 
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.pb.ledger_v1_pb2 import Activity, BackUpRequest, Ledger
 from orchestra.store.kv.contract import Store, StoreUnavailable
 from orchestra.store.mvcc.model import (

@@ -3,10 +3,11 @@
 The schedule may run in another process of the master, so the two communicate only through the store.
 """
 
+from dataclasses import dataclass
+
 from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.base.clock import Clock
 from orchestra.base.errors import BadRequest
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.master.backups import progress
 from orchestra.master.backups.ledger import entries, listing

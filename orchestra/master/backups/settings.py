@@ -4,10 +4,9 @@
 """
 
 import re
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
-
-from orchestra.base.records import dataclass
 
 if TYPE_CHECKING:
     from orchestra.objects.schedules import Schedule

@@ -6,9 +6,9 @@ CEL methods themselves are in `library/authorization.py`.
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.objects.cel.types import object_type
 from orchestra.objects.cel.values import Opaque
 

@@ -9,9 +9,9 @@ An `EvalRun` is the state of one evaluation. It keeps the variables' values in a
 """
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Any
 
-from orchestra.base.records import dataclass
 from orchestra.objects.cel.budget import CALL_COST_MAX, WORK_PER_COST, CostBudget, EvalLimitReached, EvalRun
 from orchestra.objects.cel.errors import (
     CompileError,

@@ -12,10 +12,9 @@ comparing two large objects. So Orchestra has a second limit, on "work": one uni
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, ClassVar, Final
 
-from orchestra.base.records import dataclass
 from orchestra.objects.cel.budget import EvalRun
 from orchestra.objects.cel.errors import EvalError
 

@@ -15,13 +15,13 @@ that sub-message.
 
 from base64 import b64decode
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any, Generic, TypeAlias, TypeVar
 
 from google.protobuf.message import Message
 
 from orchestra.base import large_json
 from orchestra.base.errors import BadRequest, Violation
-from orchestra.base.records import dataclass
 from orchestra.objects import intstr
 from orchestra.objects.codec.content import ENVELOPE, encoded_content
 from orchestra.objects.codec.json_schema import SchemaReader

@@ -1,9 +1,9 @@
 """The problems found while decoding JSON into an object, and how their messages show paths and values."""
 
+from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
 from orchestra.base.errors import Violation
-from orchestra.base.records import dataclass
 
 # Kubernetes' reasons for a field error.
 INVALID: Final = "FieldValueInvalid"

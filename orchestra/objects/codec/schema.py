@@ -6,6 +6,7 @@ work from these schemas. They have nothing to do with the OpenAPI schemas of cus
 """
 
 from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
 from enum import Enum
 from typing import Any
 
@@ -14,7 +15,6 @@ from google.protobuf.descriptor import Descriptor, EnumDescriptor, FieldDescript
 from google.protobuf.message import Message
 
 from orchestra.base.memo import RecursiveMemo
-from orchestra.base.records import dataclass
 from orchestra.pb import meta, options_pb2
 
 

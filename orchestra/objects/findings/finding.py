@@ -2,9 +2,7 @@
 
 import re
 from collections.abc import Iterable, Sequence
-from dataclasses import field
-
-from orchestra.base.records import dataclass
+from dataclasses import dataclass, field
 
 # The type of the Secrets that `notifications.py` parses. A master loads that module only if there is one.
 NOTIFICATION_SECRET_TYPE = "orchestra.dev/notification"

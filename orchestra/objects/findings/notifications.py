@@ -5,11 +5,9 @@ No error here quotes a URL, because it may hold a token.
 
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
-
-from orchestra.base.records import dataclass
 
 NAMESPACE: Final = "kube-system"
 SECRET_PREFIX: Final = "orchestra-notify-"

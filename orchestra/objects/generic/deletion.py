@@ -8,10 +8,10 @@ This module only returns a plan, which its caller writes to the store. The kind'
 generic registry's Delete (k8s.io/apiserver/pkg/registry).
 """
 
+from dataclasses import dataclass
 from typing import Generic
 
 from orchestra.base.errors import BadRequest, PreconditionFailed
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT, ObjectT_co, kind_of
 from orchestra.objects.strategies.strategy import strategy_of

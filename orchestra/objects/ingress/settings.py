@@ -3,10 +3,9 @@
 The packages `nginx` and `traefik` fill it, and `control.edge.ingress.translation` turns it into routes.
 """
 
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.pb import routes_v1_pb2 as routes
 
 

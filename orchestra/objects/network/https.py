@@ -9,10 +9,8 @@ dashboard read.
 
 import json
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
-
-from orchestra.base.records import dataclass
 
 # This annotation of an Ingress or a Gateway requests certificates. Its value is "none", or names the issuer:
 # AUTO, ACME or CLUSTER.

@@ -9,6 +9,7 @@ The `parse_*` functions raise ValueError with a message for the user. The import
 """
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from ipaddress import (
     IPv4Address,
     IPv4Network,
@@ -20,7 +21,6 @@ from ipaddress import (
 )
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.objects import names
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
 from orchestra.objects.validation.addresses import cidr_problem, ip_problem

@@ -5,8 +5,8 @@ only while that window is open. The default for the days is every day, and for t
 """
 
 import re
+from dataclasses import dataclass
 
-from orchestra.base.records import dataclass
 from orchestra.objects.schedules import Schedule, parse_schedule
 
 _TIME = r"([01]?\d|2[0-3]):([0-5]\d)"

@@ -7,10 +7,9 @@ it takes over the controllers.
 """
 
 import json
-from dataclasses import asdict, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.pb import core
 
 ANNOTATION: Final = "orchestra.dev/reboot"

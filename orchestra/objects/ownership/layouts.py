@@ -8,14 +8,13 @@ Iterating over a `Schema` yields the `Field`s of one protobuf message. A field's
 such as STRING or BOOL. If the field is a JSON object with named fields, its `schema` describes those.
 """
 
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import cache
 from typing import Any, Final
 
 from google.protobuf.message import Message
 
 from orchestra.base.memo import RecursiveMemo
-from orchestra.base.records import dataclass
 from orchestra.objects.codec import Field, Schema, Shape, schema_of
 from orchestra.objects.ownership.field_sets import canonical_json
 

@@ -9,12 +9,11 @@ import json
 import math
 import re
 from collections.abc import Collection, Iterator
-from dataclasses import field
+from dataclasses import dataclass, field
 from itertools import takewhile
 from typing import Any
 
 from orchestra.base.errors import UsageError
-from orchestra.base.records import dataclass
 
 # A field's name. A backslash escapes the next character, as in `kubernetes\.io/hostname`.
 _FIELD = re.compile(r"(?:\\.|[^\s.\[\]{}()'\"=<>!,|&])+")

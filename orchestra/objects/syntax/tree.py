@@ -5,10 +5,8 @@ number of values and expansion of YAML aliases, and finds duplicate keys. It nev
 overflow the stack.
 """
 
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, TypeAlias
-
-from orchestra.base.records import dataclass
 
 DEPTH_MAX = 64
 # The limit for one document. It suffices for a list of a few thousand pods.

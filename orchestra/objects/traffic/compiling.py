@@ -16,11 +16,11 @@ POD, PROXY or DNS.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from hashlib import sha256
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.objects import intstr
 from orchestra.objects.selectors import EVERYTHING, Selector, selector_from
 from orchestra.objects.traffic.peers import (

@@ -13,11 +13,10 @@ the selectors that may match an object's labels. Their `candidates` may include 
 
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from math import inf
 from typing import NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.base.varint import varint
 from orchestra.objects.selectors import Selector
 from orchestra.objects.traffic.compiling import GroupDefinition, address_number

@@ -18,10 +18,9 @@ of a pod's change depends on the policies that select that pod, not on how many 
 
 from collections import deque
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from itertools import chain
 
-from orchestra.base.records import dataclass
 from orchestra.objects.selectors import Selector, selector_from
 from orchestra.objects.traffic.compiling import CompiledPolicy, compile_policy
 from orchestra.objects.traffic.groups import GroupTracker, PolicyUpdate, Send, Steps

@@ -10,12 +10,11 @@ they allow a given connection.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from ipaddress import ip_address, ip_network
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.objects.network.proxy_source import proxy_address
 from orchestra.objects.pods.network import long_running_ports
 from orchestra.objects.pods.phases import FINISHED

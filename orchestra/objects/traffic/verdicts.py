@@ -13,12 +13,11 @@ Source: Kubernetes, "Network Policies".
 """
 
 from collections.abc import Container, Iterable, Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from ipaddress import ip_address, ip_network
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.objects import intstr
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.traffic.api_access import USUAL_API_PORTS, ApiServer

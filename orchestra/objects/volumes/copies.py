@@ -13,11 +13,10 @@ its hold. The field names of the dataclasses here are the keys of that JSON.
 """
 
 import json
-from dataclasses import asdict, field
+from dataclasses import asdict, dataclass, field
 from typing import Any, Final, TypeVar
 
 from orchestra.base.errors import BadRequest
-from orchestra.base.records import dataclass
 from orchestra.objects import volumes
 from orchestra.pb import storage
 

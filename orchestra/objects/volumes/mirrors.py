@@ -23,11 +23,10 @@ failure.
 
 import json
 from collections.abc import Mapping
-from dataclasses import asdict, field, fields
+from dataclasses import asdict, dataclass, field, fields
 from typing import TYPE_CHECKING, Final
 
 from orchestra.base.errors import BadRequest
-from orchestra.base.records import dataclass
 from orchestra.objects import volumes
 from orchestra.pb import storage
 

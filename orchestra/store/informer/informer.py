@@ -10,13 +10,13 @@ bit mask from `orchestra.store.change_detection`.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass
 from typing import Any
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import DeadlineExceeded, Expired, Unavailable
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT, ObjectT_co
 from orchestra.objects.trimmed_objects import without_large_crd_schemas
 from orchestra.store.cache import DECODED_MAX, Key, ObjectCache

@@ -9,11 +9,11 @@ If a request is invalid, the store raises a subclass of CommandRefused, and the 
 """
 
 from collections.abc import AsyncIterator, Sequence
+from dataclasses import dataclass
 from types import TracebackType
 from typing import Protocol, Self
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 from orchestra.store.mvcc.errors import CommandRefused, Compacted, FutureRevision, LeaseNotFound
 from orchestra.store.mvcc.model import Event, Range, RangeResult, Txn, TxnResult
 

@@ -9,9 +9,9 @@ fencing token. So the store refuses the late writes of a former leader.
 
 import json
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Protocol
 
-from orchestra.base.records import dataclass
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget
 
 # Holds the leader's name and address as JSON. It is outside /registry/, where the API's objects are.

@@ -3,9 +3,7 @@
 This module is outside the `etcd` package so that parsing the command line does not import gRPC.
 """
 
-from dataclasses import field
-
-from orchestra.base.records import dataclass
+from dataclasses import dataclass, field
 
 
 @dataclass(frozen=True, slots=True)

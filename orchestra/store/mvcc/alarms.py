@@ -7,14 +7,14 @@ state machine applies from the Raft log.
 
 from collections.abc import Sequence
 
-from orchestra.base.records import record
+from orchestra.base.fast_frozen import fast_frozen
 from orchestra.store.mvcc.commands import Command, Compact, LeaseGrant, LeaseRevoke
 from orchestra.store.mvcc.errors import Corrupt, SpaceExceeded
 from orchestra.store.mvcc.model import AlarmMember, AlarmType, Put, Txn
 
 
 # `record` is a variant of `dataclass`, for objects that are not changed after they are created.
-@record
+@fast_frozen
 class AlarmResult:
     """The alarms that a command has raised or cleared."""
 

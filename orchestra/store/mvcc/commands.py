@@ -10,13 +10,13 @@ fields, `(number << 3) | 2`: 0x0a is field 1, 0x12 is field 2, 0x1a is field 3, 
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from functools import lru_cache
 from operator import attrgetter
 from typing import cast
 
 from google.protobuf.message import DecodeError
 
-from orchestra.base.records import dataclass
 from orchestra.base.varint import varint
 from orchestra.pb import store_v1_pb2 as pb
 from orchestra.store.mvcc.model import (

@@ -5,12 +5,12 @@ restarts, nor on when and in how many steps the history was compacted. Source: e
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from hashlib import blake2b
 from heapq import merge
 from operator import attrgetter
 from struct import Struct
 
-from orchestra.base.records import dataclass
 from orchestra.store.mvcc.errors import Compacted, FutureRevision
 from orchestra.store.mvcc.machine import FIRST_REVISION, KvStateMachine
 from orchestra.store.mvcc.model import KeyValue

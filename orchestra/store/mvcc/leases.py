@@ -12,10 +12,9 @@ and writes to the Raft log only if it has to raise a lowered `remaining_seconds`
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from heapq import heapify, heappop, heappush, heapreplace
 
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.store.mvcc.errors import LeaseNotFound
 

@@ -3,16 +3,15 @@
 Ranges are [key, range_end), with etcd's conventions: an empty range_end means the single key, b"\\0" means
 all keys from `key` on.
 
-`@record` makes a hashable dataclass with slots, whose instances must not be changed.
 """
 
 from collections.abc import Sequence
 from enum import IntEnum
 
-from orchestra.base.records import record
+from orchestra.base.fast_frozen import fast_frozen
 
 
-@record
+@fast_frozen
 class KeyValue:
     """One version of a key."""
 
@@ -46,7 +45,7 @@ class CompareResult(IntEnum):
     NOT_EQUAL = 3
 
 
-@record
+@fast_frozen
 class Compare:
     """A condition of a transaction. A missing key has version, create and mod revision 0."""
 
@@ -82,7 +81,7 @@ class SortOrder(IntEnum):
     DESCEND = 2
 
 
-@record
+@fast_frozen
 class Range:
     """Reads a key or a range of keys, by default in ascending order."""
 
@@ -105,7 +104,7 @@ class Range:
     max_create_revision: int = 0
 
 
-@record
+@fast_frozen
 class Put:
     """Writes a key."""
 
@@ -120,7 +119,7 @@ class Put:
     ignore_lease: bool = False
 
 
-@record
+@fast_frozen
 class DeleteRange:
     """Deletes the keys of a range."""
 
@@ -130,7 +129,7 @@ class DeleteRange:
     prev_kv: bool = False
 
 
-@record
+@fast_frozen
 class Txn:
     """Executes `success` if every comparison holds, else `failure`, at one revision."""
 
@@ -142,7 +141,7 @@ class Txn:
 Op = Range | Put | DeleteRange | Txn
 
 
-@record
+@fast_frozen
 class RangeResult:
     """The result of reading a range of keys."""
 
@@ -155,7 +154,7 @@ class RangeResult:
     more: bool = False
 
 
-@record
+@fast_frozen
 class PutResult:
     """The result of a Put. `revision` is the revision of this write."""
 
@@ -163,7 +162,7 @@ class PutResult:
     prev_kv: KeyValue | None = None
 
 
-@record
+@fast_frozen
 class DeleteResult:
     """The result of deleting a range of keys."""
 
@@ -173,7 +172,7 @@ class DeleteResult:
     prev_kvs: Sequence[KeyValue] = ()
 
 
-@record
+@fast_frozen
 class TxnResult:
     """The result of a transaction."""
 
@@ -194,7 +193,7 @@ class EventType(IntEnum):
     DELETE = 1
 
 
-@record
+@fast_frozen
 class Event:
     """One change of a key. For DELETE, kv has the key and the deletion's mod_revision only."""
 
@@ -211,7 +210,7 @@ class AlarmType(IntEnum):
     CORRUPT = 2
 
 
-@record
+@fast_frozen
 class AlarmMember:
     """An alarm, and the Raft member that it is about."""
 

@@ -7,7 +7,8 @@ The history has one event for each change of a key since `compact_revision`, the
 compaction. `history.value_bytes` is the total size of the values in these events.
 """
 
-from orchestra.base.records import dataclass
+from dataclasses import dataclass
+
 from orchestra.store.mvcc.commands import Compact
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import AlarmType

@@ -9,9 +9,9 @@ Kubernetes, because policies and webhooks test for those names.
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
+from dataclasses import dataclass
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.objects.kinds import Kind
 
 NODES_GROUP: Final = "system:nodes"

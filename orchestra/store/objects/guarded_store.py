@@ -22,7 +22,7 @@ from orchestra.base.errors import (
     TooLarge,
     Unavailable,
 )
-from orchestra.base.records import record
+from orchestra.base.fast_frozen import fast_frozen
 from orchestra.store.kv.contract import (
     CommandRefused,
     Compacted,
@@ -101,7 +101,7 @@ def as_api_errors() -> _ErrorConverter:
 
 
 # `record` is a variant of `@dataclass(slots=True)`.
-@record
+@fast_frozen
 class CommitResult:
     """The result of a guarded transaction."""
 

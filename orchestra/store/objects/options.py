@@ -5,9 +5,9 @@ Orchestra's own controllers mostly use the defaults.
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any, Final, Literal
 
-from orchestra.base.records import dataclass
 from orchestra.objects.kinds import Kind, ObjectT, kind_of
 from orchestra.objects.kinds.resources import Resource
 from orchestra.store.mvcc.model import Compare

@@ -9,15 +9,14 @@ The transaction is like etcd's: it performs its operations (Op) only if all its 
 from collections.abc import Callable, Sequence
 
 from orchestra.base.errors import Invalid
-from orchestra.base.records import record
+from orchestra.base.fast_frozen import fast_frozen
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, KeyValue, Op, Put
 from orchestra.store.objects.encoding import encode_for_storage
 
 
-# `@record` is like `@dataclass(frozen=True, slots=True)`, except that only the type checker forbids changes.
-@record
+@fast_frozen
 class Reservation:
     """A key that a write sets together with its object.
 
@@ -33,7 +32,7 @@ class Reservation:
     revision: int = 0
 
 
-@record
+@fast_frozen
 class ReservationSet:
     """Everything that one write acquires, releases and depends on. Combine two with `+`."""
 

@@ -12,10 +12,9 @@ whose `waiting` is `_Worker._waiting`, and so learns when it is blocked.
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.store.objects.authors import AUTHOR, Author
 
 # A worker is replaced once it has waited this long. A healthy webhook usually responds sooner.

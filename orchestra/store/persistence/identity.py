@@ -6,9 +6,9 @@ so that a file from another member is detected.
 """
 
 import json
+from dataclasses import dataclass
 from pathlib import Path
 
-from orchestra.base.records import dataclass
 from orchestra.store.persistence.disk import Disk, replace_file
 from orchestra.store.persistence.errors import Damaged, WrongIdentity
 from orchestra.store.persistence.records import FORMAT, FileHeader

@@ -26,10 +26,9 @@ batch proves that everything before that batch was already durable.
 import re
 import struct
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 from google_crc32c import value as crc32c
-
-from orchestra.base.records import dataclass
 
 _HEADER = struct.Struct("<8sI16s8sQ")
 _HEAD = struct.Struct("<IIBQQ")

@@ -19,10 +19,10 @@ A `Damaged` error is built from a path, the byte offset of the damage, the probl
 
 import errno
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.store.persistence.disk import NO_SPACE_ERRNOS, Disk, WritableFile
 from orchestra.store.persistence.errors import Damaged, DiskFailed, DiskFull
 from orchestra.store.persistence.identity import MemberIdentity

@@ -6,8 +6,8 @@ last index and term, and the configuration (set of members) there. Section numbe
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
-from orchestra.base.records import dataclass
 from orchestra.store.raft.encoding import decode_configuration
 from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMark
 

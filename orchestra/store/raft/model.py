@@ -4,14 +4,14 @@ The "driver" is the code that runs a RaftCore and does its I/O (`orchestra.store
 the id of a member of the Raft group. Ids are never reused, and 0 means no member. Terms and log indexes begin
 at 1. Section numbers refer to the Raft paper and to Ongaro's thesis.
 
-`@record` is like `@dataclass(frozen=True)`, but faster: only the type checker forbids changing a field.
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from enum import IntEnum
 from functools import cached_property
 
-from orchestra.base.records import dataclass, record
+from orchestra.base.fast_frozen import fast_frozen
 
 NO_NODE = 0
 
@@ -25,7 +25,7 @@ class EntryKind(IntEnum):
     CONFIGURATION = 1
 
 
-@record
+@fast_frozen
 class Entry:
     """A log entry."""
 
@@ -35,7 +35,7 @@ class Entry:
     data: bytes
 
 
-@record
+@fast_frozen
 class HardState:
     """The state that has to be durable before any message that relies on it is sent."""
 
@@ -123,7 +123,7 @@ class VoteResponse:
     pre: bool = False
 
 
-@record
+@fast_frozen
 class AppendRequest:
     """The leader's new entries for a follower: the paper's AppendEntries (§5.3)."""
 
@@ -139,7 +139,7 @@ class AppendRequest:
     commit: int
 
 
-@record
+@fast_frozen
 class AppendResponse:
     """A follower's answer to an AppendRequest. An acceptance is sent only after the entries are durable."""
 
@@ -156,7 +156,7 @@ class AppendResponse:
     hint_term: int = 0
 
 
-@record
+@fast_frozen
 class Heartbeat:
     """The leader's periodic message, which keeps followers from starting an election."""
 
@@ -170,7 +170,7 @@ class Heartbeat:
     round: int = 0
 
 
-@record
+@fast_frozen
 class HeartbeatResponse:
     """A follower's answer to a Heartbeat. It repeats the heartbeat's `round`."""
 
@@ -224,7 +224,7 @@ class SnapshotResponse:
     refused: bool = False
 
 
-@record
+@fast_frozen
 class ReadRequest:
     """A follower's request for a read index (thesis §6.4). The follower chooses the `id`."""
 
@@ -234,7 +234,7 @@ class ReadRequest:
     id: int
 
 
-@record
+@fast_frozen
 class ReadResponse:
     """The leader's answer to a follower that wants to serve a linearizable read."""
 
@@ -280,7 +280,7 @@ class RaftRole(IntEnum):
     LEADER = 3
 
 
-@record
+@fast_frozen
 class ReadState:
     """The result of `RaftCore.read_index`."""
 
@@ -291,7 +291,7 @@ class ReadState:
     index: int | None
 
 
-@record
+@fast_frozen
 class Ready:
     """A batch of work. The driver does it in the order of the fields, and then calls `RaftCore.advance`."""
 

@@ -10,10 +10,9 @@ As long as a majority is bound by that promise (the "lease"), the leader serves 
 """
 
 from collections.abc import Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Protocol
 
-from orchestra.base.records import dataclass
 from orchestra.store.raft.log import RaftLog, size_of
 from orchestra.store.raft.model import (
     NO_NODE,

@@ -7,12 +7,12 @@ checks of the masters.
 """
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from orchestra.aio.rpc.contract import CallError
 from orchestra.aio.rpc.status import is_from_orchestra
 from orchestra.base.errors import ApiError, PreconditionFailed
-from orchestra.base.records import dataclass
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.raft.model import RaftRole
 

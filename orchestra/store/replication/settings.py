@@ -3,9 +3,8 @@
 Each master (control-plane server) is one member. Masters run with the defaults; tests use smaller values.
 """
 
-from dataclasses import field
+from dataclasses import dataclass, field
 
-from orchestra.base.records import dataclass
 from orchestra.store.mvcc.retention import Retention
 from orchestra.store.persistence.wal import SEGMENT_BYTES
 

@@ -13,7 +13,7 @@ session. That is because the leader treats a node as down if its session ends an
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeAlias
 
@@ -24,7 +24,6 @@ from orchestra.aio.rpc.limits import AGENT_KEEPALIVE, Keepalive
 from orchestra.aio.rpc.services import channel_of
 from orchestra.aio.rpc.services import stub as stub_of
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.session.master_choice import MasterChooser
 

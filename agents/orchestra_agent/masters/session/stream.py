@@ -15,13 +15,12 @@ import asyncio
 import random
 from collections import deque
 from collections.abc import Awaitable, Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
 from orchestra.aio.batches import aligned_delay
 from orchestra.aio.rpc.contract import Call
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.session.connections import MasterConnection, MasterDialer

@@ -13,12 +13,12 @@ In each IP family, the node's pod CIDR is used as follows:
 """
 
 import zlib
+from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from ipaddress import IPv4Address, ip_network
 from typing import Final
 
 from orchestra.base.addresses import LOCAL_API_HOST
-from orchestra.base.records import dataclass
 from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.objects.network.proxy_source import proxy_address
 

@@ -10,11 +10,11 @@ Source: RFC 2308 for negative answers, RFC 8767 for stale ones, RFC 9520 for fai
 """
 
 from collections import OrderedDict
+from dataclasses import dataclass
 from typing import Final
 
 from dnslib import QTYPE, RCODE
 
-from orchestra.base.records import dataclass
 from orchestra_agent.network.dns.messages import SERVFAIL, DnsAnswer, DnsQuestion, decode
 
 CACHE_BYTES_MAX: Final = 768 << 10

@@ -15,11 +15,10 @@ import errno
 import json
 import zlib
 from collections.abc import Collection
-from dataclasses import astuple, field
+from dataclasses import astuple, dataclass, field
 from ipaddress import ip_address
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.objects.workloads.scale_to_zero import service_may_sleep
 from orchestra.pb import core, discovery
 from orchestra_agent.network.kernel.sockets import bind_error

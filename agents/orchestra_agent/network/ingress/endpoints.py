@@ -10,11 +10,11 @@ The `catalog` has the node's copy of all Services and EndpointSlices.
 """
 
 from collections.abc import Collection, Mapping
+from dataclasses import dataclass
 from functools import cached_property
 from ipaddress import ip_address
 from typing import Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
 from orchestra_agent.network.addressing.layout import NetworkLayout

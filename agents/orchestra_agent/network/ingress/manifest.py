@@ -8,9 +8,9 @@ proxy (see `relay.py`). `pod.py` calls this module, which does no I/O.
 
 import hashlib
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.base.system.haproxy import HAProxyProgram
 from orchestra.objects.pods.static_pods import FROM_FILE, HASH, PROXY_UID_PREFIX, RELAY, SOURCE, proxy_name
 from orchestra.pb import core

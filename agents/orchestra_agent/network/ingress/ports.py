@@ -24,11 +24,10 @@ import os
 import socket
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from ipaddress import ip_address
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.desired import Address
 from orchestra_agent.network.kernel.netstat import program_on_port

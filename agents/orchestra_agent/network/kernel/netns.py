@@ -15,11 +15,11 @@ import struct
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from dataclasses import dataclass
 from functools import wraps
 from ipaddress import ip_address
 from typing import Final, ParamSpec, TypeVar
 
-from orchestra.base.records import dataclass
 from orchestra.linux.ip import Ip, IpNetwork
 from orchestra_agent.runtime.spawner.linux import syscalls
 

@@ -11,9 +11,9 @@ import ipaddress
 import os
 import struct
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
-from orchestra.base.records import dataclass
 from orchestra_agent.runtime.spawner.linux.process_tags import program_of
 
 # For each table: its file name in /proc/net, its protocol, and the value of the state column for a listening

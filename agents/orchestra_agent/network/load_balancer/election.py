@@ -17,11 +17,10 @@ A *block* is the 256 addresses that share a prefix (an address without its last 
 times are milliseconds on the election's own clock, which starts at 0.
 """
 
-from dataclasses import field
+from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra_agent.network.load_balancer.blocks import Blocks, add, difference, intersection
 
 INTERVAL_MS: Final = 200

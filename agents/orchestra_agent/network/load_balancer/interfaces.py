@@ -4,10 +4,10 @@ That is the Ethernet interface (*link*) whose directly connected network contain
 takes a new snapshot whenever the kernel reports a change of links, addresses or routes.
 """
 
+from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Self
 
-from orchestra.base.records import dataclass
 from orchestra.linux import rtnetlink
 from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.linux.rtnetlink import Link

@@ -31,11 +31,10 @@ of its nftables table. They differ from node to node, so that one machine can ru
 import hashlib
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
 from orchestra.base.addresses import host_port
-from orchestra.base.records import dataclass
 from orchestra.linux.ip import Ip
 from orchestra_agent.network.addressing.layout import DOCKER_DNS, KernelNames, NetworkLayout
 from orchestra_agent.network.netfilter.base_rules import (

@@ -13,10 +13,10 @@ it for named ports, because the same name may stand for a different port number 
 """
 
 from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.objects.selectors import Selector, selector_from
 from orchestra.objects.traffic.indexes import SelectorIndex
 from orchestra.objects.traffic.peers import PortName, named_ports

@@ -7,11 +7,10 @@ bounded number of Events.
 
 from collections import Counter
 from collections.abc import Collection, Iterator
-from dataclasses import field
+from dataclasses import dataclass, field
 from ipaddress import ip_address
 from typing import Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra_agent.network.netfilter.base_rules import PROTOCOL_NAMES
 
 # A pod's pending reports list at most this many peer addresses, and this many ports for one peer and

@@ -6,9 +6,9 @@ master (the control plane) has sent, and the addresses of their peers (the pods 
 """
 
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 from itertools import chain
 
-from orchestra.base.records import dataclass
 from orchestra.pb import core
 from orchestra_agent.network.policies.catalog import PodPolicies, PolicyCatalog
 from orchestra_agent.network.policies.model import DesiredTableState

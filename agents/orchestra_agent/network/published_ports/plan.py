@@ -11,11 +11,10 @@ program that starts later is told that the port is in use.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from ipaddress import ip_address
 from typing import Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.linux.ip import Ip
 from orchestra_agent.network.services.endpoints import ProxyPort
 from orchestra_agent.network.services.frontends import PROTOCOL_NUMBERS, NatFrontend, parse_ip

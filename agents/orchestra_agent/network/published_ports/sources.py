@@ -1,8 +1,8 @@
 """The parts of the agent that published ports depend on. `daemon/parts.py` fills them in for `loader.py`."""
 
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 
-from orchestra.base.records import dataclass
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.network.node_network import NodeNetwork

@@ -20,12 +20,12 @@ import subprocess
 import sys
 import time
 import zlib
+from dataclasses import dataclass
 from typing import Final
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.addresses import host_port, is_loopback
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.base.system import rootless
 from orchestra.objects.pods.network import HOST
 from orchestra_agent.network.kernel import netns

@@ -17,12 +17,11 @@ family's `node_cidr` is this node's pod CIDR, and its `cluster_cidr` is that of 
 """
 
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import lru_cache
 from ipaddress import ip_network
 from typing import Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.linux.rtnetlink import (
     BLACKHOLE,

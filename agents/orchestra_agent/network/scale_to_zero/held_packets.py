@@ -10,10 +10,9 @@ protocol and port of a Service that clients connect to.
 A packet expires after HOLD_SECONDS. Times, such as `now`, are in seconds on the event loop's clock.
 """
 
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.linux.ip import Ip
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
 from orchestra_agent.network.services.catalog import ServiceKey

@@ -15,10 +15,10 @@ Source: Kubernetes, "Virtual IPs and Service Proxies".
 """
 
 from collections.abc import Collection, Iterable, Iterator
+from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.objects.network.endpoint_conditions import is_last_resort, is_ready
 from orchestra.objects.network.endpoint_weights import SHARES_MAX, weight_of
 from orchestra.objects.workloads.scale_to_zero import service_may_sleep

@@ -1,9 +1,7 @@
 """Container edits: what a CDI spec, or a device plugin's answer, adds to a container."""
 
 from collections.abc import Container
-from dataclasses import replace
-
-from orchestra.base.records import dataclass
+from dataclasses import dataclass, replace
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,9 +1,9 @@
 """Finds the container edits of CDI devices in the node's spec files, without I/O."""
 
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra_agent.plugins.cdi.edits import ContainerEdits
 from orchestra_agent.plugins.cdi.specs import Spec
 from orchestra_agent.plugins.contract import DeviceFailure

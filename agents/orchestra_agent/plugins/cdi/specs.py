@@ -7,9 +7,9 @@ import json
 import posixpath
 import re
 from collections.abc import Collection, Mapping
+from dataclasses import dataclass
 from typing import Any, Final
 
-from orchestra.base.records import dataclass
 from orchestra_agent.plugins.cdi.edits import ContainerEdits, DeviceNode, Hook, Mount
 
 _VERSIONS: Final = ("0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "1.0.0", "1.1.0")

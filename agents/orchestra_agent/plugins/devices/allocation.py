@@ -5,8 +5,8 @@ Source: Kubernetes, pkg/kubelet/cm/devicemanager.
 
 import posixpath
 from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass
 
-from orchestra.base.records import dataclass
 from orchestra.objects.pods.resources import amount_of
 from orchestra.pb import core
 from orchestra.pb import device_plugin_pb2 as pb

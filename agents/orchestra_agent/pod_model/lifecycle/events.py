@@ -10,10 +10,10 @@ in time are in nanoseconds since the epoch, unless their names mention the monot
 To *open* the pod's sandbox is to create it, as CRI's RunPodSandbox does, and to set up the pod's volumes.
 """
 
+from dataclasses import dataclass
 from enum import Enum
 from typing import TypeAlias
 
-from orchestra.base.records import dataclass
 from orchestra_agent.pod_model.lifecycle.health import HealthCheck
 from orchestra_agent.pod_model.lifecycle.plans import ContainerPlan, ProbeType
 

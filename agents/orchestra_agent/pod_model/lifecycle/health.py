@@ -9,10 +9,9 @@ Unlike a liveness probe, the check never restarts the container.
 Source: moby's daemon/health.go, and the function `merge` in daemon/commit.go.
 """
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.objects.pods.readiness import HEALTHY, NO_HEALTH_CHECK, STARTING, UNHEALTHY
 from orchestra_agent.images.contract import ImageHealthCheck

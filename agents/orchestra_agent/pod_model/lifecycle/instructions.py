@@ -7,9 +7,9 @@ An instruction about a container has the container's name and its `run`. A run i
 the first is number 1, and each restart is the next.
 """
 
+from dataclasses import dataclass
 from typing import TypeAlias
 
-from orchestra.base.records import dataclass
 from orchestra_agent.pod_model.lifecycle.events import Timer
 from orchestra_agent.pod_model.lifecycle.health import Health
 

@@ -6,11 +6,10 @@ are in nanoseconds.
 """
 
 from collections.abc import Mapping
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import TYPE_CHECKING
 
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.signals import SIGNALS
 from orchestra.objects.pods.static_pods import is_ingress_proxy

@@ -16,9 +16,8 @@ Source: Kubernetes' KEP 1287 (in-place update of pod resources) and pkg/kubelet/
 
 import json
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 
-from orchestra.base.records import dataclass
 from orchestra.objects.pods.resources import amounts_of, pod_amounts
 from orchestra.pb import core
 from orchestra_agent.pod_model.lifecycle.plans import container_of

@@ -12,10 +12,10 @@ A run is one start of a container: the first is number 1, and each restart is th
 immutable settings of a pod or container, taken from the pod's spec with the defaults applied.
 """
 
+from dataclasses import dataclass
 from enum import Enum
 from typing import TypeAlias
 
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra_agent.pod_model.lifecycle.events import CONFIG_ERROR
 from orchestra_agent.pod_model.lifecycle.health import Health, initial_health

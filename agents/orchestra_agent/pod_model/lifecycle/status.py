@@ -24,8 +24,8 @@ A run is one start of a container. These attributes of a `ContainerState` are us
 """
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 
-from orchestra.base.records import dataclass
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.qos import qos_class
 from orchestra.objects.pods.readiness import HEALTH_CONDITION_PREFIX, STARTING, is_agent_condition

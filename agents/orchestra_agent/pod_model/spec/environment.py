@@ -20,11 +20,10 @@ Source: Kubernetes, "Define Dependent Environment Variables", and third_party/fo
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.lazy_patterns import lazy_pattern
-from orchestra.base.records import dataclass
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN, hostname_of
 from orchestra.objects.pods.references import CONFIG_MAP, SECRET
 from orchestra.objects.quantity import NANO, Quantity, parse_quantity, quantity_of_bytes, quantity_of_milli

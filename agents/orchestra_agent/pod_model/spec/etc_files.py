@@ -6,10 +6,9 @@ The contents follow those that the kubelet generates, including its handling of 
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from orchestra.base.addresses import host_port, is_loopback
-from orchestra.base.records import dataclass
 from orchestra.objects.pods.dns import (
     DOMAIN_MAX,
     NAMESERVERS_MAX,

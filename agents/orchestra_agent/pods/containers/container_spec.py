@@ -14,11 +14,10 @@ containers in more ways than Kubernetes does:
 
 import os
 from collections.abc import Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from orchestra.base import service_account_files
-from orchestra.base.records import dataclass
 from orchestra.objects.pods.isolation import DEVICES_ANNOTATION, NODE_FILES, is_confined
 from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import core

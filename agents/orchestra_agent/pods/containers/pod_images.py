@@ -20,11 +20,10 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.objects.pods.images import docker_configs_of
 from orchestra.objects.pods.references import SECRET
 from orchestra.pb import core

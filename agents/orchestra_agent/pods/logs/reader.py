@@ -13,9 +13,9 @@ import asyncio
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
+from dataclasses import dataclass
 from pathlib import Path
 
-from orchestra.base.records import dataclass
 from orchestra_agent.pods.logs.files import (
     CHUNK_BYTES,
     LogFailure,

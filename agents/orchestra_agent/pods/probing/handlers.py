@@ -12,12 +12,12 @@ program really listens, and in `host` the IP address on which it listens, or "".
 
 import asyncio
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 from orchestra.aio.rpc.channel import open_channel
 from orchestra.aio.rpc.contract import CallError
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 from orchestra.objects import intstr
 from orchestra.pb import core, meta
 from orchestra_agent.network.kernel import netns

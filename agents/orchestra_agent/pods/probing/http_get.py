@@ -13,12 +13,12 @@ import re
 import socket
 import ssl
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import lru_cache
 
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import OrchestraError
 from orchestra.base.lazy_patterns import lazy_pattern
-from orchestra.base.records import dataclass
 from orchestra.base.versions import KUBERNETES_VERSION
 from orchestra_agent.network.kernel import netns
 

@@ -4,9 +4,8 @@
 """
 
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS
 from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra_agent.runtime.contract import ResourceUsage

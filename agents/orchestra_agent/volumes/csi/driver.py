@@ -2,12 +2,12 @@
 
 import contextlib
 from collections.abc import AsyncIterator
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.rpc.contract import CallError, Code
 from orchestra.aio.rpc.services import stub
-from orchestra.base.records import dataclass
 from orchestra.pb import csi_v1_pb2 as csi
 from orchestra_agent.plugins.sockets import PluginConnection
 from orchestra_agent.volumes.failures import VolumeFailure

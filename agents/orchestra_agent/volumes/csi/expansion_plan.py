@@ -8,9 +8,9 @@ status by default, and add only the condition FileSystemResizePending.
 Source: Kubernetes, pkg/volume/util/operationexecutor/node_expander.go, and KEP-1790.
 """
 
+from dataclasses import dataclass
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.objects.quantity import quantity_of_bytes
 from orchestra.objects.times import time_from_ns
 from orchestra.objects.volumes import storage_bytes

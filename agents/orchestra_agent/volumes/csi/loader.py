@@ -7,13 +7,13 @@ on a node that has never used CSI.
 import asyncio
 import os
 from collections.abc import Awaitable, Callable, Container
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import Clock
-from orchestra.base.records import dataclass
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, storage
 from orchestra_agent.masters.identity.node_identity import NodeIdentity

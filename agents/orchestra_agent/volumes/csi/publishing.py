@@ -5,6 +5,7 @@ polling. A failed call is repeated after a back-off, or at once when one of its 
 """
 
 import asyncio
+from dataclasses import dataclass
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -12,7 +13,6 @@ from orchestra.aio.backoff import Backoff
 from orchestra.aio.rpc.contract import Code
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.objects.volumes.csi import attachment_name, needs_attachment, why_not_mountable
 from orchestra.pb import core, storage
 from orchestra.pb import csi_v1_pb2 as csi

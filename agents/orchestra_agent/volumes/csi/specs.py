@@ -8,10 +8,9 @@ Source: Kubernetes, pkg/volume/csi.
 
 import hashlib
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.objects.pods.service_accounts import account_of
 from orchestra.objects.volumes import claim_name
 from orchestra.objects.volumes.csi import PLUGIN

@@ -3,10 +3,9 @@
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterator
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import Enum, auto
 
-from orchestra.base.records import dataclass
 from orchestra.objects.volumes.csi import unique_name
 from orchestra.pb import core
 from orchestra_agent.volumes.csi.driver import DriverError

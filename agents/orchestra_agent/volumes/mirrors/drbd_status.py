@@ -4,9 +4,8 @@ Source: drivers/block/drbd/drbd_proc.c and drbd_strings.c in Linux.
 """
 
 import re
+from dataclasses import dataclass
 from typing import Final
-
-from orchestra.base.records import dataclass
 
 STATUS_FILE: Final = "/proc/drbd"
 

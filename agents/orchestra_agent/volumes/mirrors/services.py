@@ -1,8 +1,8 @@
 """What the workers need from the rest of the agent."""
 
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 
-from orchestra.base.records import dataclass
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 

@@ -6,9 +6,9 @@ terms, and the numbered rules to which the comments here refer.
 """
 
 import enum
+from dataclasses import dataclass
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.objects.volumes.mirrors import ALONE, HANDOVER, LINKING, Mirror
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport
 from orchestra_agent.volumes.mirrors.drbd_status import (

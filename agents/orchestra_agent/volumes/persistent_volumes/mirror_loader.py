@@ -5,10 +5,10 @@ The rest of the agent calls only `MirrorLoader`. Its methods are those of `mirro
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from orchestra.aio.loading import import_in_thread
-from orchestra.base.records import dataclass
 from orchestra.objects import volumes
 from orchestra.pb import core
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog

@@ -12,11 +12,10 @@ import contextlib
 import os
 import stat
 from collections.abc import Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from orchestra.base.errors import BadRequest
-from orchestra.base.records import dataclass
 from orchestra.objects import volumes
 from orchestra.objects.volumes.csi import is_csi
 from orchestra.pb import core, storage

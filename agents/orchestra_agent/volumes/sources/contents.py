@@ -11,9 +11,9 @@ Source: Kubernetes, "Projected Volumes", "Downward API".
 """
 
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
 from typing import Final, TypeAlias
 
-from orchestra.base.records import dataclass
 from orchestra.objects.pods import trust_bundles
 from orchestra.objects.pods.references import CONFIG_MAP, SECRET
 from orchestra.pb import core

@@ -13,10 +13,10 @@ patch of its previous state. A Pack's `checksum` covers the EndpointSlices that 
 
 import zlib
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from orchestra.aio.time_slicing import yield_if_due
-from orchestra.base.records import dataclass
 from orchestra.base.varint import read_varint
 from orchestra.control.controllers.network.plans.endpoint_slices import (
     MANAGED_BY,

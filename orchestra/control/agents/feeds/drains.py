@@ -17,9 +17,9 @@ kube-proxy does. On connecting, it gets a *snapshot* of all EndpointSlices, and 
 import heapq
 from collections import Counter, OrderedDict
 from collections.abc import Iterable, Set
+from dataclasses import dataclass
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.network.endpoint_conditions import is_ready
 from orchestra.pb import discovery

@@ -12,10 +12,9 @@ import asyncio
 import contextlib
 import itertools
 from collections.abc import Hashable
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.framework.pod_loads import PodLoads

@@ -10,12 +10,11 @@ change in three steps, between which the node's pods can only stay for too long:
 
 import asyncio
 from collections.abc import Callable, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.framework.long_leases import LongLeases

@@ -14,9 +14,9 @@ three steps:
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.health.long_leases import write_terms
 from orchestra.control.controllers.framework.liveness import Liveness

@@ -13,11 +13,11 @@ import asyncio
 import json
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
+from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import quote, urlencode
 
 from orchestra.base.errors import ApiError, Conflict, Expired, NotFound, PreconditionFailed, Unavailable
-from orchestra.base.records import dataclass
 from orchestra.objects.aggregation import DiscoveredResource, parse_json_object, parse_resources
 from orchestra.objects.codec import to_json
 from orchestra.objects.copying import copy_of

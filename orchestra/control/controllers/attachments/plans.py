@@ -20,10 +20,9 @@ Source: Kubernetes' pkg/controller/volume/attachdetach.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, Literal, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
 from orchestra.objects.nodes.out_of_service import is_out_of_service

@@ -11,12 +11,12 @@ values or an error message.
 
 import asyncio
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 from urllib.parse import quote, urlencode
 
 from orchestra.aio.waiting import cancel_and_forget
 from orchestra.base.errors import ApiError, Unavailable
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.autoscaling.plans.behavior import SYNC_SECONDS
 from orchestra.control.controllers.autoscaling.plans.model import MetricReading, source_of
 from orchestra.control.controllers.autoscaling.targets import ScaleTargets, group_of

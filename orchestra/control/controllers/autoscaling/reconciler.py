@@ -9,7 +9,7 @@ custom and external metrics. The pure function `decision.plan` computes the new 
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, cast
 
 from orchestra.aio.workqueue import WorkQueue
@@ -21,7 +21,6 @@ from orchestra.base.errors import (
     PreconditionFailed,
     Unavailable,
 )
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.aggregation.apis import AggregatedApis
 from orchestra.control.controllers.autoscaling.adapters import AdapterPoller, MetricQuery

@@ -13,12 +13,11 @@ are not needed, for example when the Job is suspended or has succeeded.
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import ApiError, Conflict, NotFound, PreconditionFailed
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.batch.plans import job_pods
 from orchestra.control.controllers.batch.plans.job_pods import FailureStreak

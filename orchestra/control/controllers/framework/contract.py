@@ -9,13 +9,12 @@ arrive meanwhile are then handled by a single reconcile.
 
 import random
 from collections.abc import Callable, Hashable, Iterable, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
 from orchestra.aio.time_slicing import is_bulk_work_waiting
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.clock import Clock
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.long_leases import LongLeases

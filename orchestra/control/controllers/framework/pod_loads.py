@@ -9,10 +9,10 @@ A *key* identifies an autoscaler: it is the key in the autoscaling controller's 
 """
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence, Set
+from dataclasses import dataclass
 from typing import Final
 
 from orchestra.base.clock import Clock
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core

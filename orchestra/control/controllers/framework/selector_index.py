@@ -13,10 +13,9 @@ Dictionaries whose values are None serve as ordered sets.
 """
 
 from collections.abc import Callable, Iterator
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TypeVar
 
-from orchestra.base.records import dataclass
 from orchestra.objects.pods.labels import Labels, labels_of
 from orchestra.objects.selectors import NOTHING, Selector
 from orchestra.pb import core

@@ -4,7 +4,8 @@ The controllers run on the leader, which is the elected one of the masters (the 
 agent is the daemon on each node, like the kubelet. It keeps a connection to a master.
 """
 
-from orchestra.base.records import dataclass
+from dataclasses import dataclass
+
 from orchestra.objects.network.https import AcmeSettings
 from orchestra.objects.pods.fencing import LEASE_MS, SITE_CUT_TIMEOUT_MS
 

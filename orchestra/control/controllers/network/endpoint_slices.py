@@ -19,13 +19,12 @@ the object's new state, or its last state if it was deleted.
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.time_slicing import run_time_sliced
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.base.records import dataclass
 from orchestra.base.token_bucket import TokenBucketLimiter
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import (

@@ -14,11 +14,10 @@ and name.
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.framework.contract import Key, key_of
 from orchestra.control.controllers.network.plans.endpoint_slices import needs_managed_slices
 from orchestra.control.controllers.plans.ownership import controller_of

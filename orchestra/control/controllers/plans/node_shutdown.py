@@ -8,8 +8,8 @@ Source: Kubernetes' documentation "Node Shutdowns", and pkg/kubelet/nodeshutdown
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
 from orchestra.objects.pods.critical import is_critical

@@ -8,9 +8,9 @@ Source: Kubernetes' pkg/controller/controller_ref_manager.go.
 """
 
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from typing import Generic, Protocol, TypeVar
 
-from orchestra.base.records import dataclass
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.kinds.families import WorkloadObject
 from orchestra.objects.pods.static_pods import MIRROR

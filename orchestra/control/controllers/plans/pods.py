@@ -5,9 +5,8 @@ Each controller has a pure function that decides what to change, and returns its
 """
 
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.ownership import OwnershipPlan, controller_reference
 from orchestra.objects.kinds.families import WorkloadObject

@@ -7,12 +7,11 @@ changes that the informers report, so a reconcile need not read all objects agai
 Both let other tasks run in between. `latest(old, new)` is `new`, or `old` if the object was deleted.
 """
 
-from dataclasses import field
+from dataclasses import dataclass, field
 from weakref import WeakSet
 
 from orchestra.aio.time_slicing import iterate_time_sliced, run_time_sliced
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,

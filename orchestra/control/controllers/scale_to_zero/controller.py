@@ -14,12 +14,11 @@ controller manager imports it and calls `run` when the first workload opts in.
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import BadRequest, Conflict, Forbidden, InternalError, Invalid
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.base.versions import orchestra_version_of
 from orchestra.control.controllers.framework.contract import (

@@ -11,11 +11,10 @@ second survey. It scales down only if that one confirms that no connection has a
 import asyncio
 from collections.abc import Callable, Mapping, Sequence, Set
 from contextlib import suppress
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
 from orchestra.aio.time_slicing import iterate_time_sliced
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS
 from orchestra.control.controllers.scale_to_zero.plans import SurveyResult
 from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse, SurveyOutbox

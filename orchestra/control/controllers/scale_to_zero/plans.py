@@ -15,11 +15,10 @@ server) that is elected to run the controllers. All times are monotonic.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.objects.kinds import DEPLOYMENT, POD, REPLICA_SET, Kind
 from orchestra.objects.kinds.families import WebhookLike

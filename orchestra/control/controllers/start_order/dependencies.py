@@ -6,9 +6,9 @@ replaced. The functions are pure.
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished, is_ready
 from orchestra.objects.pods.readiness import HEALTH_CONDITION_PREFIX, UNHEALTHY
 from orchestra.objects.pods.start_order import COMPLETED, HEALTHY, STARTED

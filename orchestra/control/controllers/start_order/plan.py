@@ -5,10 +5,10 @@ SERVICE_LABEL. The function `plan` is pure.
 """
 
 from collections.abc import Callable, Container, Sequence
+from dataclasses import dataclass
 from functools import cache
 from typing import Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished

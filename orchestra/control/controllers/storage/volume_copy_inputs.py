@@ -13,12 +13,11 @@ example, a pod that mounts two volumes ties both to one node, together with all 
 
 import asyncio
 from collections.abc import Callable, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import cache, partial
 from typing import Final
 
 from orchestra.base.errors import BadRequest
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import ControllerContext
 from orchestra.control.controllers.plans.pods import is_finished

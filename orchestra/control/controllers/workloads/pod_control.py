@@ -8,12 +8,11 @@ tracks the controller's writes, so that the next reconcile can wait until its ca
 import asyncio
 from collections.abc import Sequence
 from contextlib import nullcontext
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import ApiError
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.framework.contract import ControllerContext, Key, key_of
 from orchestra.control.controllers.framework.writes import (
     OwnWrites,

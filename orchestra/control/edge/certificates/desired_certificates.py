@@ -10,11 +10,10 @@ host names. `none` requests nothing. `controllers.py` and `issuer.py` call these
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from itertools import chain, islice
 from typing import Any, Final
 
-from orchestra.base.records import dataclass
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.network import https
 from orchestra.pb import networking

@@ -10,11 +10,10 @@ renew (RFC 9773). All times are Unix times, in seconds. `plan.py` calls this mod
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cache
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.objects.network.https import without_covered_hosts
 
 if TYPE_CHECKING:

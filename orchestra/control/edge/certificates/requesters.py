@@ -17,9 +17,9 @@ The `parent_wildcard` of "a.b.c" is "*.b.c".
 
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Mapping, Set
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.control.edge.certificates.desired_certificates import DesiredCertificates
 from orchestra.control.edge.certificates.rate_limits import (
     DAY,

@@ -7,9 +7,8 @@ way.
 """
 
 from collections.abc import Callable, Iterable
-from dataclasses import field
+from dataclasses import dataclass, field
 
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.framework.contract import Key
 
 

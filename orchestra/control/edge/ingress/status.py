@@ -20,12 +20,12 @@ SERVICE_KEY is the namespace and the name of the LoadBalancer Service in front o
 import asyncio
 import contextlib
 from collections.abc import Callable, Collection, Iterator
+from dataclasses import dataclass
 from ipaddress import ip_address
 from itertools import islice
 from typing import Final, NamedTuple
 
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.framework.contract import DONE, Key, ReconcileResult, key_of
 from orchestra.control.edge.context import Edge
 from orchestra.control.edge.front_services import is_front_service

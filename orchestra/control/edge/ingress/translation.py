@@ -19,11 +19,10 @@ such as one that restricts access. `IngressSettings.refusals` has a message for 
 """
 
 from collections.abc import Iterator, Mapping, Set
-from dataclasses import field
+from dataclasses import dataclass, field
 from itertools import chain
 from typing import Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.control.edge.ingress import host_tls, redirects
 from orchestra.control.edge.ingress.balancing import complete_rule
 from orchestra.control.edge.ingress.canaries import Canaries, Location, announce_canary

@@ -3,10 +3,9 @@
 That module's docstring defines the terms "guard" and "yield", and `areas.py` defines "area".
 """
 
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.control.edge.route_table.areas import area_of, pattern_outside
 from orchestra.control.edge.route_table.ranking import RankedRule, with_path_pattern
 from orchestra.control.edge.route_table.seniority import arrival

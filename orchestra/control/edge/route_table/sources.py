@@ -4,11 +4,10 @@ The package's docstring defines the terms source, front and host.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.control.edge.route_table.ranking import RankedRule
 from orchestra.pb import routes_v1_pb2 as routes
 

@@ -1,9 +1,8 @@
 """The state of a destination that the next leader needs, and its encoding in the store."""
 
 import json
-from dataclasses import field
+from dataclasses import dataclass, field
 
-from orchestra.base.records import dataclass
 from orchestra.control.insight.notifications.tracker import Incident, ProblemKey, Report, Severity, Tracker
 from orchestra.control.insight.refs import ObjectName
 

@@ -6,10 +6,10 @@ and the next message is the difference. So an outage of any length needs bounded
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from enum import Enum, IntEnum
 from typing import Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.control.insight.refs import ObjectName
 from orchestra.objects.findings.notifications import Mute
 

@@ -6,10 +6,10 @@ problems. Before an observation is shown, `redacted` removes the details that th
 """
 
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight.refs import ObjectName
 from orchestra.pb import insight_v1_pb2 as pb

@@ -6,12 +6,11 @@ GRACE_NS after a change, something that is missing counts as in progress, and no
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import Final, NamedTuple, TypeVar
 
 from orchestra.aio.time_slicing import yield_if_due
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
 from orchestra.control.insight import health
 from orchestra.control.insight.permissions import listing

@@ -14,11 +14,11 @@ affect scheduling. `Usages` maps a pod's uid to its cpu and memory use.
 
 import shlex
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from enum import IntEnum
 from functools import partial
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.control.scheduling.advice.commands import edit_command, edited, patch_command, target_of
 from orchestra.control.scheduling.advice.formatting import abbreviated_list, amount_text
 from orchestra.control.scheduling.advice.model import SimulatedCluster

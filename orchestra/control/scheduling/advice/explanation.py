@@ -15,11 +15,10 @@ A `RejectionReason` has a `kind`, such as "resource" or "taint", and a `key`: th
 """
 
 from collections.abc import Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.control.scheduling.advice.formatting import abbreviated_list
 from orchestra.control.scheduling.advice.model import SimulatedCluster
 from orchestra.control.scheduling.advice.reasons import NodeExaminer, RejectionReason, distance

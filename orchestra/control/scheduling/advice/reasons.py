@@ -9,10 +9,10 @@ A `PodShape` is a summary of a pod for the scheduler: its requests, tolerations,
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.control.scheduling.advice.formatting import abbreviated_list, amount_text, count_text
 from orchestra.control.scheduling.algorithm.cycle import RuleViolation, SchedulingCycle
 from orchestra.control.scheduling.model.nodes import NodeView

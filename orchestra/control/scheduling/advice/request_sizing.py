@@ -7,9 +7,9 @@ changes a pod's spec in place.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final, TypeAlias
 
-from orchestra.base.records import dataclass
 from orchestra.control.scheduling.advice.formatting import MIB, amount_text, count_text
 from orchestra.control.scheduling.advice.subject import SpecEdit
 from orchestra.objects.pods.resources import amounts_of, pod_amounts

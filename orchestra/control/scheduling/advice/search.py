@@ -21,12 +21,11 @@ reported.
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice, product
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.control.scheduling.advice.changes import (
     ChangeImpact,
     ChangeProposer,

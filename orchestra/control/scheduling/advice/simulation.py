@@ -8,9 +8,8 @@ not exist yet.
 """
 
 from collections.abc import Container, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 
-from orchestra.base.records import dataclass
 from orchestra.control.scheduling.advice.formatting import abbreviated_list
 from orchestra.control.scheduling.advice.model import SimulatedCluster
 from orchestra.control.scheduling.advice.reasons import RejectionReason

@@ -7,11 +7,10 @@ yet, and was built from a template for the simulation. A pod "leaves" when the r
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from orchestra.base.records import dataclass
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.label_keys import affinity_terms

@@ -20,12 +20,11 @@ the event loop and repeats the call, which finds the caches partly filled.
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.control.scheduling.algorithm.resource_fit import CapacityCaches, shortages
 from orchestra.control.scheduling.algorithm.score_search import BestNodeSearch
 from orchestra.control.scheduling.model.cluster_view import ClusterView

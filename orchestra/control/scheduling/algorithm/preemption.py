@@ -19,8 +19,8 @@ evicts the chosen pods. The command `orchestra why`, which explains why a pod is
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 
-from orchestra.base.records import dataclass
 from orchestra.base.steps import Steps, finish
 from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.algorithm.resource_fit import shortages

@@ -15,8 +15,8 @@ carries a "stamp", and is ignored unless that equals the current stamp of its po
 """
 
 import heapq
+from dataclasses import dataclass
 
-from orchestra.base.records import dataclass
 from orchestra.base.token_bucket import TokenBucketLimiter
 from orchestra.base.units import NS_PER_MS
 

@@ -19,10 +19,9 @@ on it. Sets of nodes are bitmasks, in which each node has its `bit`. A `Workload
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.nodes import NodeView

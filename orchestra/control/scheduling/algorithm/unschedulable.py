@@ -16,11 +16,10 @@ free capacity: any change of a node or its pods, except a new pod. `view.opening
 """
 
 from collections.abc import Callable, Iterator
-from dataclasses import field
+from dataclasses import dataclass, field
 from heapq import heappop, heappush
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS
 from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.model.pod_shape import PodShape, without_inter_pod_rules

@@ -13,11 +13,10 @@ that it has not reached count as unsuitable, and the next attempt continues with
 
 from collections import OrderedDict
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.devices.allocator import SearchResult, allocate
 from orchestra.control.scheduling.devices.inventory import (

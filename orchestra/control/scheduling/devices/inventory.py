@@ -9,11 +9,10 @@ Nothing is derived from a slice's devices until a claim needs them, because a sl
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import cached_property, lru_cache
 from typing import Final, TypeAlias, TypeVar
 
-from orchestra.base.records import dataclass
 from orchestra.objects import cel
 from orchestra.objects.devices import selectors
 from orchestra.objects.devices.taints import DeviceId, allocated_id, rule_taints

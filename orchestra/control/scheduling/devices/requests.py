@@ -5,9 +5,9 @@
 """
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.control.scheduling.devices.inventory import Device, decode_selector
 from orchestra.objects.devices import CLAIM_DEVICES_MAX
 from orchestra.pb import resource

@@ -9,9 +9,9 @@ partitions to avoid evaluating every node for every pod.
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from copy import copy
+from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
-from orchestra.base.records import dataclass
 from orchestra.control.scheduling.model.node_sets import ChangeLog, NodesByValue, NodeSet, toggle_nodes
 from orchestra.control.scheduling.model.pod_shape import PodShape, Taint
 from orchestra.control.scheduling.model.work_budget import WorkBudget

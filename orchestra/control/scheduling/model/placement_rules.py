@@ -12,12 +12,11 @@ share a tag. A tag is ANY_POD, (namespace,), or (namespace, label key, label val
 """
 
 from collections.abc import Hashable, Mapping
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import BadRequest
-from orchestra.base.records import dataclass
 from orchestra.objects.copying import copy_of
 from orchestra.objects.selectors import IN, NOTHING, Requirement, Selector, selector_from
 from orchestra.objects.temporary_replicas import STANDS_IN_FOR

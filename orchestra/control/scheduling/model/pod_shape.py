@@ -7,11 +7,10 @@ pod's "excerpt": its serialized form without the fields that scheduling ignores 
 Repeated protobuf fields are read through `[:]`, because a slice is faster to iterate than the field itself.
 """
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.control.scheduling.model.placement_rules import NO_RULES, PlacementRules, rules_of
 from orchestra.control.scheduling.model.shape_keys import excerpt_of
 from orchestra.objects.pods.images import images_of

@@ -11,12 +11,11 @@ import struct
 import sys
 import tarfile
 from collections.abc import Iterable
+from dataclasses import dataclass
 from importlib.machinery import SourceFileLoader
 from importlib.util import MAGIC_NUMBER
 from pathlib import Path, PurePosixPath
 from typing import Final
-
-from orchestra.base.records import dataclass
 
 # The modules that build archives cache them on this computer: at most this many each of Orchestra's code, of
 # its libraries, and of Python interpreters. That is more than the number of platforms among one cluster's

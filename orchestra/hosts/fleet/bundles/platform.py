@@ -5,11 +5,11 @@ for that host's platform, which need not be the platform of the computer that ru
 """
 
 import sys
+from dataclasses import dataclass
 
 from packaging.tags import Tag, compatible_tags, cpython_tags
 
 from orchestra.aio.python_programs import linux_markers, wheel_platform_tags
-from orchestra.base.records import dataclass
 
 
 def format_version(version: tuple[int, ...]) -> str:

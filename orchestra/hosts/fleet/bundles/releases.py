@@ -19,11 +19,11 @@ a process and its children keep importing from the release that they started fro
 Selecting the release with PYTHONPATH instead would risk that containers inherit that variable.
 """
 
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 from orchestra.base.restic.locating import BUNDLE_LINK as RESTIC_LINK
 from orchestra.base.system.haproxy import BUNDLE_EXECUTABLE_PATH as HAPROXY
 from orchestra.base.system.haproxy import BUNDLE_LINK, SYSTEM_FOLDERS

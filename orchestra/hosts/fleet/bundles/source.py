@@ -16,6 +16,7 @@ import importlib.util
 import zipfile
 import zlib
 from collections.abc import Iterable
+from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 from typing import Final
@@ -28,7 +29,6 @@ from orchestra import __version__
 from orchestra.aio.python_programs import run_pip
 from orchestra.base.errors import OrchestraError
 from orchestra.base.examples import FOLDER_NAME, example_files
-from orchestra.base.records import dataclass
 from orchestra.hosts.fleet.bundles.archives import PackedFile, short_hash
 from orchestra.images.workspace import BuildWorkspace
 

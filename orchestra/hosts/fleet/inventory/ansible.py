@@ -15,10 +15,9 @@ import re
 import shlex
 from collections import defaultdict
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 
-from orchestra.base.records import dataclass
 from orchestra.hosts.fleet.inventory.hosts import (
     HOSTS_MAX,
     Inventory,

@@ -7,10 +7,9 @@ The parameter `line` is a line number in that file, for error messages, or 0 if 
 import re
 import string
 from collections.abc import Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 
 HOSTS_MAX = 5000
 # Host and user names are restricted because ssh inserts both into the shell command of a ProxyCommand, and

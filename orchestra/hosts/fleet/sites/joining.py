@@ -10,10 +10,10 @@ private range, because the machine's own address is ambiguous then.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 from orchestra.hosts.fleet.address_changes import readdress_masters, redirect_agents
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.operation import FleetOperation

@@ -21,11 +21,11 @@ import shutil
 import tempfile
 from collections.abc import Callable
 from contextlib import AsyncExitStack
+from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Self
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra.base.system.portability import IS_WINDOWS
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost

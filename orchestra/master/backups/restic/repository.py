@@ -10,6 +10,7 @@ import contextlib
 import secrets
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -17,7 +18,6 @@ from google.protobuf.message import DecodeError
 
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import BadRequest, OrchestraError
-from orchestra.base.records import dataclass
 from orchestra.base.restic import FILE_BYTES_MAX
 from orchestra.base.restic.running import Restic, ResticFailed
 from orchestra.master.backups.destinations import BackupDestination

@@ -8,10 +8,8 @@ refuses a depth above 32. Kubernetes accepts much longer chains. So `parser.py` 
 
 import re
 from collections.abc import Iterator
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
-
-from orchestra.base.records import dataclass
 
 # The start and the end of a piece in the expression.
 Span = tuple[int, int]

@@ -20,10 +20,10 @@ MAP_COST are the costs of creating a list and a map.
 Source: https://kubernetes.io/docs/reference/using-api/cel/#resource-constraints
 """
 
+from dataclasses import dataclass
 from math import ceil
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.objects.cel.compiler.tree import UNUSED_VARIABLE, ExprNode
 from orchestra.objects.cel.library.costs import (
     CHECK_COST,

@@ -6,10 +6,9 @@ it replaces the accumulator with `step`. Its value is `result`.
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Final
 
-from orchestra.base.records import dataclass
 from orchestra.objects.cel.library.overloads import Overload
 from orchestra.objects.cel.types import ERROR, CelType
 

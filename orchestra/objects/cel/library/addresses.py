@@ -5,10 +5,10 @@ Both types are `Opaque`: an expression can inspect their values only through thi
 """
 
 import re
+from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.objects.cel.library.costs import (
     as_cel_parser,
     as_cel_predicate,

@@ -8,9 +8,9 @@ a CEL optional with a value, and NONE is the empty one.
 
 import re
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.objects import names
 from orchestra.objects.cel import string_formats
 from orchestra.objects.cel.budget import EvalRun

@@ -9,9 +9,9 @@ and memory that are used (see `cel/budget.py`).
 """
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
 
-from orchestra.base.records import dataclass
 from orchestra.objects.cel.budget import EvalLimitReached, EvalRun
 from orchestra.objects.cel.types import CelType
 

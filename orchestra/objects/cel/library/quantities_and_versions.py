@@ -6,10 +6,9 @@ They are in one module because both have the methods `isGreaterThan`, `isLessTha
 
 import re
 from collections.abc import Iterator
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Final
 
-from orchestra.base.records import dataclass
 from orchestra.objects import quantity
 from orchestra.objects.cel.budget import EvalRun
 from orchestra.objects.cel.errors import EvalError

@@ -9,10 +9,10 @@ functions call `charge_work`, which aborts the evaluation once it has done too m
 """
 
 import re
+from dataclasses import dataclass
 from typing import Final
 from urllib.parse import quote, unquote, unquote_plus
 
-from orchestra.base.records import dataclass
 from orchestra.objects.cel.budget import EvalRun
 from orchestra.objects.cel.library.costs import as_cel_parser, as_cel_predicate, first_argument_scan_cost
 from orchestra.objects.cel.library.overloads import function, method

@@ -10,11 +10,10 @@ therefore has neither their backend nor their authentication, and it responds wi
 import ipaddress
 import re
 from collections.abc import Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.objects.ingress.snippets import header_edits, steps
 from orchestra.objects.ingress.snippets.compression import GZIP_DIRECTIVES, check_gzip
 from orchestra.objects.ingress.snippets.directives import AS_ANNOTATION, has_no_effect, why_unsupported

@@ -11,10 +11,9 @@ lists the namespaces that may use it.
 import base64
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.network.dns01 import dns_providers
 from orchestra.objects.network.https import is_in_domain

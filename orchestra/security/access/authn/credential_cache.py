@@ -14,6 +14,7 @@ since the cache was read, and otherwise the plan runs again. To detect that, eve
 
 import asyncio
 from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
@@ -23,7 +24,6 @@ from orchestra.aio.backoff import Backoff
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, BadRequest, Conflict, OrchestraError, Unavailable
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.copying import copy_of
 from orchestra.pb import trust_v1_pb2 as pb

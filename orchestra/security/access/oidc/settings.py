@@ -4,11 +4,9 @@
 cluster-wide setting. `validation.py` checks them.
 """
 
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
-
-from orchestra.base.records import dataclass
 
 # The signature algorithms that Kubernetes supports. All are asymmetric.
 ALGORITHMS: Final = ("ES256", "ES384", "ES512", "PS256", "PS384", "PS512", "RS256", "RS384", "RS512")

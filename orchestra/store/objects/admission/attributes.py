@@ -15,14 +15,13 @@ returns an object's encoded size in bytes, or more if it has many small values, 
 
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from orchestra.base import large_json
 from orchestra.base.errors import BadRequest, Forbidden, forbidden
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES
-from orchestra.base.records import dataclass
 from orchestra.objects.codec import decode, served_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.documents import document_of, object_of

@@ -7,7 +7,7 @@ shared state.
 """
 
 from collections.abc import Callable, Collection, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import ClassVar, Final, Generic, TypeVar
 
@@ -16,7 +16,6 @@ from google.protobuf.message import Message
 from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.base.errors import Forbidden, Violation, forbidden
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
-from orchestra.base.records import dataclass
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind, ObjectT, ObjectT_co
 from orchestra.pb import meta

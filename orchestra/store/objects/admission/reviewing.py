@@ -24,12 +24,11 @@ import math
 import weakref
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from orchestra.base.errors import ApiError, BadRequest
-from orchestra.base.records import dataclass
 from orchestra.objects.codec import served_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import NAMESPACE, Kind

@@ -8,12 +8,11 @@ Kubernetes REST API also expires after TOKEN_SECONDS. One issued through its own
 import base64
 import binascii
 import json
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 from orchestra.base.base64url import decode_base64url
 from orchestra.base.errors import BadRequest, Expired
-from orchestra.base.records import dataclass
 
 # The age limit, counted from the list's first page. It imitates Kubernetes, which compacts every 5 minutes.
 TOKEN_SECONDS: Final = 300

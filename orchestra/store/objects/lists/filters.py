@@ -9,7 +9,7 @@ is a precondition of a transaction. `kind.message` is the protobuf class of a ki
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import compress
 from typing import Any, Final, Generic, cast
@@ -17,7 +17,6 @@ from typing import Any, Final, Generic, cast
 from google.protobuf.message import DecodeError
 
 from orchestra.aio.time_slicing import yield_if_due
-from orchestra.base.records import dataclass
 from orchestra.base.varint import varint
 from orchestra.objects.codec.excerpts import excerpter
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT_co

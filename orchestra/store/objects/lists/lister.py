@@ -23,13 +23,12 @@ A `GuardedStore` wraps the key-value store (its attribute `unguarded`), and adds
 
 import asyncio
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, Generic
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import BadRequest, DeadlineExceeded, Expired, Unavailable, Violation
-from orchestra.base.records import dataclass
 from orchestra.base.steps import batches_by_weight
 from orchestra.objects.kinds import POD, Kind, ObjectT, ObjectT_co
 from orchestra.store.mvcc.model import Compare, KeyValue, Put, Range, RangeResult

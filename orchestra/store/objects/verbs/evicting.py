@@ -10,11 +10,11 @@ it will be without the pod. Such an extra write in the pod's transaction is call
 """
 
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, cast
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import TooManyRequests, Violation
-from orchestra.base.records import dataclass
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import POD, POD_DISRUPTION_BUDGET, ApiObject, Kind, ObjectT
 from orchestra.objects.kinds.registry import Registry

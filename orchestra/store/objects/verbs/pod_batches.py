@@ -13,9 +13,10 @@ A "request" is a `CreateWrite`, which holds the state of one attempt to create a
 """
 
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 
 from orchestra.base.clock import Clock
-from orchestra.base.records import dataclass, record
+from orchestra.base.fast_frozen import fast_frozen
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import POD
@@ -29,7 +30,7 @@ from orchestra.store.objects.writes.operations import CreateWrite
 
 
 # `record` makes a hashable dataclass with slots.
-@record
+@fast_frozen
 class _Prototype:
     """An admitted pod as protobuf bytes, and the random strings in those bytes that each copy replaces."""
 

@@ -7,9 +7,9 @@ or an event is its approximate size in bytes.
 
 from collections import OrderedDict
 from collections.abc import Hashable, Sequence
+from dataclasses import dataclass
 from typing import Final, Generic, Literal
 
-from orchestra.base.records import dataclass
 from orchestra.objects.kinds import Kind, ObjectT_co
 from orchestra.store.mvcc.model import Event, EventType, KeyValue
 from orchestra.store.objects.encoding import ObjectDecoder, name_only, with_revision

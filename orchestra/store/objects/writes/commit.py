@@ -22,13 +22,14 @@ still absent or at its expected revision) and `ops` (the writes of the acquired 
 import asyncio
 import random
 from collections.abc import Sequence
+from dataclasses import dataclass
 from itertools import count
 from typing import Final, Generic
 
 from orchestra.aio.backoff import Backoff
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, Conflict, TooLarge, Unavailable
-from orchestra.base.records import dataclass, record
+from orchestra.base.fast_frozen import fast_frozen
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import Kind, ObjectT_co
@@ -157,7 +158,7 @@ class EventLease:
             self._lease = 0
 
 
-@record
+@fast_frozen
 class WriteConflict:
     """The result of an attempt that must be retried, because the object or a precondition has changed."""
 
@@ -165,7 +166,7 @@ class WriteConflict:
     kv: KeyValue | None
 
 
-@record
+@fast_frozen
 class Written(Generic[ObjectT_co]):
     """The result of a successful write."""
 

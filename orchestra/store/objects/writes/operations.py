@@ -17,9 +17,9 @@ Source: the generic registry of Kubernetes' API server (k8s.io/apiserver/pkg/reg
 """
 
 from collections.abc import Awaitable
+from dataclasses import dataclass
 
 from orchestra.base.errors import ApiError, InternalError, Violation, invalid
-from orchestra.base.records import dataclass
 from orchestra.objects.generic import lifecycle, strict
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import (

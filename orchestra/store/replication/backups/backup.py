@@ -20,13 +20,12 @@ Except for `backup_parts`, this module does blocking file I/O.
 
 from collections.abc import Iterable, Iterator
 from contextlib import closing, suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from hashlib import blake2b, sha256
 from itertools import islice
 from pathlib import Path
 
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.store.mvcc.commands import encode
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import KvStateMachine

@@ -16,9 +16,9 @@ of persistent volumes. All functions block.
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
-from orchestra.base.records import dataclass
 from orchestra.store.mvcc.errors import CommandRefused
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.snapshot import snapshot

@@ -6,8 +6,8 @@ the sender and the receiver.
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
-from orchestra.base.records import dataclass
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.raft.model import Message
 

@@ -14,6 +14,7 @@ import random
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
+from dataclasses import dataclass
 from typing import Final
 
 from orchestra.aio.backoff import Backoff
@@ -22,7 +23,6 @@ from orchestra.aio.rpc.contract import Call, CallError, Code, Tls
 from orchestra.aio.rpc.limits import PEER_BYTES_MAX, PEER_KEEPALIVE
 from orchestra.aio.rpc.status import from_call_error, is_from_orchestra
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.raft.model import AppendRequest, SnapshotChunk
 from orchestra.store.replication.network.busy_notifier import BusyNotifier

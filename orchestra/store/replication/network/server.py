@@ -15,13 +15,13 @@ member's id and incarnation. The constants `*_KEY` are keys of a call's gRPC met
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from dataclasses import dataclass
 
 from orchestra.aio.rpc.contract import AccessGuard, Context
 from orchestra.aio.rpc.limits import PEER_BYTES_MAX, PEER_KEEPALIVE
 from orchestra.aio.rpc.server import RpcServer, end_call
 from orchestra.base.errors import BadRequest, PreconditionFailed, Unavailable
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.replication.network.encoding import decode
 from orchestra.store.replication.network.messages import Busy

@@ -15,11 +15,11 @@ that the write will never take effect.
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from itertools import islice
 from struct import Struct
 
 from orchestra.base.log import get_logger
-from orchestra.base.records import dataclass
 from orchestra.store.kv.contract import NoSpace, NotProposed, StoreUnavailable
 from orchestra.store.mvcc.commands import Command, check_decodable
 from orchestra.store.mvcc.machine import CommandResult

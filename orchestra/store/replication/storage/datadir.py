@@ -18,13 +18,12 @@ I/O thread.
 """
 
 from collections.abc import Iterator
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Self
 
 from google.protobuf.message import DecodeError
 
-from orchestra.base.records import dataclass
 from orchestra.store.mvcc.keyindex import KeyIndex
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import KeyValue

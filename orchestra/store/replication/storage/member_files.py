@@ -5,10 +5,10 @@ on one of these threads.
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Self
 
-from orchestra.base.records import dataclass
 from orchestra.store.persistence.disk import Disk
 from orchestra.store.replication.storage.bootstrap import Bootstrap
 from orchestra.store.replication.storage.datadir import DataDirectory

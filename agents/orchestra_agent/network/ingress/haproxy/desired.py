@@ -7,10 +7,9 @@ it.
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.pb import routes_v1_pb2 as routes
 
 # (the front's name, the host name, whether a `*` in the host name matches only one DNS label)

@@ -33,10 +33,9 @@ express it or has rejected it. It is then replaced by a rule that responds with 
 
 import re
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.objects.network.path_patterns import RuleOutline, literal_start, serving_order
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy import backends

@@ -26,11 +26,10 @@ import hashlib
 import ipaddress
 import re
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from orchestra.base.addresses import host_port
-from orchestra.base.records import dataclass
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy import certificates, tenancy
 from orchestra_agent.network.ingress.haproxy.backends import (

@@ -23,10 +23,9 @@ before HAProxy 3.0 a deleted server can leave connections behind that still poin
 import json
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.backends import HELD, MIN_SPARE_BACKENDS
 from orchestra_agent.network.ingress.haproxy.hosts import Step

@@ -24,9 +24,9 @@ import itertools
 import random
 from collections import deque
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.objects.pods.path_faults import PathFault
 from orchestra_agent.network.routing.paths.health import PathHealth, PathSample

@@ -9,10 +9,10 @@ explicitly through the tunnel, and to the other node's InternalIP (its "node add
 
 from collections import deque
 from collections.abc import Sequence
+from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.objects.pods.path_faults import PathFault, PathFaultType
 
 # A fault is reported after this many silent samples in a row. If the other node is simply down, the delay

@@ -18,9 +18,9 @@ through which the packets leave. The kinds of probes are:
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from typing import Final, Protocol
 
-from orchestra.base.records import dataclass
 from orchestra_agent.network.addressing.layout import gateway_of
 from orchestra_agent.network.routing.paths.health import PathSample
 from orchestra_agent.network.routing.paths.probes import PathProbe, ProbeKind

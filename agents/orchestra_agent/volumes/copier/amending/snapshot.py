@@ -6,10 +6,9 @@ import json
 import os
 from collections import defaultdict
 from collections.abc import Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 from orchestra_agent.volumes.copier import tree
 from orchestra_agent.volumes.copier.amending.nodes import Node, decode_tree, encode_tree, node_of
 from orchestra_agent.volumes.copier.amending.packs import CHUNK_BYTES_MIN, Packs

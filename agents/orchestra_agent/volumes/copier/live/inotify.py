@@ -10,11 +10,9 @@ import os
 import struct
 import termios
 import threading
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
-
-from orchestra.base.records import dataclass
 
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 # IN_MODIFY, IN_ATTRIB, IN_CLOSE_WRITE, IN_MOVED_FROM, IN_MOVED_TO, IN_CREATE, IN_DELETE and IN_EXCL_UNLINK.

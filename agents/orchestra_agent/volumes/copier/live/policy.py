@@ -2,12 +2,12 @@
 
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
+from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from functools import cached_property
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.records import dataclass
 
 # Long enough to read a database of 10 GB from an SD card.
 DEFAULT_MAX_PAUSE_SECONDS: Final = 300.0

@@ -15,11 +15,10 @@ Unlike in Kubernetes, a decision can follow the last within a second. So a measu
 averages a pod's CPU usage over less than 10 s, and may show only a spike or a pause.
 """
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 from orchestra.base.errors import BadRequest
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.autoscaling.plans import behavior
 from orchestra.control.controllers.autoscaling.plans.history import AutoscalerHistory

@@ -13,10 +13,9 @@ All times are readings of the monotonic clock, in nanoseconds.
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 
 # How long entries are kept: the longest stabilization window, which also exceeds the longest period of a

@@ -5,10 +5,9 @@ The node agents (Orchestra's kubelets) measure CPU and memory. Custom and extern
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.pb import autoscaling, core
 from orchestra.pb import autoscaling_v2 as v2
 

@@ -25,9 +25,9 @@ follow the last within a second, on measurements of different ages. That causes 
 
 import math
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.autoscaling.plans.history import AutoscalerHistory
 from orchestra.control.controllers.autoscaling.plans.model import (

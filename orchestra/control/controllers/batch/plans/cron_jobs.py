@@ -8,9 +8,9 @@ ttlSecondsAfterFinished must not delete a Job before that field has been updated
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Literal
 
-from orchestra.base.records import dataclass
 from orchestra.objects.copying import copy_of
 from orchestra.objects.schedules import Schedule, parse_schedule, parse_zone
 from orchestra.objects.times import format_seconds, parse_time

@@ -22,8 +22,8 @@ With backoffLimitPerIndex, a pod's annotations say how often its completion inde
 """
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.batch.plans.job_pods import (
     PodEnding,
     PodVerdict,

@@ -10,9 +10,9 @@ or if it is being deleted and its deletionGracePeriodSeconds is 0, so that it wa
 """
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 from enum import Enum
 
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.plans.job_tracking import add_tracking_finalizer, has_ended
 from orchestra.control.controllers.plans.pods import is_active, is_deleting, pod_from_template
 from orchestra.objects.generic.lifecycle import GENERATED_NAME_LENGTH_MAX, GENERATED_SUFFIX_LENGTH

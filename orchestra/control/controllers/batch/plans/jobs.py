@@ -8,9 +8,8 @@ finalizers. Times are seconds since the epoch.
 """
 
 from collections.abc import Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.batch.plans import job_counts
 from orchestra.control.controllers.batch.plans.job_counts import PODS_PER_RECONCILE_MAX, JobTally
 from orchestra.control.controllers.batch.plans.job_outcomes import JobOutcome, decide_outcome

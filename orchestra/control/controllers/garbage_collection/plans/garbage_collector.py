@@ -8,9 +8,9 @@ Source: Kubernetes' pkg/controller/garbagecollector.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from enum import Enum
 
-from orchestra.base.records import dataclass
 from orchestra.objects.generic.deletion import FINALIZER_FOREGROUND, FINALIZER_ORPHAN
 from orchestra.objects.kinds import ApiObject
 from orchestra.pb import meta

@@ -8,9 +8,9 @@ Source: Kubernetes' pkg/controller/namespace/deletion, with the feature gate Ord
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any
 
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.kinds import POD, ApiObject, Kind
 from orchestra.objects.strategies.namespace import FINALIZER

@@ -15,9 +15,8 @@ Source: Kubernetes' pkg/controller/endpointslice and staging/src/k8s.io/endpoint
 """
 
 from collections.abc import Container, Iterable, Mapping, Sequence, Set
-from dataclasses import field
+from dataclasses import dataclass, field
 
-from orchestra.base.records import dataclass
 from orchestra.base.steps import Steps, batches, finish
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished, is_ready

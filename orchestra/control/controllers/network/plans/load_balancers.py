@@ -5,9 +5,9 @@ These are pure functions. The *pool* is the set of addresses from the control pl
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from ipaddress import ip_address
 
-from orchestra.base.records import dataclass
 from orchestra.objects.network.ranges import Address, Span
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.pb import core

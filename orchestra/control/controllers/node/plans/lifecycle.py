@@ -16,10 +16,9 @@ Source: Kubernetes' pkg/controller/nodelifecycle and tainteviction.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import Enum
 
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.plans.failover import FailoverPolicy, tolerates
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines, pods_to_evict

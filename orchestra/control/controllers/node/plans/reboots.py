@@ -25,10 +25,9 @@ A reboot passes through these stages, of which Draining, Rebooting and Returning
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
 from orchestra.objects.kinds import name_of
 from orchestra.objects.nodes import reboots as stages

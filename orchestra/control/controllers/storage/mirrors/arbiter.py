@@ -7,10 +7,9 @@ safe.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.storage.plans.copies.model import VolumeEvent
 from orchestra.objects import volumes

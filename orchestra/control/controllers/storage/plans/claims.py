@@ -12,9 +12,9 @@ provisioner, which creates volumes that are folders on one node.
 """
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Final, TypeAlias
 
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.storage.plans.volumes import (
     BOUND_BY_CONTROLLER,
     CLAIM_DELETED,

@@ -16,9 +16,9 @@ volume's uid. Each holder that has erased its files is added to the list in the 
 """
 
 from collections.abc import Collection
+from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
-from orchestra.base.records import dataclass
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject, ObjectT

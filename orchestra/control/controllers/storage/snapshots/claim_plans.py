@@ -4,7 +4,8 @@ The binder chooses the claim's node, and then asks for the volume with the same 
 provisioner. It binds the claim once that volume is filled.
 """
 
-from orchestra.base.records import dataclass
+from dataclasses import dataclass
+
 from orchestra.control.controllers.storage.plans.claims import new_volume
 from orchestra.control.controllers.storage.snapshots.model import DRIVER, Content, Snapshot, Step, is_deleted
 from orchestra.objects import volumes

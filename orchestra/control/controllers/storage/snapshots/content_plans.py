@@ -3,9 +3,9 @@
 For a CSI driver, that is the work of the external-snapshotter. The functions are pure.
 """
 
+from dataclasses import dataclass
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.storage.plans.volumes import with_finalizer, without_finalizer
 from orchestra.control.controllers.storage.snapshots.model import (
     API_VERSION,

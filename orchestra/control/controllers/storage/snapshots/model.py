@@ -4,9 +4,9 @@ The API's objects are custom resources, whose spec and status are JSON. Their CR
 """
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.storage.plans.volumes import Event
 from orchestra.objects import volumes
 from orchestra.objects.codec.content import content_of, encoded_content

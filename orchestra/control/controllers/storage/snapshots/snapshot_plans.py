@@ -5,9 +5,9 @@ real snapshot-controller, which acts on all snapshots. Both write the same names
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.storage.plans.volumes import Event, with_finalizer, without_finalizer
 from orchestra.control.controllers.storage.snapshots.content_plans import CONTENT_PROTECTION

@@ -10,9 +10,8 @@ The workload controllers call these pure functions. The *owner* is the workload.
 for `wall_ns`.
 """
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
-from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.objects.pods.readiness import is_ready

@@ -9,8 +9,8 @@ the template tolerates, so that a dead machine does not hold up later updates.
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.node.plans import lifecycle
 from orchestra.control.controllers.plans.failover import tolerates
 from orchestra.control.controllers.plans.ownership import plan_ownership

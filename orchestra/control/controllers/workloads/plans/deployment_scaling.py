@@ -13,8 +13,8 @@ Source: Kubernetes' pkg/controller/deployment (rolling.go, sync.go, util/deploym
 """
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.workloads.plans import deployment_revisions
 from orchestra.control.controllers.workloads.plans.replica_sets import wanted_replicas
 from orchestra.objects import intstr

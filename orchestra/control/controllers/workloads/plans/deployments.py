@@ -9,9 +9,9 @@ Source: Kubernetes' pkg/controller/deployment.
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Literal
 
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.plans.ownership import OwnershipPlan, controller_of, plan_ownership
 from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.control.controllers.workloads.plans import (

@@ -11,9 +11,9 @@ Source: Kubernetes' pkg/controller/replicaset (manageReplicas, calculateStatus).
 """
 
 from collections.abc import Container, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.base.steps import Steps, batches, finish
 from orchestra.control.controllers.plans.ownership import OwnershipPlan, plan_ownership, selector_of
 from orchestra.control.controllers.plans.pods import (

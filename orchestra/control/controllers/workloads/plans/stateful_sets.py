@@ -13,9 +13,9 @@ exists. That includes a terminating pod on an unreachable node.
 """
 
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
 from itertools import islice
 
-from orchestra.base.records import dataclass
 from orchestra.control.controllers.plans.ownership import plan_ownership
 from orchestra.control.controllers.plans.pods import (
     PodActions,

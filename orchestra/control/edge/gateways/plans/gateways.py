@@ -20,11 +20,10 @@ again.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from ipaddress import ip_address
 from typing import NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.control.edge.gateways.plans.gateway_tls import BackendIdentity, FrontendTls, backend_identity
 from orchestra.control.edge.gateways.plans.hostnames import most_specific, wider_names
 from orchestra.control.edge.gateways.plans.inputs import (

@@ -11,9 +11,9 @@ changes, `planner.py` computes again the plans that depend on it.
 """
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
 
-from orchestra.base.records import dataclass
 from orchestra.objects.browser_sign_in.session_keys import SESSION_KEYS_KEY, SessionKeys
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.network.gateways import GROUP

@@ -7,11 +7,10 @@ through `PlanInputs`. A `ParsedResource` is an API object with its spec parsed f
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from orchestra.base.errors import BadRequest
-from orchestra.base.records import dataclass
 from orchestra.control.edge.gateways.plans.gateway_tls import ClientValidation, FrontendTls
 from orchestra.control.edge.gateways.plans.inputs import (
     GRPC_ROUTE,

@@ -12,10 +12,9 @@ GROUP is the API group of the Gateway API.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.control.edge.gateways.plans.gateways import GatewayPlan
 from orchestra.control.edge.gateways.plans.hostnames import intersection
 from orchestra.control.edge.gateways.plans.inputs import (

@@ -12,14 +12,13 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import Collection
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT, LongStepPacer, compute_in_thread_if
 from orchestra.base.errors import ApiError, InternalError
 from orchestra.base.log import get_logger
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES
-from orchestra.base.records import dataclass
 from orchestra.base.uuids import uuid4_of
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.strategy import strategy_of

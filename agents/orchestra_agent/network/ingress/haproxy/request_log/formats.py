@@ -5,10 +5,9 @@ store each value in a variable beforehand, and escape it as nginx does. `directi
 which does no I/O.
 """
 
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.objects.ingress import access_logs
 from orchestra_agent.network.ingress.haproxy.escaping import escape_format, escape_word
 from orchestra_agent.network.ingress.haproxy.paths import regsub

@@ -13,10 +13,9 @@ and a number from 1 on. The variable EXIT has that number, or 0 if the routing r
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from orchestra.base.records import dataclass
 from orchestra.objects.network.path_patterns import literal_start
 from orchestra.objects.network.route_templates import BACKEND_VARIABLES, literal_template
 from orchestra.pb import routes_v1_pb2 as routes

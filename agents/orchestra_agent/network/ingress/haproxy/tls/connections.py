@@ -16,10 +16,9 @@ those of `../hosts.py`, but have no path, and have one of the marks below after 
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
-from orchestra.base.records import dataclass
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.certificates import list_lines, matching_keys
 from orchestra_agent.network.ingress.haproxy.desired import namespace_of
