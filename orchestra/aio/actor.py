@@ -1,27 +1,88 @@
-"""The base class of an actor: a task that owns its state and handles messages from a bounded mailbox.
+"""Actors: components that own their state, and run in one task under a `Supervisor`.
 
-The node agent's worker for each pod is an actor.
+Other tasks give an actor work through its mailbox, and may read its state. The mailbox is whatever queue fits
+the work: a `WorkQueue` of distinct keys for a controller, or a `Mailbox` of ordered messages for a
+`MessageActor`. An actor that only follows a watch or a timer needs none, and can be a coroutine function.
+
+The object and its mailbox survive a crash: the supervisor only calls `run` again.
 """
 
 import asyncio
+import inspect
 from abc import ABC, abstractmethod
-from typing import Generic, TypeVar
+from collections.abc import Awaitable, Callable, Sized
+from typing import Generic, TypeAlias, TypeVar
 
 from orchestra.aio.mailbox import Mailbox, MailboxClosed
 
 T = TypeVar("T")
 
 
-class Actor(ABC, Generic[T]):
-    """Handles messages one at a time. Only the task that executes `run()` touches the actor's state.
+class Actor(ABC):
+    """A component that a supervisor runs."""
 
-    An exception in `receive()` ends `run()`, but the mailbox survives. If a supervisor then calls `run()`
-    again, `started()` rebuilds the state, and the actor continues with the next message.
+    # The work that waits for this actor.
+    mailbox: Sized = ()
+
+    @abstractmethod
+    async def run(self) -> None:
+        """Works until it is cancelled or has no more to do. It is called again after a crash."""
+
+
+Runnable: TypeAlias = Actor | Callable[[], Awaitable[None]]
+R_co = TypeVar("R_co", bound=Runnable, covariant=True)
+Factory: TypeAlias = Callable[[], R_co | Awaitable[R_co]]
+
+
+def run_of(actor: Runnable) -> Callable[[], Awaitable[None]]:
+    return actor.run if isinstance(actor, Actor) else actor
+
+
+class OnDemand(Generic[R_co]):
+    """An actor that costs no import and no memory until `needed` is set or `get` is called.
+
+    `load` imports the actor's module and returns its factory. It runs in a thread, because an import on the
+    event loop delays heartbeats, so it must do nothing else. The factory runs on the event loop, until it has
+    succeeded once:
+
+        def load() -> Factory[Actor]:
+            from orchestra.feature import Feature
+
+            return lambda: Feature(context)
+
+        supervisor.start("feature", OnDemand(load, needed))
     """
 
+    def __init__(self, load: Callable[[], Factory[R_co]], needed: asyncio.Event | None = None) -> None:
+        self._load = load
+        self._creating = asyncio.Lock()
+        self._actor: R_co | None = None
+        self.needed = needed or asyncio.Event()
+
+    @property
+    def actor(self) -> R_co | None:
+        """The actor, or None if it has not been created yet."""
+        return self._actor
+
+    async def get(self) -> R_co:
+        """Returns the actor, after creating it if necessary. Its supervisor then starts it."""
+        if self._actor is None:
+            self.needed.set()
+            async with self._creating:
+                if self._actor is None:
+                    create = await asyncio.to_thread(self._load)
+                    created = create()
+                    self._actor = await created if inspect.isawaitable(created) else created
+        return self._actor
+
+
+class MessageActor(Actor, Generic[T]):
+    """Handles messages one at a time, in their order. After a crash it continues with the next message."""
+
+    mailbox: Mailbox[T]
+
     def __init__(self, bound: int = 1024) -> None:
-        """Creates an actor whose mailbox holds at most `bound` messages."""
-        self.mailbox: Mailbox[T] = Mailbox(bound)
+        self.mailbox = Mailbox(bound)
 
     async def started(self) -> None:
         """Hook that builds the actor's state. It is called each time `run()` begins."""

@@ -1,75 +1,114 @@
-"""Runs named background tasks, and logs, counts and restarts those that crash.
+"""The supervision tree: runs actors, and logs, counts and restarts those that crash.
 
-Masters (control plane servers) and agents (the nodes' daemons, like the kubelet) run their long-lived tasks,
-such as controllers, under a `Supervisor`. In log lines and in the name `ActorStatus`, "actor" just means a
-supervised task.
+A supervisor that an actor enters with `async with` becomes a branch below that actor. So the status of a
+process's root supervisor has all its actors, and stopping or restarting an actor ends those below it.
 """
 
 import asyncio
 import contextlib
 import random
-from collections.abc import Awaitable, Callable
+import weakref
+from collections.abc import Iterator, Sized
+from contextvars import ContextVar
 from dataclasses import dataclass
 from types import TracebackType
-from typing import Self
+from typing import Final, Self
 
+from orchestra.aio.actor import Actor, OnDemand, Runnable, run_of
 from orchestra.aio.backoff import Backoff
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 
 log = get_logger("supervisor")
 
-# The first and the longest delay before a crashed task is restarted.
+# The first and the longest delay before a crashed actor is restarted.
 RESTART_INITIAL_MS = 100
 RESTART_LIMIT_MS = 30_000
-# If a task has run for longer than this before it crashes, the delay starts again at RESTART_INITIAL_MS.
+# An actor that has run for this long has recovered from its earlier crashes.
 HEALTHY_SECONDS = 60.0
-# How long `Supervisor.stop` waits for each cancelled task to end.
+# An actor keeps crashing if it has crashed this often without recovering.
+CRASH_LOOP_COUNT: Final = 3
+# How long `Supervisor.stop` waits for each cancelled actor to end.
 STOP_SECONDS = 10.0
+_ERROR_CHARACTERS_MAX: Final = 500
 
 
 @dataclass(frozen=True, slots=True)
 class ActorStatus:
-    """The state of a supervised task."""
-
     name: str
-    # Also true while the task waits for its restart.
+    # The names of the actors above it, from the root down.
+    ancestors: tuple[str, ...]
+    # False only if an essential actor has crashed.
     running: bool
-    # How often the task has crashed.
+    # It starts on demand, and has not been needed yet.
+    dormant: bool
     restarts: int
+    keeps_crashing: bool
     # The type and message of the last crash, or "".
     last_error: str
-    # How many work items or messages wait for the task, or 0 if it has no queue.
+    # The depth of its mailbox.
     queue_length: int
 
 
 class SupervisedFailure(OrchestraError):
-    """A task that was started with `restart=False` has crashed. Its exception is the `__cause__`."""
+    """An essential actor has crashed. Its exception is the `__cause__`."""
 
 
 class _Child:
-    """One supervised task, with the arguments of `Supervisor.start` and the values for `ActorStatus`."""
+    """An actor's place in the tree."""
 
     def __init__(
-        self,
-        name: str,
-        run: Callable[[], Awaitable[None]],
-        restart: bool,
-        queue_length: Callable[[], int] | None,
+        self, name: str, actor: Runnable | OnDemand[Runnable], restart: bool, mailbox: Sized | None
     ) -> None:
         self.name = name
-        self.run = run
+        self.actor = actor
         self.restart = restart
-        self.queue_length = queue_length
-        self.running = False
+        self.mailbox = mailbox
+        self.running = True
         self.restarts = 0
         self.last_error = ""
-        self.forget_when_done = False
+        # The crashes since it last ran for HEALTHY_SECONDS.
+        self.recent_crashes = 0
+        # The event loop's time at which the current run began, or None between two runs.
+        self.began: float | None = None
+        self.branches: list[Supervisor] = []
         self.task: asyncio.Task[None] | None = None
 
-    def status(self) -> ActorStatus:
-        length = self.queue_length() if self.queue_length else 0
-        return ActorStatus(self.name, self.running, self.restarts, self.last_error, length)
+    async def run(self) -> None:
+        actor = self.actor
+        if isinstance(actor, OnDemand):
+            await actor.needed.wait()
+            actor = await actor.get()
+        self.began = asyncio.get_running_loop().time()
+        await run_of(actor)()
+
+    def has_recovered(self) -> bool:
+        return self.began is not None and asyncio.get_running_loop().time() - self.began > HEALTHY_SECONDS
+
+    def record_crash(self, error: BaseException) -> None:
+        self.recent_crashes = 1 if self.has_recovered() else self.recent_crashes + 1
+        self.began = None
+        self.restarts += 1
+        self.last_error = f"{type(error).__name__}: {error}"[:_ERROR_CHARACTERS_MAX]
+
+    def status(self, ancestors: tuple[str, ...]) -> ActorStatus:
+        actor = self.actor.actor if isinstance(self.actor, OnDemand) else self.actor
+        mailbox = actor.mailbox if isinstance(actor, Actor) else self.mailbox
+        return ActorStatus(
+            name=self.name,
+            ancestors=ancestors,
+            running=self.running,
+            dormant=isinstance(self.actor, OnDemand) and not self.actor.needed.is_set(),
+            restarts=self.restarts,
+            keeps_crashing=self.recent_crashes >= CRASH_LOOP_COUNT and not self.has_recovered(),
+            last_error=self.last_error,
+            queue_length=0 if mailbox is None else len(mailbox),
+        )
+
+
+# The actor on whose behalf a task runs. The reference is weak, because tasks and callbacks that inherit the
+# context may outlive the actor.
+_CURRENT: Final[ContextVar[weakref.ref[_Child] | None]] = ContextVar("actor", default=None)
 
 
 def _drop_cancellation(task: asyncio.Task[None]) -> None:
@@ -82,72 +121,88 @@ def _drop_cancellation(task: asyncio.Task[None]) -> None:
 
 
 class Supervisor:
-    """Runs named tasks. One that crashes is restarted with back-off (100 ms to 30 s); the others continue.
+    """Runs named actors. One that crashes is restarted with back-off, and the others continue.
 
-    A task started with `restart=False` is essential: its crash makes `wait_for_failure()` raise.
-    `rng` is the source of the back-off's jitter.
+    `rng` is the source of the back-off's jitter. A supervisor that is one of thousands, such as a session's,
+    names a `parent`: its actors appear among the parent's only once one of them has crashed.
     """
 
-    def __init__(self, name: str, *, rng: random.Random | None = None) -> None:
+    def __init__(
+        self, name: str, *, rng: random.Random | None = None, parent: "Supervisor | None" = None
+    ) -> None:
         self._name = name
         self._rng = rng
+        self._parent = parent
         self._children: dict[str, _Child] = {}
+        # The supervisors that have this one as their `parent` and have had a crash, as an ordered set.
+        self._crashed_branches: dict[Supervisor, None] = {}
+        self._owner: weakref.ref[_Child] | None = None
         self._failure: asyncio.Future[None] | None = None
         self._stopping = False
 
     async def __aenter__(self) -> Self:
+        if self._parent is None:
+            self._owner = _CURRENT.get()
+            if (owner := self._owner and self._owner()) is not None:
+                owner.branches.append(self)
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        await self.stop()
+        try:
+            await self.stop()
+        finally:
+            if (owner := self._owner and self._owner()) is not None:
+                owner.branches.remove(self)
 
     def start(
         self,
         name: str,
-        run: Callable[[], Awaitable[None]],
+        actor: Runnable | OnDemand[Runnable],
         *,
         restart: bool = True,
-        queue_length: Callable[[], int] | None = None,
+        mailbox: Sized | None = None,
     ) -> None:
-        """Starts a task that awaits `run()`, and calls it again after each crash if `restart` is true.
+        """Starts an actor, which leaves the tree when it returns or is cancelled.
 
-        The task ends when `run()` returns or is cancelled. `status()` calls `queue_length` to get the number
-        of work items that wait for the task.
+        With `restart=False` it is essential: its crash makes `wait_for_failure` raise. `mailbox` is the queue
+        that a coroutine function works on.
         """
         if self._stopping:
             raise OrchestraError(f"{self._name} is stopping: {name} cannot be started")
-        if name in self._children and self._children[name].running:
+        if self.runs(name):
             raise OrchestraError(f"{self._name} already runs {name}")
-        child = _Child(name, run, restart, queue_length)
-        child.running = True
-        self._children[name] = child
+        child = self._children[name] = _Child(name, actor, restart, mailbox)
         child.task = asyncio.get_running_loop().create_task(
             self._run_with_restarts(child), name=f"{self._name}/{name}"
         )
 
+    def runs(self, name: str) -> bool:
+        """Whether an actor of this name runs, is dormant, or waits for its restart."""
+        return name in self._children and self._children[name].running
+
     async def _run_with_restarts(self, child: _Child) -> None:
-        loop = asyncio.get_running_loop()
+        _CURRENT.set(weakref.ref(child))
         backoff = Backoff(RESTART_INITIAL_MS, RESTART_LIMIT_MS, rng=self._rng)
         while True:
-            began = loop.time()
             try:
                 await child.run()
             except (Exception, asyncio.CancelledError) as error:
                 task = asyncio.current_task()
                 if isinstance(error, asyncio.CancelledError) and task is not None and task.cancelling():
-                    child.running = False
+                    self._remove(child)
                     raise
                 # A CancelledError is a crash too if nobody has cancelled this task. That happens when the
                 # task awaits a future that is cancelled.
-                child.last_error = f"{type(error).__name__}: {error}"
-                child.restarts += 1
+                child.record_crash(error)
+                if self._parent is not None and not self._stopping:
+                    self._parent._crashed_branches[self] = None
                 if not child.restart:
                     child.running = False
                     self._fail(child, error)
                     return
-                if loop.time() - began > HEALTHY_SECONDS:
+                if child.recent_crashes == 1:
                     backoff.reset()
                 wait_ms = backoff.next_ms()
                 log.error(
@@ -157,12 +212,14 @@ class Supervisor:
                     restarts=child.restarts,
                     wait_ms=wait_ms,
                 )
-                await asyncio.sleep(wait_ms / 1000)
             else:
-                child.running = False
-                if child.forget_when_done:
-                    self._children.pop(child.name, None)
+                self._remove(child)
                 return
+            await asyncio.sleep(wait_ms / 1000)
+
+    def _remove(self, child: _Child) -> None:
+        if self._children.get(child.name) is child:
+            del self._children[child.name]
 
     def _fail(self, child: _Child, error: BaseException) -> None:
         log.error("an essential task has crashed", error, actor=child.name)
@@ -180,41 +237,46 @@ class Supervisor:
         return self._failure
 
     async def wait_for_failure(self) -> None:
-        """Waits for the crash of a task started with restart=False.
+        """Waits until an essential actor crashes, and so forever if there is none.
 
-        Raises: SupervisedFailure, with the cause chained.
+        Raises: SupervisedFailure.
         """
         await asyncio.shield(self._failed_future())
 
-    def forget(self, name: str) -> None:
-        """Drops a short-lived task from status() once it has ended."""
-        child = self._children.pop(name, None)
-        if child is not None and child.running:
-            child.forget_when_done = True
-            self._children[name] = child
-
     def cancel(self, name: str) -> None:
-        """Cancels one task, and drops it from status() once it has ended."""
-        task = self._children[name].task
-        if task is not None:
-            task.cancel()
-            task.add_done_callback(lambda _: self._children.pop(name, None))
-            task.add_done_callback(_drop_cancellation)
+        """Cancels an actor, unless it has ended already."""
+        child = self._children.get(name)
+        if child is not None and child.task is not None:
+            child.task.cancel()
+            child.task.add_done_callback(lambda _: self._remove(child))
+            child.task.add_done_callback(_drop_cancellation)
 
     def status(self) -> list[ActorStatus]:
-        """Returns the state of every task, in the order in which they were started."""
-        return [child.status() for child in self._children.values()]
+        """Returns the tree below this supervisor: each actor in the order of starting, then its branches."""
+        return list(self._walk(()))
+
+    def _walk(self, ancestors: tuple[str, ...]) -> Iterator[ActorStatus]:
+        for child in self._children.values():
+            yield child.status(ancestors)
+            for branch in child.branches:
+                yield from branch._walk((*ancestors, child.name))
+        for branch in self._crashed_branches:
+            yield from branch._walk((*ancestors, branch._name))
 
     async def stop(self) -> None:
-        """Cancels every task, newest first, and waits for them to end.
+        """Cancels every actor, newest first, and waits for them to end.
 
-        If it is itself cancelled, it stops the remaining tasks before it raises CancelledError.
-        A task that does not end within STOP_SECONDS of its cancellation is logged and left running.
+        It drops them too, since they usually refer back to this supervisor's owner.
+        If it is itself cancelled, it stops the remaining actors before it raises CancelledError.
+        An actor that does not end within STOP_SECONDS of its cancellation is logged and left running.
         """
         self._stopping = True
+        if self._parent is not None:
+            self._parent._crashed_branches.pop(self, None)
         cancelled: asyncio.CancelledError | None = None
         for child in reversed(list(self._children.values())):
             if child.task is None or child.task.done():
+                self._remove(child)
                 continue
             child.task.cancel()
             try:
@@ -224,7 +286,9 @@ class Supervisor:
                 done, _ = await asyncio.wait([child.task], timeout=STOP_SECONDS)
             if not done:
                 log.error("did not stop when cancelled", actor=child.name, seconds=STOP_SECONDS)
-            elif child.task.cancelled():
+                continue
+            self._remove(child)
+            if child.task.cancelled():
                 _drop_cancellation(child.task)
             elif (error := child.task.exception()) is not None:
                 log.error("crashed while stopping", error, actor=child.name)

@@ -174,7 +174,6 @@ class ControlPlane:
         supervisor.start("informers", self.informers.run)
         # Keeps the scheduler's model of the cluster current while another master leads.
         supervisor.start("scheduler-view", self.scheduler.follow)
-        supervisor.forget("scheduler-view")
 
     async def _prepare_for_pods(self) -> None:
         """Waits until all other built-in kinds are cached. The pod informer awaits this before it lists.
@@ -223,10 +222,8 @@ class ControlPlane:
         `cluster` is the cluster id, as `LeaderRunner` describes it.
         """
         supervisor.start("namespaces", self._ensure_namespaces)
-        supervisor.forget("namespaces")
         if self.liveness.former_lease_ms:
             supervisor.start("lease-duration", self._lease_duration.run)
-            supervisor.forget("lease-duration")
         supervisor.start("events", self.recorder.run)
         self.controllers.start(supervisor)
         supervisor.start("clock", partial(follow_clock_jumps, self.controllers.context.clock, end_all_delays))
@@ -407,7 +404,6 @@ class LeaderRunner:
                 plane.start_caches(supervisor)
                 self._on_created(plane, supervisor)
                 supervisor.start("warming", partial(self._report_when_warm, plane))
-                supervisor.forget("warming")
                 if self._standby is not None:
                     supervisor.start("standby", self._standby)
                 # `first_of` waits until one of its arguments finishes, and cancels the others.

@@ -186,17 +186,12 @@ class EmbeddedBackend:
             )
             etcd_port = await self._etcd.start(settings.etcd_listen)
             etcd_address = settings.etcd_address(etcd_port)
-        # These tasks run only once. `forget` does not cancel a task: it makes the supervisor stop listing the
-        # task once it has ended.
         supervisor.start("addresses", lambda: self._own_member.publish(api_address, etcd_address))
-        supervisor.forget("addresses")
         # A master that has joined a running cluster becomes a voter, unless it is set to remain a learner.
         if settings.join and not settings.learner:
             supervisor.start("promotion", self._own_member.promote)
-            supervisor.forget("promotion")
         if self._gate is not None:
             supervisor.start("old-files", self._replace_unencrypted_files)
-            supervisor.forget("old-files")
 
     async def _replace_unencrypted_files(self) -> None:
         """Once an insecure cluster is made secure, removes the Raft files that hold unencrypted Secrets."""

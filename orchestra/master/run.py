@@ -185,8 +185,6 @@ async def serve(
                 supervisor.start("authentication-config", follow)
             # Once another master is the leader, this task makes `consume` ignore the earlier graceful stop.
             supervisor.start("planned-stop", planned_stop.watch, restart=False)
-            # This leaves the task running, but drops it from the supervisor's status when it has finished.
-            supervisor.forget("planned-stop")
             supervisor.start("control-plane", partial(run_control_plane, parts))
             log.info("serving", master=settings.name, listen=settings.listen, port=port)
             async with _serve_metrics(settings.metrics_listen, server):

@@ -184,7 +184,6 @@ class NodeDevices:
     def start_task(self, name: str, run: Callable[[], Awaitable[None]]) -> None:
         name = f"{name}/{next(self._task_numbers)}"
         self._supervisor.start(name, run)
-        self._supervisor.forget(name)
 
     def changed(self) -> None:
         self._change.set()

@@ -90,7 +90,6 @@ class PodRegistry:
                 self._packed[uid] = PackedPod(worker)
                 del self._ended[uid], self._workers[uid]
                 worker.mailbox.close()
-                self._supervisor.forget(self._task_names[uid])
 
     def is_packed(self, uid: str) -> bool:
         """Whether the pod is on this node, but currently has no worker."""
@@ -168,7 +167,7 @@ class PodRegistry:
         self._workers[worker.uid] = self._active[worker.uid] = worker
         suffix = f"/{next(self._serials)}" if worker.uid in self._task_names else ""
         name = self._task_names[worker.uid] = f"pod/{worker.uid}{suffix}"
-        self._supervisor.start(name, worker.run, queue_length=lambda: len(worker.mailbox))
+        self._supervisor.start(name, worker)
         return worker
 
     def remove(self, uid: str) -> None:
@@ -176,7 +175,7 @@ class PodRegistry:
         self._workers.pop(uid, None)
         self._active.pop(uid, None)
         self._ended.pop(uid, None)
-        self._supervisor.forget(self._task_names.pop(uid, ""))
+        self._task_names.pop(uid, None)
         self._pod_removed.set()
 
     async def tell(self, worker: PodWorker, message: Message) -> None:

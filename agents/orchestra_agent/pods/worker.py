@@ -2,7 +2,7 @@
 
 The pod's state machine (`pod_model/lifecycle/machine.py`) makes the decisions. The worker feeds it events and
 carries out the instructions that it returns, mostly in background tasks. Their outcomes come back as events,
-through the worker's mailbox (`tell` adds a message, and `receive` handles it). The base class `Actor` calls
+through the worker's mailbox (`tell` adds a message, and `receive` handles it). The base class `MessageActor` calls
 `started` before the first message, and `stopped` at the end. `registry.py` starts the workers.
 
 - A plan is a summary of a pod's or a container's spec, with only what the state machine needs.
@@ -22,7 +22,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, assert_never
 
-from orchestra.aio.actor import Actor
+from orchestra.aio.actor import MessageActor
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.fencing import needs_lease
@@ -70,7 +70,7 @@ _MAILBOX_BOUND = 1024
 _RESIZE_TRIGGERS = (events.Started, events.StartFailed, events.Exited)
 
 
-class PodWorker(Actor[Message]):
+class PodWorker(MessageActor[Message]):
     """Runs one pod on this node. A task supervisor calls the actor's `run`, and again if that fails.
 
     `machine` and `ports` are the restored state of a pod that has run before, and None for a new pod. `ports`

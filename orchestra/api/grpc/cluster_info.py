@@ -11,6 +11,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from orchestra import __version__
+from orchestra.aio.actor_reports import actors_report
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.supervisor import ActorStatus
@@ -115,22 +116,16 @@ class ClusterService:
             revision=self._objects.store.revision,
             objects=stored.count,
             agents_connected=hub.liveness.connected_count(),
-            actors=[
-                api.ActorStatus(
-                    name=actor.name,
-                    running=actor.running,
-                    restarts=actor.restarts,
-                    last_error=actor.last_error,
-                    queue_length=actor.queue_length,
-                )
-                for actor in (*info.actors(), *info.other_actors())
-            ],
+            actors=actors_report(info.name, info.actors()).actors,
             disk_bytes_written=info.disk_bytes_written(),
             started_seconds=info.started_seconds,
             detours=islice(hub.reachability.detours(), DETOURS_MAX),
             leader=info.name,
             leader_address=leader.address if leader is not None and leader.name == info.name else "",
         )
+
+    async def Actors(self, request: api.ActorsRequest, context: Context) -> api.ActorsResponse:
+        return actors_report(f"master/{self._info.name}", self._info.actors())
 
     async def CheckExtensions(
         self, request: api.CheckExtensionsRequest, context: Context

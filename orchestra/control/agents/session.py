@@ -175,13 +175,7 @@ class AgentSession:
 
     async def __aexit__(self, *_: object) -> None:
         self.pod_reports.on_work = None
-        try:
-            await self.tasks.stop()
-        finally:
-            # The tasks refer back to this session. Break that reference cycle, because a master exempts
-            # long-lived objects from garbage collection with gc.freeze().
-            for task in self.tasks.status():
-                self.tasks.forget(task.name)
+        await self.tasks.stop()
 
     def _start_pod_writer(self) -> None:
         if not self._pod_task_name:

@@ -6,7 +6,6 @@ controller, write a reconciler and add a `Controller(name, reconciler, number of
 """
 
 from collections.abc import Callable
-from functools import partial
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
@@ -240,8 +239,7 @@ class ControllerGroup:
         # "sleep" is the task name of the controller that scales idle workloads to zero replicas.
         supervisor.start("sleep", self._run_scale_to_zero)
         for controller in self.controllers:
-            queue_length = partial(len, controller.queue)
-            supervisor.start(f"controller/{controller.name}", controller.run, queue_length=queue_length)
+            supervisor.start(f"controller/{controller.name}", controller.run, mailbox=controller.queue)
 
     async def _run_scale_to_zero(self) -> None:
         """Waits for the first workload that may scale to zero, then loads and runs its controller."""

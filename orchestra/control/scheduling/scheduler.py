@@ -25,6 +25,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from orchestra.aio.actor import Actor
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.time_slicing import yield_if_due
@@ -85,7 +86,7 @@ _Write = Callable[[], Coroutine[None, None, object]]
 _yield_if_due = partial(yield_if_due, for_cache=True)
 
 
-class Scheduler:
+class Scheduler(Actor):
     """The scheduler of one master. After a crash of `run`, it rebuilds its cache from the informers."""
 
     def __init__(self, objects: ObjectStore, informers: Informers, recorder: Recorder, clock: Clock) -> None:
@@ -138,14 +139,14 @@ class Scheduler:
 
     def _reset(self) -> None:
         self._cache = cache = SchedulerCache(self._informers, self._clock, self._wake.set)
-        self._queue = cache.queue
+        self.mailbox = self._queue = cache.queue
         claims = PodClaims(self._volumes, cache.view, self.space)
         self._placer = Placer(cache, claims, self.selections, self._preemptor, self.space, self._clock)
         self._binder = Binder(self._objects, cache, self._preemptor, self.space, self._recorder, self._clock)
 
     def start(self, supervisor: Supervisor) -> None:
         """Starts the scheduler under a supervisor."""
-        supervisor.start("scheduler", self.run, queue_length=lambda: len(self._queue))
+        supervisor.start("scheduler", self)
         supervisor.start("nearest-nodes", self._nearest.run)
 
     def release(self) -> None:

@@ -49,8 +49,6 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
     saved_history = SavedHistory(server.insight.history, backend, settings, SystemClock())
     parts.save_history = saved_history.save
     parts.supervisor.start("saved-history", saved_history.run)
-    # This leaves the task running, but drops it from the supervisor's status when it has finished.
-    parts.supervisor.forget("saved-history")
 
     async def copy_history() -> None:
         await saved_history.loaded.wait()

@@ -12,7 +12,6 @@ and restarts those that fail.
 
 import asyncio
 from collections.abc import Callable, Sequence
-from functools import partial
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
@@ -70,8 +69,7 @@ def start_maintenance(
         plane.controllers.context, master_liveness, send_reboot, allows_auto_reboot
     )
     reboots = Controller("reboot", reconciler, workers=1)
-    # The supervisor shows `queue_length` in the task's status.
-    supervisor.start("controller/reboot", reboots.run, queue_length=partial(len, reboots.queue))
+    supervisor.start("controller/reboot", reboots.run, mailbox=reboots.queue)
     recorder = plane.recorder.for_component("rebalancer")
     rebalancer = Rebalancer(plane.objects, plane.informers, recorder, lambda: settings().rebalance_seconds)
     supervisor.start("rebalancer", rebalancer.run)

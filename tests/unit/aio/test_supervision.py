@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from orchestra.aio.actor import Actor
+from orchestra.aio.actor import MessageActor
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.mailbox import Mailbox, MailboxClosed
 from orchestra.aio.supervisor import SupervisedFailure, Supervisor
@@ -99,7 +99,7 @@ async def test_stop_cancels_newest_first() -> None:
     assert order == ["b", "a"]
 
 
-class Adder(Actor[int]):
+class Adder(MessageActor[int]):
     def __init__(self) -> None:
         super().__init__(bound=2)
         self.total = 0
@@ -148,7 +148,7 @@ async def test_a_stop_that_is_cancelled_leaves_nothing_running() -> None:
 async def test_an_actor_continues_after_the_message_that_crashed_it() -> None:
     adder = Adder()
     async with within(), Supervisor("test") as supervisor:
-        supervisor.start("adder", adder.run, queue_length=lambda: len(adder.mailbox))
+        supervisor.start("adder", adder)
         for message in (1, -1, 2, 3):
             await adder.tell(message)
         adder.mailbox.close()

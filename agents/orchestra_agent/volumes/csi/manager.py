@@ -178,8 +178,6 @@ class CsiManager:
     def _start_task(self, kind: str, run: Callable[[], Awaitable[None]]) -> None:
         name = f"csi/{kind}/{next(self._serials)}"
         self._agent.supervisor.start(name, run)
-        # The supervisor drops the task from its list when it has ended.
-        self._agent.supervisor.forget(name)
 
     async def _run_volume(self, volume: NodeVolume) -> None:
         """Expands a volume while pods use it, then unstages it. A new pod may claim it until the very end."""

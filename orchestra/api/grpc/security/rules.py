@@ -149,6 +149,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
     "api.v1.Cluster": {
         "Version": requires_right(Attributes("get", path="/version")),
         "Status": requires_orchestra_right("get", "members"),
+        "Actors": requires_orchestra_right("get", "members"),
         "Members": requires_orchestra_right("list", "members"),
         "AddMember": _admin_rule("create", "members", "name"),
         "RemoveMember": _admin_rule("delete", "members", "member"),

@@ -315,7 +315,7 @@ class SiteAssigner:
     def _update_later(self, session: AgentSession, seconds: float) -> None:
         """Updates the site of a connected node after a delay, in one of the session's tasks."""
         name = "site-later" if seconds else "site"
-        if any(task.name == name and task.running for task in session.tasks.status()):
+        if session.tasks.runs(name):
             return
 
         async def update() -> None:

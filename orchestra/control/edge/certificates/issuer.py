@@ -395,8 +395,6 @@ class CertificateIssuer:
             self._ordering.add(key)
             name = "order/" + "/".join(key)
             self._tasks.start(name, partial(self._attempt, self._orders, key))
-            # This does not cancel the task. It makes the supervisor drop its entry when the task has ended.
-            self._tasks.forget(name)
         return decision
 
     async def _attempt(self, orders: AcmeOrders, key: SecretKey) -> None:

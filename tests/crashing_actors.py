@@ -1,0 +1,14 @@
+"""Crashes a running actor from outside, without a hook in the product."""
+
+import asyncio
+
+
+def crash(task: asyncio.Task[None]) -> None:
+    """Raises CancelledError where the actor waits. Its supervisor takes that for a crash, as nobody stops it."""
+    task.cancel()
+    task.uncancel()
+
+
+def actor_tasks(name: str) -> list[asyncio.Task[None]]:
+    """Returns the tasks of the actors with this name, under any supervisor of the running event loop."""
+    return [task for task in asyncio.all_tasks() if task.get_name().endswith(f"/{name}")]
