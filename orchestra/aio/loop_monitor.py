@@ -1,6 +1,6 @@
 """Measures how long event loop iterations take, and logs the stack of an iteration that blocks the loop.
 
-Each process of a master (a control-plane server) runs a `LoopMonitor`. The names of its metrics and of its
+Each master runs a `LoopMonitor`. The names of its metrics and of its
 environment variable call an iteration a "turn".
 
 uvloop has no hook for an iteration, but a timer fires at most once in each. So the time between two firings

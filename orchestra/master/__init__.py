@@ -10,7 +10,4 @@ command line.
 
 Start with `run.py`. It opens the store (`embedded_backend.py` for the one that the masters replicate among
 themselves, or `etcd_backend.py`) and assembles the API server. The package `leader` runs the control plane.
-
-To use more CPU cores in a large cluster, a master can move the control plane and the API server into child
-processes. `splitting.py` decides when, and the package `processes` runs those processes.
 """

@@ -3,15 +3,14 @@
 A master is a control plane server. The masters elect one of themselves as the leader, which runs the
 controllers. If the masters form a Raft group, the leader is the master that leads that group.
 
-`run.py` assembles a master on top of a `StoreBackend`. There are three implementations: `embedded_backend.py`
-(the masters form a Raft group), `etcd_backend.py` (an external etcd), and `processes/linked_backend.py`. The
-last is for the child processes of a master that runs as several processes, and forwards calls to the parent.
+`run.py` assembles a master on top of a `StoreBackend`. There are two implementations: `embedded_backend.py`
+(the masters form a Raft group) and `etcd_backend.py` (an external etcd).
 """
 
 from typing import TYPE_CHECKING, Protocol
 
 from orchestra.aio.supervisor import Supervisor
-from orchestra.api.grpc.backups import BackupItems
+from orchestra.api.grpc.backups import BackupsService
 from orchestra.api.grpc.members import Members
 from orchestra.security.access.filters.gate import Gate
 from orchestra.store.events import Recorder
@@ -85,7 +84,7 @@ class StoreBackend(Protocol):
         """
         ...
 
-    def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupItems | None = None) -> None:
+    def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupsService | None = None) -> None:
         """Starts tasks that only the leader runs. The supervisor stops them when the leadership ends.
 
         `recorder` records Kubernetes Events. One task takes scheduled backups, and uses `items` to read the

@@ -18,7 +18,7 @@ from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.services import path_of
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
-from orchestra.api.grpc.backups import BackupItems
+from orchestra.api.grpc.backups import BackupsService
 from orchestra.api.grpc.members import Members
 from orchestra.base.clock import SystemClock
 from orchestra.base.log import get_logger
@@ -217,7 +217,7 @@ class EmbeddedBackend:
         await asyncio.to_thread(marker.unlink)
         log.info("replaced the files that held Secrets in plain text")
 
-    def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupItems | None = None) -> None:
+    def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupsService | None = None) -> None:
         """Starts the leading master's tasks: it watches the others' health, and takes scheduled backups.
 
         `recorder` records Events. A backup can also include the built-in registry's container images and the

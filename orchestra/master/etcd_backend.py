@@ -13,7 +13,7 @@ from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING
 
 from orchestra.aio.supervisor import Supervisor
-from orchestra.api.grpc.backups import BackupItems
+from orchestra.api.grpc.backups import BackupsService
 from orchestra.api.grpc.members import Members
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
@@ -111,7 +111,7 @@ class EtcdBackend:
         supervisor.start("masters", self._presence.follow)
         await self._stack.enter_async_context(self._election)
 
-    def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupItems | None = None) -> None:
+    def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupsService | None = None) -> None:
         """Starts the leader's task that compacts etcd's history, which etcd by default never does.
 
         `recorder` (for Kubernetes Events) and `items` (the data for scheduled backups) are not needed here.

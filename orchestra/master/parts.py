@@ -1,10 +1,4 @@
-"""Holds the components of one process of a master, after `run.assemble` has created them.
-
-A master is a server like a Kubernetes control plane node, and is one process by default. In this file,
-"control plane" means only the components that run on the elected leader among the masters, such as the
-controllers. A master can also split into a parent process, which has the store, and child processes for the
-control plane and the API (see `processes/`). Each process has its own `MasterParts`.
-"""
+"""Holds the components of a master."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -28,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class MasterParts:
-    """The components of a process. A master that is split starts only some of them in each process.
+    """The components of a master.
 
     `backend` is the open key-value store, with the leader election among the masters that share it. `live`
     holds the current settings, which change when the configuration is reloaded. An actor is a task that runs
@@ -54,8 +48,6 @@ class MasterParts:
         self.backend = backend
         self.live = live
         self.supervisor = supervisor
-        # The Unix time at which the master (its parent process, if it has several) started.
-        self.started_seconds = 0
         # The port of the master's API, once it listens.
         self.port = 0
         # Called when this master becomes the leader. Returns whether the whole cluster was probably shut down
@@ -63,15 +55,7 @@ class MasterParts:
         # Nodes that have not reconnected then count as shut down, not as crashed. Only the first call can
         # return True.
         self.consume_planned_stop: Callable[[], bool] = lambda: False
-        # Returns this process's actors that run under other supervisors. Only a parent process has any: they
-        # run the child processes and, while this master leads, the store's tasks, such as scheduled backups.
-        self.extra_actors: Callable[[], Sequence[ActorStatus]] = lambda: ()
-        # In a child process, this returns the status of the parent process's actors.
-        self.parent_actors: Callable[[], Sequence[ActorStatus]] = lambda: ()
-        # Stops the master's child processes. The default does nothing.
-        self.stop_children: Callable[[], Awaitable[None]] = partial(asyncio.sleep, 0)
-        # Writes the dashboard's history to the data directory, at an orderly stop. It does nothing in a
-        # process that does not run the control plane.
+        # Writes the dashboard's history to the data directory, at an orderly stop.
         self.save_history: Callable[[], Awaitable[None]] = partial(asyncio.sleep, 0)
         # Takes part in the leader election, and runs the control plane while this master leads. It is None
         # until this process has imported the control plane's modules.
@@ -82,15 +66,9 @@ class MasterParts:
     def actors(self) -> Sequence[ActorStatus]:
         """Returns the status of all actors of this process."""
         control_plane = self.runner.actors() if self.runner is not None else ()
-        return (*self.supervisor.status(), *control_plane, *self.extra_actors())
+        return (*self.supervisor.status(), *control_plane)
 
     def add_metrics(self, metrics: "Metrics") -> None:
         """Adds the metrics of the store and the control plane to a scrape."""
         for add in self.metrics_sources:
             add(metrics)
-
-    async def own_metrics(self) -> "Metrics":
-        """Returns the metrics of this process, with those of its REST API."""
-        metrics = await self.server.own_metrics()
-        self.web.add_metrics(metrics)
-        return metrics

@@ -1,8 +1,7 @@
 """Runs a master: its store, its API server and, while it is the elected leader, the control plane.
 
 The control plane here is the controllers and the scheduler. `orchestra master` calls `run_master`, which
-opens the store and calls `serve`. `assemble` creates the components and connects them. A master may move its
-work into child processes to use more cores. Each of them calls `assemble` too (see `processes/child.py`).
+opens the store and calls `serve`. `_assemble` creates the components and connects them.
 
 `backend` is the open key-value store (the embedded Raft store, or etcd), with the masters' leader election.
 `backend.gate` authenticates, rate-limits and authorizes every API call, and `gate.keys` has the cluster's
@@ -20,6 +19,7 @@ from functools import partial
 
 from orchestra.aio import notify
 from orchestra.aio.collector import CycleCollector
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.loop_monitor import LoopMonitor
 from orchestra.aio.memory import use_one_malloc_arena
 from orchestra.aio.supervisor import Supervisor
@@ -49,7 +49,6 @@ from orchestra.master.parts import MasterParts
 from orchestra.master.planned_stop import PlannedStop
 from orchestra.master.security import start_access
 from orchestra.master.settings import MasterSettings, host_of
-from orchestra.master.splitting import run_control_plane
 from orchestra.master.web import HttpDispatcher
 from orchestra.objects.pattern_worker_hook import PatternAnswer, PatternWorker
 from orchestra.pb import access_v1_pb2 as access
@@ -71,7 +70,7 @@ _ADDRESSES_MAX = 8
 
 async def run_master(live: LiveSettings[MasterSettings], stop: asyncio.Event) -> None:
     """Runs a master until `stop` is set. Raises: OrchestraError, with a message for the operator."""
-    tune_process()
+    _tune_process()
     if live.value.virtual_ips:
         from orchestra.master.virtual_ip import prepare_machine
 
@@ -97,8 +96,8 @@ async def run_master(live: LiveSettings[MasterSettings], stop: asyncio.Event) ->
             await backend.close()
 
 
-def tune_process() -> None:
-    """Configures the file limit, the allocator and the interpreter, for any process of a master."""
+def _tune_process() -> None:
+    """Configures the file limit, the allocator and the interpreter."""
     raise_open_files_limit()
     # Threads allocate from glibc's main arena, because every other arena retains free memory.
     use_one_malloc_arena()
@@ -153,7 +152,7 @@ async def serve(
 
     Raises: OrchestraError when the store fails.
     """
-    async with assemble(backend, live, loop_monitor) as parts:
+    async with _assemble(backend, live, loop_monitor) as parts:
         settings = live.value
         supervisor = parts.supervisor
         network = parts.network
@@ -187,7 +186,7 @@ async def serve(
             supervisor.start("planned-stop", planned_stop.watch, restart=False)
             # This leaves the task running, but drops it from the supervisor's status when it has finished.
             supervisor.forget("planned-stop")
-            supervisor.start("control-plane", partial(run_control_plane, parts))
+            supervisor.start("control-plane", partial(_run_control_plane, parts))
             log.info("serving", master=settings.name, listen=settings.listen, port=port)
             async with _serve_metrics(settings.metrics_listen, server):
                 notify.report_ready("serving")  # To systemd, like sd_notify.
@@ -198,51 +197,48 @@ async def serve(
                     planned_stop.record()
                 await backend.transfer_leadership()
         finally:
-            # Stop the children first. Otherwise a control plane in a child process would see its agents
-            # disconnect as this server stops, and take that for a failure of their nodes.
-            await parts.stop_children()
             parts.web.stop()
             await server.stop(STOP_GRACE_SECONDS)
     # The control plane has stopped by now, so it cannot take the closed sessions for failed nodes meanwhile.
     await parts.save_history()
 
 
+async def _run_control_plane(parts: MasterParts) -> None:
+    """Takes part in the leader election. The control plane's code is loaded in a thread, after the API's."""
+    if parts.runner is None:
+        # The runner clears this once its informers have synced.
+        parts.backend.set_cold(True)
+        assembly = await import_in_thread("orchestra.master.leader.assembly")
+        parts.runner = assembly.leader_runner(parts)
+    await parts.runner.run()
+
+
 @contextlib.asynccontextmanager
-async def assemble(
-    backend: StoreBackend,
-    live: LiveSettings[MasterSettings],
-    loop_monitor: LoopMonitor | None,
-    *,
-    started_seconds: int = 0,
-    is_parent: bool = True,
+async def _assemble(
+    backend: StoreBackend, live: LiveSettings[MasterSettings], loop_monitor: LoopMonitor | None
 ) -> AsyncIterator[MasterParts]:
-    """Creates the components of a master's process, and yields them.
+    """Creates the components of a master, and yields them.
 
     It starts only the tasks of access control, and the task that reports who has changed which object. The
-    caller starts the rest. In a child process `is_parent` is false, and `started_seconds` is the Unix time at
-    which the parent started.
+    caller starts the rest.
     """
     clock = SystemClock()
     settings = live.value
     # The control plane has a supervisor of its own.
     async with Supervisor("master") as supervisor, contextlib.AsyncExitStack() as stack:
         parts = MasterParts(backend, live, supervisor)
-        parts.started_seconds = started_seconds or clock.wall_ns() // NS_PER_SECOND
+        started_seconds = clock.wall_ns() // NS_PER_SECOND
         # `objects` stores API objects. It writes through `secrets`, a layer over the key-value store that
         # encrypts. `changes` records which user has changed which object, for the dashboard's history.
-        objects, secrets, changes = await start_access(
-            backend, settings, supervisor, clock, is_parent=is_parent
-        )
+        objects, secrets, changes = await start_access(backend, settings, supervisor, clock)
         election = backend.election
         gate = backend.gate
         network = stack.enter_context(contextlib.closing(MasterNetwork(objects, settings, gate.keys)))
         info = MasterInfo(
             name=settings.name,
-            started_seconds=parts.started_seconds,
+            started_seconds=started_seconds,
             disk_bytes_written=lambda: backend.disk_bytes_written,
             actors=parts.actors,
-            # The actors of the parent process, if this is a child process.
-            other_actors=lambda: parts.parent_actors(),  # noqa: PLW0108 - the attribute is replaced later
             add_metrics=parts.add_metrics,
             loop_monitor=loop_monitor,
             cluster_address=settings.cluster_address,

@@ -3,7 +3,7 @@
 1. A store backend (the embedded Raft store, or etcd) calls `open_gate` while it opens, because the
    connections between masters already need TLS. `open_gate` loads the master's key file, and creates the
    `Gate`, which authenticates, limits and authorizes calls.
-2. `assemble` in `run.py` calls `start_access` once the store is open. It connects the gate to the credentials
+2. `run.py` calls `start_access` once the store is open. It connects the gate to the credentials
    and roles in the store, and creates the object store with admission and encryption at rest.
 
 The keyring holds the cluster's secret keys. Each master has its own copy, whose `version` is 0 until the
@@ -118,18 +118,12 @@ def _initial_keys(settings: MasterSettings) -> pb.MasterKeys:
 
 
 async def start_access(
-    backend: StoreBackend,
-    settings: MasterSettings,
-    supervisor: Supervisor,
-    clock: Clock,
-    *,
-    is_parent: bool = True,
+    backend: StoreBackend, settings: MasterSettings, supervisor: Supervisor, clock: Clock
 ) -> tuple[ObjectStore, EncryptedStore, ChangeRecorder]:
     """Connects the gate to the store, and starts the tasks of access control.
 
     Returns the object store of the APIs, the encrypting store below it, and the admission plugin that records
-    writes for the dashboard's history. A master may run as several processes, and `is_parent` is false in
-    its child processes. They neither maintain the cluster's keys nor write the audit log.
+    writes for the dashboard's history.
 
     Raises: OrchestraError.
     """
@@ -170,8 +164,6 @@ async def start_access(
     supervisor.start("streams", gate.run)
     # The nodes' Renew calls wait for the keys, and also report a jump of the clock.
     supervisor.start("renewals", partial(follow_clock_jumps, clock, keys.wake_waiters))
-    if not is_parent:
-        return objects, encrypted_store, changes
     # After each change of the Trust record, this task saves the key file, and shares the keyring with other
     # masters.
     supervisor.start("keys", credentials.maintain_trust)

@@ -27,9 +27,6 @@ if TYPE_CHECKING:
 
 # The interval of progress notifications on an idle watch of the etcd API. It is etcd's default.
 PROGRESS_SECONDS = 600.0
-# With `--processes=auto`, a master "splits" once the cluster has this many nodes: it moves the API and the
-# controllers into child processes. One CPU core is more than enough for a smaller cluster.
-SPLIT_NODES = 250
 # The default interval at which resource usage is sampled for the charts of Orchestra's web dashboard.
 HISTORY_SECONDS = 30.0
 # These can be listened on, but not connected to from other machines.
@@ -132,10 +129,6 @@ class MasterSettings:
     backups: BackupSettings | None = None
     # The ACME server, such as Let's Encrypt, from which the masters order certificates.
     acme: AcmeSettings | None = None
-    # How many processes the master runs as, or 0 for as many as suit the machine (`--processes=auto`).
-    processes: int = 1
-    # The master delays its split into `processes` processes until the cluster has this many nodes.
-    split_nodes: int = SPLIT_NODES
     # How often the leader samples the resource usage of pods and nodes, or 0 for never.
     history_seconds: float = HISTORY_SECONDS
 

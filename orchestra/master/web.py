@@ -14,7 +14,6 @@ from orchestra.master.backend import StoreBackend
 from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
-    from orchestra.aio.prometheus import Metrics
     from orchestra.api.rest.server import RestApi
 
 
@@ -66,11 +65,6 @@ class HttpDispatcher:
         answer: HttpHandler = module.Dashboard(self._answer_rest, self._backend.gate, self._objects).answer
         self._dashboard = answer
         return answer
-
-    def add_metrics(self, metrics: "Metrics") -> None:
-        """Adds the metrics of the REST API, if it has been used."""
-        if self._rest is not None:
-            self._rest.add_metrics(metrics)
 
     def stop(self) -> None:
         """Ends the REST API's streaming responses, such as watches, which would delay the shutdown."""

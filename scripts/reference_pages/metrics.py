@@ -62,9 +62,7 @@ _MASTER_TERMS: Final = """\
 _INTRODUCTIONS: Final = {
     _MASTERS: "A master serves these at `/metrics`, on its API port and at the address in its flag\n"
     "`--metrics-listen`. Only the leader has the `kube_*` metrics, `apiserver_storage_objects` and\n"
-    "`orchestra_agents_connected`. A master is one process, unless its flag `--processes` splits it into\n"
-    "[several](../concepts/processes.md) to use more cores. Metrics that each process counts for itself then\n"
-    f"get the label `process`, which names that process.\n\nThe table uses these terms:\n\n{_MASTER_TERMS}",
+    f"`orchestra_agents_connected`.\n\nThe table uses these terms:\n\n{_MASTER_TERMS}",
     _AGENTS: "An agent serves these at `/metrics` of [the kubelet's API](kubelet-api.md), except that `prober_*` are at\n"
     "`/metrics/probes`. It also serves `/metrics` at the address in its flag `--metrics-listen`. The kubelet's port\n"
     "leaves out `container_*`, `pod_*`, `node_*` and `machine_*`, which its other pages have. The *working set* is\n"

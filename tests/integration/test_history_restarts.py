@@ -91,9 +91,9 @@ async def test_a_damaged_file_is_discarded():
         await until(file.exists, lambda exists: not exists)
 
 
-@pytest.mark.parametrize(("masters", "processes"), [(1, 1), (1, 3), (3, 1)])
-async def test_samples_survive_the_end_of_the_whole_cluster(tmp_path, masters, processes):
-    options = {"masters": masters, "master_flags": [*FLAGS, f"--processes={processes}"], "keep": False}
+@pytest.mark.parametrize("masters", [1, 3])
+async def test_samples_survive_the_end_of_the_whole_cluster(tmp_path, masters):
+    options = {"masters": masters, "master_flags": FLAGS, "keep": False}
     async with cluster_of(1, data_dir=tmp_path, **options) as (_, client):
         await create_shop(client, "settings")
         before = await until(lambda: history(client), lambda found: len(found.samples.times) >= 3)

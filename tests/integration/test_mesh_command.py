@@ -79,10 +79,9 @@ async def test_a_backup_restores_the_members(tmp_path):
         assert "NotConnected" in await master.good("mesh status")
 
 
-@pytest.mark.parametrize("flags", [[], ["--processes=3"]], ids=["one process", "several processes"])
-async def test_the_mesh_outlives_its_leader_and_loses_a_revoked_masters_machine(flags):
+async def test_the_mesh_outlives_its_leader_and_loses_a_revoked_masters_machine():
     async with (
-        cluster_of(0, masters=3, master_flags=[PATIENT, *flags]) as (cluster, client),
+        cluster_of(0, masters=3, master_flags=[PATIENT]) as (cluster, client),
         three_sites(cluster.server) as (vm, *_),
     ):
         before = vm.mesh

@@ -12,13 +12,11 @@ from tests.integration.etcd_server import EtcdServer
 from tests.integration.scripted_agent import pod_on
 
 
-@pytest.mark.parametrize("store", ["raft", "processes", "etcd"])
+@pytest.mark.parametrize("store", ["raft", "etcd"])
 async def test_each_write_is_in_the_next_list_of_another_master(tmp_path, store) -> None:
     async with contextlib.AsyncExitStack() as stack:
         settings = {"masters": 3}
-        if store == "processes":
-            settings = {"masters": 1, "master_flags": ["--processes=3"]}
-        elif store == "etcd":
+        if store == "etcd":
             etcd = EtcdServer(tmp_path)
             etcd.start()
             stack.callback(etcd.kill)

@@ -14,7 +14,7 @@ from tests.released.versions import RELEASED
 # Each line has a module, and after it the names that programs may take from it. 0.3.0 has no such list.
 MODULES = [line.split() for path in RELEASED.glob("*/modules.txt") for line in path.read_text().splitlines()]
 # Internal modules and packages that are gone. No release offered a name in them.
-DELETED = ("orchestra.base.records",)
+DELETED = ("orchestra.base.records", "orchestra.master.processes", "orchestra.master.splitting")
 
 
 def is_in_the_tree(module: str) -> bool:

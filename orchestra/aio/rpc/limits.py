@@ -108,8 +108,3 @@ USER_KEEPALIVE: Final = Keepalive(5000, 35_000, without_calls=True, allows_pause
 # Replaces CLIENT_KEEPALIVE if the client knows several masters. The times are short, so that a call has
 # enough time left for a retry at another master.
 FAILOVER_KEEPALIVE: Final = Keepalive(interval_ms=2000, timeout_ms=1500, without_calls=False)
-
-# An ALPN protocol name that agents and masters offer in addition to h2, to tell their connections from those
-# of users. No server selects it. A master may consist of several processes that share one port. It then looks
-# for this name in the TLS ClientHello, and passes such connections to the process that runs the controllers.
-MACHINE_PROTOCOL: Final = "orchestra-machine"

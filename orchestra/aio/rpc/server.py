@@ -175,14 +175,6 @@ class RpcServer:
         self._server = server
         await server.listen_on(listener)
 
-    def open(self) -> None:
-        """Starts to serve without listening.
-
-        This is for a process that gets accepted sockets from another process, and hands them to
-        `self.engine`. Raises: UsageError.
-        """
-        self._server = self._make_engine()
-
     @property
     def engine(self) -> EngineServer | None:
         """The object that does the network I/O, or None while this server is not running."""

@@ -7,7 +7,7 @@ folders and dumps. Only the leader reaches the agents, so other masters forward 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing, suppress
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final
 
 from google.protobuf.message import DecodeError
 
@@ -45,15 +45,6 @@ _Item = tuple[str, AsyncGenerator[bytes | pb.ItemPart, None]]
 _Outputs = AsyncGenerator[bytes | CopyResult, None]
 
 
-class BackupItems(Protocol):
-    """The source of the images and the volumes in a scheduled backup."""
-
-    @property
-    def objects(self) -> ObjectStore: ...
-
-    def parts(self, *, images: bool, volumes: bool) -> AsyncGenerator[pb.ItemPart, None]: ...
-
-
 class BackupsService:
     """Implements the Backups service. `registry` is None if this master stores no images."""
 
@@ -64,15 +55,10 @@ class BackupsService:
         forwarding: Forwarding,
         registry: RegistryService | None,
     ) -> None:
-        self._objects = objects
+        self.objects = objects
         self._agents = agents
         self._forwarding = forwarding
         self._registry = registry
-
-    @property
-    def objects(self) -> ObjectStore:
-        """Implements `BackupItems`."""
-        return self._objects
 
     async def Read(
         self, request: pb.ReadRequest, context: Context
@@ -125,20 +111,20 @@ class BackupsService:
         from orchestra.objects.volumes.backups import parse_volume_item
         from orchestra.objects.volumes.inventory import INVENTORY_KINDS, INVENTORY_LABELS, data_sources
 
-        pod_streams = PodStreams(self._objects, self._require_hub, self._forwarding)
+        pod_streams = PodStreams(self.objects, self._require_hub, self._forwarding)
         saved = parse_volume_item(only)
         if only and saved is None:
             raise BadRequest(f"{only} is no item of a backup")
         if saved and saved.type == "dump":
-            return [(saved.item, dump_chunks(self._objects, pod_streams, saved))]
+            return [(saved.item, dump_chunks(self.objects, pod_streams, saved))]
         objects = {}
         for kind in INVENTORY_KINDS:
             labels = parse_label_selector(INVENTORY_LABELS.get(kind.resource, ""))
-            objects[kind.resource] = (await self._objects.list(kind, labels=labels)).items
+            objects[kind.resource] = (await self.objects.list(kind, labels=labels)).items
         return [
             (
                 each.saved.item,
-                dump_chunks(self._objects, pod_streams, each.saved)
+                dump_chunks(self.objects, pod_streams, each.saved)
                 if each.type == "dump"
                 else self._export(each),
             )
@@ -188,12 +174,12 @@ class BackupsService:
 
         if request.HasField("host_folder"):
             return folder_copies.save(hub, request.host_folder, verb, data)
-        volume = await self._objects.get(PERSISTENT_VOLUME, "", request.volume)
+        volume = await self.objects.get(PERSISTENT_VOLUME, "", request.volume)
         reference = volume.spec.claimRef
         claim = None
         if reference.namespace and reference.name:
             with suppress(NotFound):
-                claim = await self._objects.get(PERSISTENT_VOLUME_CLAIM, reference.namespace, reference.name)
+                claim = await self.objects.get(PERSISTENT_VOLUME_CLAIM, reference.namespace, reference.name)
         settings = volume_settings(volume, claim)
         # Nothing is written to `target`. It only makes the agent pause the pods for a consistent copy.
         command = _copy_command(
@@ -218,9 +204,9 @@ class BackupsService:
             from orchestra.api.grpc import folder_copies
 
             return folder_copies.restore(
-                hub, self._objects, request.host_folder, verb, data, force=request.force
+                hub, self.objects, request.host_folder, verb, data, force=request.force
             )
-        volume = await self._objects.get(PERSISTENT_VOLUME, "", request.volume)
+        volume = await self.objects.get(PERSISTENT_VOLUME, "", request.volume)
         snapshot = _empty_snapshot(volume, request.snapshot)
         command = _copy_command(volume, verb, target=snapshot.folder)
         return stream_command(hub, session_of_node(hub, snapshot.node).node, command, data)
@@ -235,7 +221,7 @@ class BackupsService:
 
             return await folder_copies.has_data(hub, request.host_folder)
         for _ in range(_REPORT_ATTEMPTS):
-            volume = await self._objects.get(PERSISTENT_VOLUME, "", request.volume)
+            volume = await self.objects.get(PERSISTENT_VOLUME, "", request.volume)
             has_data = await self._has_data(hub, volume)
             if has_data is not None:
                 return pb.HasVolumeResponse(has_data=has_data)
@@ -258,7 +244,7 @@ class BackupsService:
     async def _can_ask(self, hub: "AgentHub", node: str) -> bool:
         """Returns True for a connected node, and False for a deleted one. Raises: Unavailable otherwise."""
         try:
-            await self._objects.get(NODE, "", node)
+            await self.objects.get(NODE, "", node)
         except NotFound:
             return False
         if hub.session(node) is None:

@@ -48,8 +48,6 @@ class MasterInfo:
     disk_bytes_written: Callable[[], int] = field(default=lambda: 0)
     # Returns the state of this process's supervised background tasks, which are called actors.
     actors: Callable[[], Sequence[ActorStatus]] = field(default=lambda: ())
-    # The same for the other processes, if the master runs as several. They appear only in the status.
-    other_actors: Callable[[], Sequence[ActorStatus]] = field(default=lambda: ())
     # Adds the metrics of the master's other components to a scrape.
     add_metrics: Callable[["Metrics"], None] = field(default=lambda metrics: None)
     # Measures how long the event loop's iterations take.
@@ -123,7 +121,7 @@ class ClusterService:
                     last_error=actor.last_error,
                     queue_length=actor.queue_length,
                 )
-                for actor in (*info.actors(), *info.other_actors())
+                for actor in info.actors()
             ],
             disk_bytes_written=info.disk_bytes_written(),
             started_seconds=info.started_seconds,

@@ -5,18 +5,15 @@ but only the leader (the master that runs the controllers) has the `AgentHub`. T
 long-lived gRPC stream, with each node agent (Orchestra's kubelet). Other masters forward the calls that need
 an agent, such as logs and exec, to the leader (`Forwarding`). They also relay the sessions of agents that
 connect to them instead of to the leader.
-
-A master may run as several processes. One of them, the *control plane process*, then has the hub, the
-controllers and the scheduler. The other processes route the calls that need an agent to it.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from orchestra.aio.rpc.channel import TlsFor, no_tls
-from orchestra.aio.rpc.contract import AccessGuard, Context, Method
+from orchestra.aio.rpc.contract import AccessGuard
 from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, USER_KEEPALIVE, Keepalive
 from orchestra.aio.rpc.server import RpcServer
 from orchestra.aio.rpc.web import HttpHandler
@@ -54,9 +51,6 @@ if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
     from orchestra.control.agents.hub import AgentHub
     from orchestra.security.access.filters.gate import Gate
-
-# Chooses the handler for a call: the method's own, or one that forwards the call to another process.
-Route = Callable[[Method, Context], Callable[[Any, Context], Awaitable[Any]]]
 
 
 def _no_leader() -> Leader | None:
@@ -118,14 +112,8 @@ class ApiServer:
         )
         services = api.DESCRIPTOR.services_by_name
         # Adds a service, given its protobuf descriptor and its implementation. Call it before `start`.
-        self.add = self._server.add
-        self.add(services["Objects"], self.objects)
-        # Set by `use_control_plane_process`, in a master that runs as several processes.
-        self._route: Route | None = None
-        # In such a master, returns the metrics of all its processes.
-        self.all_metrics: Callable[[], Awaitable[Metrics]] | None = None
-        # Like `self.add`. `around` is a decorator that is applied to each of the service's methods.
-        add = partial(self._server.add, around=self._with_routing)
+        self.add = add = self._server.add
+        add(services["Objects"], self.objects)
         # Opens the streams to agents that calls such as logs and exec need.
         self.pod_streams = PodStreams(objects, lambda: self.hub, self._forwarding)
         # Sends the master's own HTTP requests to webhooks and aggregated API servers.
@@ -150,10 +138,10 @@ class ApiServer:
         add(BACKUP_LEDGER, self.backup_ledger)
         self.sites = SitesService(self._agents, self._forwarding)
         add(SITES, self.sites)
-        self.add(
+        add(
             agent.DESCRIPTOR.services_by_name["Agents"],
             self._agents,
-            around=lambda method: replace(self._with_routing(method), keepalive=keepalive),
+            around=lambda method: replace(method, keepalive=keepalive),
         )
         self.backups = BackupsService(objects, self._agents, self._forwarding, registry)
         add(BACKUPS, self.backups)
@@ -166,35 +154,15 @@ class ApiServer:
     def add_vpn(self, gate: "Gate") -> None:
         """Adds the service of the VPN for laptops and phones. `gate` is the master's access control."""
         service = VpnService(gate, self._store, lambda: self.hub, self._forwarding)
-        self.add(VPN, service, around=self._with_routing)
+        self.add(VPN, service)
 
     @property
     def rpc(self) -> RpcServer:
         """The server that carries the calls."""
         return self._server
 
-    def use_control_plane_process(self, address: Callable[[], str], route: Route) -> None:
-        """Configures the server for a master whose control plane runs in another process.
-
-        `address` returns that process's address. `route` decides whether a call is forwarded there.
-        """
-        self._forwarding.own_control_plane = address
-        self._route = route
-
-    def _with_routing(self, method: Method) -> Method:
-        """Wraps a method, so that `_route` can send its calls to the control plane process."""
-
-        def handle(request: Any, context: Context) -> Awaitable[Any]:
-            return (method.handler if self._route is None else self._route(method, context))(request, context)
-
-        return replace(method, handler=handle)
-
     async def metrics(self) -> "Metrics":
-        """Returns the Prometheus metrics of all processes of the master."""
-        return await (self.all_metrics or self.own_metrics)()
-
-    async def own_metrics(self) -> "Metrics":
-        """The metrics of this process."""
+        """Returns the Prometheus metrics of the master."""
         # Imported here, so that a master loads the module only when its metrics are first requested.
         from orchestra.api.grpc.prometheus import master_metrics
 

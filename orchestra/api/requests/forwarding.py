@@ -3,9 +3,6 @@
 A master is a control-plane server. Only the leader serves the node agents' sessions (one long stream from
 each node, which a follower may relay), so only it can serve logs, exec, metrics and the like. A forwarded
 call impersonates the original caller, whom the context variable CALLER holds.
-
-The leader can consist of several processes. The one that has the sessions is called its control plane
-process, and its other processes also use this module, to forward calls to that one.
 """
 
 import asyncio
@@ -47,9 +44,6 @@ class Forwarding:
         self._channel_tls: Tls | None = None
         self._name = name
         self._leader = leader
-        # Returns the address of this master's control plane process, or "" if that is this process. The gRPC
-        # server replaces this function if the control plane runs in another process.
-        self.own_control_plane: Callable[[], str] = lambda: ""
         # The address that `_channel` connects to.
         self._address = ""
         self._channel: Channel | None = None
@@ -196,12 +190,6 @@ class Forwarding:
             raise _unavailable(
                 f"this master does not lead, but {str(forwarded_by)!r} forwarded the call to it"
             )
-        if leader is not None and leader.name == self._name:
-            address = self.own_control_plane()
-            if address:
-                # Forward to this master's control plane process. The empty name bypasses the check of
-                # `leader.name` below.
-                leader = Leader(name="", address=address)
         if leader is None or not leader.address or self._closed:
             raise _unavailable("no master leads now: check that a majority of them runs")
         if leader.name == self._name:

@@ -48,11 +48,7 @@ def rest_api(
 
     async def metrics() -> Metrics:
         collected = await server.metrics()
-        # `all_metrics` is set only if the master runs as several processes. `collected` then already includes
-        # the REST metrics of every process.
-        is_single_process = server.all_metrics is None
-        if is_single_process:
-            api.add_metrics(collected)
+        api.add_metrics(collected)
         return collected
 
     add_discovery(routes)

@@ -7,12 +7,15 @@ One master has the API server, the store, the scheduler and the controllers. Its
 import asyncio
 
 from orchestra.base.errors import UsageError
+from orchestra.base.log import get_logger
 from orchestra.base.startup.lazy_x509 import import_x509
 from orchestra.cli.command import Command
 from orchestra.cli.daemons.flag_sources import FlagSources
 from orchestra.cli.daemons.master_flags import FLAGS, RELOADABLE, settings_of
 from orchestra.cli.daemons.reloading import DaemonConfiguration
 from orchestra.cli.session import Session
+
+log = get_logger("config")
 
 # The exit code after --follow-address has stopped the master: EX_TEMPFAIL of sysexits.h. It is not 0, so that
 # a service manager that restarts only after failures starts the master again too.
@@ -30,6 +33,8 @@ def run_master_command(session: Session) -> int:
     # them to the master's settings. A reload applies only the flags in RELOADABLE; others need a restart.
     sources = FlagSources("master", FLAGS, session.options, session.given_flags)
     config = DaemonConfiguration(sources, settings_of, RELOADABLE)
+    if config.options.processes != "1":
+        log.warning("the setting `processes` has no effect any more: a master is one process")
     from orchestra.aio.lifetime import run_until_stopped
     from orchestra.master.run import run_master
 

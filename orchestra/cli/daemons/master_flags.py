@@ -31,7 +31,6 @@ from orchestra.cli.flags import METRICS_LISTEN, NODE_EVICTION_GRACE, NODE_LEASE,
 from orchestra.master.settings import (
     HISTORY_SECONDS,
     PROGRESS_SECONDS,
-    SPLIT_NODES,
     MasterSettings,
     host_of,
     is_wildcard,
@@ -64,7 +63,6 @@ RELOADABLE = (
     "caller-objects",
     *oidc_flags.RELOADABLE,
 )
-PROCESSES_MAX = 32
 DEFAULT_LISTEN = "127.0.0.1:7070"
 DEFAULT_DATA_DIR = "./orchestra-master"
 
@@ -135,14 +133,7 @@ FLAGS = (
         type="duration",
         default=PROGRESS_SECONDS,
     ),
-    Flag(
-        "processes",
-        "How many processes the master runs as. With 2 or more, the controllers and the scheduler run in the "
-        "second process, and any further processes serve the API. With auto it is one process until the "
-        "cluster has 250 nodes, and then several if the master has at least 4 cores and 4 GiB of memory.",
-        default="1",
-        check=lambda text: _processes(text),  # noqa: PLW0108 - it is defined below
-    ),
+    Flag("processes", "Has no effect: a master is one process.", default="1"),
     Flag(
         "history-interval",
         "How often the leader samples the usage of pods and nodes, for the dashboard's plots; 0: never.",
@@ -245,31 +236,15 @@ def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
         ranges=network_flags.requested_ranges(options),
         acme=acme_flags.acme_settings(options),
         backups=backup_flags.backup_settings(options),
-        processes=_processes(options.processes),
-        # With "auto", extra processes start only once the cluster has SPLIT_NODES nodes. 0 means at once.
-        split_nodes=SPLIT_NODES if options.processes == "auto" else 0,
         history_seconds=options.history_interval,
         authentication=oidc_flags.authentication_settings(options),
     )
     if settings.history_seconds and not 1 <= settings.history_seconds <= 300:
         raise UsageError("--history-interval must be 0, or between 1s and 5m")
-    if etcd and settings.processes > 1:
-        raise UsageError(
-            f"--processes={settings.processes} is for the embedded store: on etcd, start more masters instead"
-        )
     settings = security_flags.with_security(settings, options, join_string)
     # --virtual-ip is a floating IP address, which fails over between the masters. --cluster-address is the
     # address to put into kubeconfigs, such as that of a load balancer in front of the masters.
     return address_flags.with_addresses(settings, options.virtual_ip, options.cluster_address)
-
-
-def _processes(text: str) -> int:
-    """Parses --processes. Returns 0 for auto."""
-    if text == "auto":
-        return 0
-    if text not in map(str, range(1, PROCESSES_MAX + 1)):
-        raise UsageError(f'--processes is auto or a number from 1 to {PROCESSES_MAX}, got "{text}"')
-    return int(text)
 
 
 def _validated_etcd_settings(options: Any, given_flags: set[str]) -> tuple[tuple[str, ...], EtcdAccess]:

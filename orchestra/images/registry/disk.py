@@ -3,20 +3,18 @@
 A piece is a blob or a manifest, stored in a file that is named by its digest. It is first written as a
 `PartialFile` (a draft), and renamed once its digest has been verified.
 
-A master is a control plane server, and may consist of several processes that share these files. "The store"
-is the cluster's key-value database. Unless the cluster uses an external etcd, it is usually on the same disk.
+Unless the cluster uses an external etcd, the store is usually on the same disk.
 
 The synchronous methods that access files block, so a master calls them through `RegistryDisk.run`.
 """
 
 import asyncio
-import contextlib
 import errno
 import hashlib
 import os
 import secrets
 import threading
-from collections.abc import Callable, Container, Generator, Iterator
+from collections.abc import Callable, Container, Generator
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, BinaryIO, Final, TypeVar
@@ -49,14 +47,8 @@ class PartialFile:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.size = 0
-        # The running SHA-256 of the content. None once another process has appended to the file.
-        self._digester: Digester | None = Digester()
-
-    def update_size(self, size: int) -> None:
-        """Updates the size after another process of this master may have appended to the file."""
-        if size != self.size:
-            self.size = size
-            self._digester = None
+        # The running SHA-256 of the content.
+        self._digester = Digester()
 
     def append(self, data: bytes | bytearray) -> None:
         """Appends data, unless the blob would get too large or the disk too full.
@@ -82,13 +74,12 @@ class PartialFile:
             file.write(data)
             if size // _UNSYNCED_BYTES_MAX > self.size // _UNSYNCED_BYTES_MAX:
                 sync_data(file.fileno())
-        if self._digester is not None:
-            self._digester.update(data)
+        self._digester.update(data)
         self.size = size
 
     def check(self, digest: str) -> None:
         """Raises RegistryApiError unless the content has this digest, and OSError if it cannot be read."""
-        found = self._digester.digest() if self._digester else ""
+        found = self._digester.digest()
         algorithm = digest.partition(":")[0]
         if not found.startswith(algorithm):
             with self.path.open("rb") as file:
@@ -117,10 +108,8 @@ class RegistryDisk:
         # asyncio's default executor.
         self._threads = ThreadPoolExecutor(4, "registry")
         self._lock = threading.Lock()
-        # Whether to delete all existing drafts, as leftovers from before a restart, before creating the first
-        # one. Only the master's main process may do so. In its child processes this is set to False, because
-        # they would delete the drafts that other processes are writing.
-        self.has_old_drafts = True
+        # Drafts from before a restart are deleted once, before the first new one is created.
+        self._has_old_drafts = True
 
     async def run(self, work: Callable[..., T], *arguments: Any) -> T:
         """Runs blocking work in one of the registry's threads."""
@@ -148,11 +137,11 @@ class RegistryDisk:
     def drop_old_drafts(self) -> None:
         """Removes the drafts that an earlier process has left."""
         with self._lock:
-            if self.has_old_drafts and self._drafts.exists():
+            if self._has_old_drafts and self._drafts.exists():
                 import shutil
 
                 shutil.rmtree(self._drafts)
-            self.has_old_drafts = False
+            self._has_old_drafts = False
 
     def draft(self) -> PartialFile:
         """Creates an empty draft."""
@@ -174,7 +163,7 @@ class RegistryDisk:
         # The caller will record the piece in the cluster's store. Until then, a fresh modification time
         # protects the file from `sweep`.
         os.utime(draft.path)
-        with self._lock, _locked(self._pieces):
+        with self._lock:
             draft.path.replace(self.path(digest))
         _sync(self._pieces)
 
@@ -208,23 +197,9 @@ class RegistryDisk:
     def sweep(self, wanted: Container[str], before_seconds: float) -> None:
         """Removes the pieces not in `wanted` that were last written before the Unix time `before_seconds`."""
         for path in self._pieces.glob("*"):
-            with self._lock, _locked(self._pieces):
+            with self._lock:
                 if path.name not in wanted and path.stat().st_mtime < before_seconds:
                     path.unlink()
-
-
-@contextlib.contextmanager
-def _locked(folder: Path) -> Iterator[None]:
-    """Locks a folder against the master's other processes."""
-    # Imported here, because Windows has no fcntl, and the command line imports this module there too.
-    import fcntl
-
-    descriptor = os.open(folder, os.O_RDONLY)
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
-        yield
-    finally:
-        os.close(descriptor)
 
 
 def _sync(path: Path) -> None:

@@ -15,7 +15,7 @@ from pathlib import Path
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.prometheus import Metrics
 from orchestra.aio.waiting import first_of, in_thread
-from orchestra.api.grpc.backups import BackupItems
+from orchestra.api.grpc.backups import BackupsService
 from orchestra.base.clock import Clock
 from orchestra.base.errors import NotFound, OrchestraError
 from orchestra.base.log import get_logger
@@ -87,7 +87,7 @@ class ScheduledBackups:
         assert keys.path is not None
         self._key_file = keys.path
         self._clock = clock
-        self._items: BackupItems | None = None
+        self._items: BackupsService | None = None
         self._timeout_hours = _LARGE_ATTEMPT_HOURS if settings.images or settings.volumes else _ATTEMPT_HOURS
         self._attempts = {"success": 0, "failure": 0}
         # The bytes that this master's successful backups have transferred for restic, by direction.
@@ -102,7 +102,7 @@ class ScheduledBackups:
         self._has_paused_pods = False
         self._costly_failures = 0
 
-    async def run(self, recorder: Recorder, items: BackupItems | None = None) -> None:
+    async def run(self, recorder: Recorder, items: BackupsService | None = None) -> None:
         """Takes backups until it is cancelled at the end of the term. `items` supplies the images."""
         self._items = items
         self._guards = (await self._member.election.won()).guards

@@ -143,12 +143,6 @@ class MasterNetwork:
         informer.subscribe(self._changed)
         await informer.run()
 
-    def update(self, ranges: ClusterRanges) -> None:
-        """Sets the ranges, and puts the names and IPs of the Service `kubernetes` into the certificate."""
-        if ranges != self.ranges:
-            self.ranges = ranges
-            self._keys.set_service_hosts(_service_hosts(ranges))
-
     async def _create_ranges(self) -> "networking.ServiceCIDR":
         """Chooses and stores a new cluster's ranges. If another master was first, returns its choice."""
         routes = machine_networks.routes()
@@ -192,7 +186,8 @@ class MasterNetwork:
         ranges = ranges_of(new)
         if ranges == self.ranges:
             return
-        self.update(ranges)
+        self.ranges = ranges
+        self._keys.set_service_hosts(_service_hosts(ranges))
         log.info(
             "ranges",
             pods=comma_separated(ranges.pods),

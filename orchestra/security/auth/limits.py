@@ -2,14 +2,10 @@
 
 `access/filters/gate.py` counts every API call here, against one or two "budgets". A budget is a named token
 bucket and a count of open streams. Each user has one, and the ServiceAccounts of a namespace also share one.
-
-A master (control plane server) may serve its API from several processes. They send each other their counts as
-`Charges`, so that the limits apply to the master as a whole.
 """
 
 import math
 from collections import Counter
-from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import TooManyRequests
@@ -38,33 +34,6 @@ class CallerLimits(NamedTuple):
     objects: int = 5000
 
 
-class Charges:
-    """The usage that one process of a master reports to the other processes, by the name of the budget."""
-
-    def __init__(self) -> None:
-        # The time in which the token bucket regains what the requests took: 1 / rate seconds per request.
-        self.seconds: dict[str, float] = {}
-        # The number of streams opened, minus the number closed.
-        self.streams: dict[str, int] = {}
-
-    def add(self, other: "Charges") -> None:
-        """Adds other charges to these."""
-        for name, seconds in other.seconds.items():
-            self.seconds[name] = self.seconds.get(name, 0) + seconds
-        self.add_streams(other.streams)
-
-    def add_streams(self, streams: Mapping[str, int], sign: int = 1) -> None:
-        """Adds stream counts, or subtracts them if `sign` is -1."""
-        _add_counts(self.streams, streams, sign)
-
-
-def _add_counts(counts: dict[str, int], more: Mapping[str, int], sign: int = 1) -> None:
-    """Adds `sign` times `more` to `counts`, and removes the entries that become 0."""
-    for name, count in more.items():
-        if total := counts.pop(name, 0) + sign * count:
-            counts[name] = total
-
-
 class CallerUsage:
     """Counts each caller's requests and streams, and enforces the limits.
 
@@ -79,9 +48,7 @@ class CallerUsage:
         # The size of `_refilled_at` above which the full buckets are removed.
         self._sweep_at = _SWEEP_SIZE_MIN
         # The open streams, by budget.
-        self.streams: Counter[str] = Counter()
-        # The usage that has not been reported to the master's other processes. None if there are no others.
-        self.unshared: Charges | None = None
+        self._streams: Counter[str] = Counter()
 
     def count_request(self, user: User, now: float) -> None:
         """Counts a request. `now` is in monotonic seconds. Raises: TooManyRequests."""
@@ -99,11 +66,6 @@ class CallerUsage:
                 # The request had no effect, so the client may retry even a write.
                 not_done=True,
             )
-        if self.unshared is not None:
-            self.unshared.seconds[name] = self.unshared.seconds.get(name, 0) + 1 / rate
-        self._set_refill_time(name, refilled_at, now)
-
-    def _set_refill_time(self, name: str, refilled_at: float, now: float) -> None:
         self._refilled_at[name] = refilled_at
         if len(self._refilled_at) > self._sweep_at:
             self._refilled_at = {name: at for name, at in self._refilled_at.items() if at > now}
@@ -112,34 +74,20 @@ class CallerUsage:
     def open_stream(self, user: User) -> None:
         """Counts a stream as open until `close_stream` is called. Raises: TooManyRequests."""
         for name, limit in _budgets(user, self.limits.streams):
-            if self.streams[name] >= limit:
+            if self._streams[name] >= limit:
                 raise TooManyRequests(
                     f'"{name}" already has {limit} watches and streams open: close some, or raise the '
                     "master's --caller-streams",
                     retry_after_ms=1000,
                 )
-        self._count_streams(user, 1)
+        self._streams.update(_budget_names(user))
 
     def close_stream(self, user: User) -> None:
         """Stops counting a stream that has ended."""
-        self._count_streams(user, -1)
-
-    def _count_streams(self, user: User, change: int) -> None:
-        changes = dict.fromkeys(_budget_names(user), change)
-        _add_counts(self.streams, changes)
-        if self.unshared is not None:
-            self.unshared.add_streams(changes)
-
-    def take_unshared(self) -> Charges:
-        """Returns the usage that this process has counted since the last call."""
-        charges, self.unshared = self.unshared or Charges(), Charges()
-        return charges
-
-    def add(self, charges: Charges, now: float) -> None:
-        """Adds the usage that the master's other processes have reported."""
-        for name, seconds in charges.seconds.items():
-            self._set_refill_time(name, max(self._refilled_at.get(name, now), now) + seconds, now)
-        _add_counts(self.streams, charges.streams)
+        for name in _budget_names(user):
+            self._streams[name] -= 1
+            if not self._streams[name]:
+                del self._streams[name]
 
 
 def _budget_names(user: User) -> list[str]:

@@ -83,13 +83,13 @@ class GroupContact:
         elif self._leaderless_since is None:
             self._leaderless_since = now
         if self._leaderless_since is not None and now - self._leaderless_since >= LEADERLESS_SECONDS:
-            self.set_problem("no majority of masters answers this one, and it knows no leader")
+            self._set_problem("no majority of masters answers this one, and it knows no leader")
         elif behind_since is not None and now - behind_since >= BEHIND_SECONDS:
-            self.set_problem("this master does not keep up with the leader")
+            self._set_problem("this master does not keep up with the leader")
         else:
             self.problem = ""
 
-    def set_problem(self, problem: str) -> None:
+    def _set_problem(self, problem: str) -> None:
         """Sets `problem`, and runs the `on_loss` callbacks if there was no problem before."""
         before, self.problem = self.problem, problem
         if problem and not before:

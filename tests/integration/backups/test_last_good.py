@@ -69,7 +69,7 @@ async def test_a_failed_volume_is_retried_alone_and_an_emptied_one_keeps_its_bac
     backups = Backups(folder, tmp_path)
     flags = [PATIENT, f"--backup-to={folder.text}", "--backup-volumes", "--backup-keep=1", RARELY]
     if has_password:
-        flags += [f"--backup-password-file={backups.password_file}", "--processes=3"]
+        flags.append(f"--backup-password-file={backups.password_file}")
     async with site_of(master_flags=flags) as site:
         await until(site.client.backups.report, lambda report: report.last_name, seconds=300)
         a, b = await filled_claims(site, tmp_path, "a", "b")

@@ -172,20 +172,6 @@ async def test_the_history_outlasts_its_leader_and_an_idle_cluster_writes_nothin
 
 
 @pytest.mark.exhaustive
-async def test_a_master_of_several_processes_has_the_same_answers(browser):
-    async with (
-        site_of(browser, 1, master_flags=[PATIENT, "--processes=3", "--history-interval=1s"]) as site,
-        site.visit() as page,
-    ):
-        await site.apply("default", workload("web"))
-        await page.get_by_role("link", name="web", exact=True).click()
-        await expect(page.get_by_text("It wants 1 pod, and 1 is ready.")).to_be_visible()
-        await go(page, "object/apps/Deployment/default/web/history")
-        await expect(timeline(page)).to_contain_text("created Deployment web")
-        await expect(plot(page, "Memory")).to_be_visible()
-
-
-@pytest.mark.exhaustive
 async def test_a_restart_of_the_only_master_shows_as_a_gap(browser):
     async with site_of(browser, 1, master_flags=[PATIENT, "--history-interval=1s"], keep=False) as site:
         master = site.cluster.master

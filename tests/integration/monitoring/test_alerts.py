@@ -63,8 +63,8 @@ FAULTS = {
     "long turns": (
         "EventLoopStalls",
         {
-            f'orchestra_loop_turn_seconds_count{{{M2},process="api-1"}}': "0+600x120",
-            f'orchestra_loop_turn_seconds_bucket{{{M2},process="api-1",le="0.5"}}': "0+598x120",
+            f"orchestra_loop_turn_seconds_count{{{M2}}}": "0+600x120",
+            f'orchestra_loop_turn_seconds_bucket{{{M2},le="0.5"}}': "0+598x120",
         },
     ),
     "a part fails": ("MasterPartRestarts", {f'orchestra_restarts_total{{{M1},part="scheduler"}}': "0+1x120"}),

@@ -194,11 +194,9 @@ async def test_etcds_port_has_both_ip_families_like_the_api(wildcard: str, tmp_p
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("processes", [1, 3])
-async def test_targets_follow_the_leader(processes: int) -> None:
-    flags = [PATIENT, f"--processes={processes}"]
+async def test_targets_follow_the_leader() -> None:
     async with (
-        cluster_of(1, masters=3, keep=False, master_flags=flags) as (cluster, client),
+        cluster_of(1, masters=3, keep=False, master_flags=[PATIENT]) as (cluster, client),
         scraper_of(client) as scraper,
     ):
         token = await scraper.token("own-job", READ_METRICS)

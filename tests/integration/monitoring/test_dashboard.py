@@ -85,17 +85,11 @@ def prometheus_pod(jobs: str) -> dict:
     return pod("prometheus", server, serviceAccountName="prometheus", volumes=volumes)
 
 
-# A master of several processes has the same metrics as one of a single process, and also has to merge them.
-@pytest_asyncio.fixture(
-    scope="module",
-    loop_scope="module",
-    params=[pytest.param(1, marks=pytest.mark.exhaustive), 3],
-    ids="processes={}".format,
-)
-async def scraped(request, tmp_path_factory):
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def scraped(tmp_path_factory):
     """The cluster takes backups, and has a crashing pod, an unschedulable one, a dead webhook and a mirrored volume."""
     folder = tmp_path_factory.mktemp("scraped")
-    flags = [PATIENT, f"--processes={request.param}", f"--backup-to={folder / 'backups'}"]
+    flags = [PATIENT, f"--backup-to={folder / 'backups'}"]
     manual = (EXAMPLES.parent / "docs/how-to/monitoring.md").read_text()
     rights, jobs = re.findall(r"```yaml\n(.*?)```", manual, re.DOTALL)
     async with (

@@ -211,18 +211,17 @@ async def test_the_file_is_reloaded_unless_it_is_invalid(tmp_path, provider, cap
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("masters", [1, 3])
-async def test_every_process_of_every_master_follows_the_settings(tmp_path, provider, masters):
+async def test_every_master_follows_the_settings(tmp_path, provider, masters):
     file = tmp_path / "authentication.yaml"
     file.write_text(json.dumps(HEADER))
-    master_flags = [PATIENT, "--processes=3", f"--authentication-config={file}"]
+    master_flags = [PATIENT, f"--authentication-config={file}"]
     async with cluster_of(0, masters=masters, master_flags=master_flags, keep=False) as (_, client):
         authorities = await client.authorities()
         token = provider.token("ann")
         addresses = client.target.split(",")
 
         async def names():
-            """New connections are spread over a master's processes."""
-            found = await asyncio.gather(*(user_of(each, authorities, token) for each in addresses * 12))
+            found = await asyncio.gather(*(user_of(each, authorities, token) for each in addresses))
             return {each[0] if isinstance(each, list) else "refused" for each in found}
 
         code, _, err = await typed(f"--server {client.target} sign-in enable {provider.enable_flags}")

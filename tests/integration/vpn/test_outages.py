@@ -168,7 +168,7 @@ def test_ipv6_services(tmp_path: Path, cidrs: str) -> None:
 def test_any_master_serves_the_calls_and_a_new_leader_takes_over(tmp_path: Path) -> None:
     masters = ["m1", "m2", "m3"]
     with SitesCluster(tmp_path, [Lan("home", [*masters, "node", "laptop"])]) as cluster:
-        cluster.start_master("m1", "--processes=2")
+        cluster.start_master("m1")
         cluster.up(masters[1:], ["node"])
         run_app(cluster, "web", "node")
         web = cluster_ip(cluster, "web")

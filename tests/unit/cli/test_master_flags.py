@@ -36,14 +36,6 @@ def test_only_a_given_flag_asks_for_fast_failover() -> None:
     assert (given.node_eviction_grace_ms, given.node_lease_ms) == (0, 30_000)
 
 
-def test_a_master_splits_into_several_processes_only_on_request() -> None:
-    assert read().processes == 1
-    automatic = read("--processes=auto")
-    assert (automatic.processes, automatic.split_nodes) == (0, 250)
-    at_once = read("--processes=4")
-    assert (at_once.processes, at_once.split_nodes) == (4, 0)
-
-
 @pytest.mark.parametrize(
     ("words", "listen", "advertise"),
     [
@@ -105,8 +97,6 @@ def test_how_an_etcd_is_reached(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
         (["--listen=nowhere"], '--listen: "nowhere" is not an address'),
         (["--store=sqlite"], '--store is "embedded" or "etcd://HOST:PORT'),
         (["--store=etcd://"], "names no address"),
-        (["--processes=0"], '--processes is auto or a number from 1 to 32, got "0"'),
-        (["--store=etcd://a:1", "--processes=3"], "on etcd, start more masters"),
         (["--store=etcd://a:1", "--join=a:1"], "--join is for the embedded store"),
         (["--store=etcd://a:1", "--listen=0.0.0.0:7070"], "set --advertise HOST:PORT"),
         (["--store=https://a:1,http://b:2"], "mixes http:// and https://"),

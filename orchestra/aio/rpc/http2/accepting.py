@@ -69,9 +69,6 @@ class Acceptor:
         """
         self.make_http1 = make_http1
         self.make_room = make_room or (lambda: False)
-        # A server with several processes sets this callback to spread its connections over them. It gets each
-        # new connection and its first bytes, and returns True if it has passed the socket to another process.
-        self.divert: Callable[[asyncio.BaseTransport, bytes], bool] | None = None
         # The queue of connections whose TLS handshake has not begun, with the received ClientHello.
         self.new_handshakes: dict[PendingConnection, bytes] = {}
         # The queue of begun handshakes for which the client has sent more data. It has priority.
@@ -204,10 +201,8 @@ class Acceptor:
 class PendingConnection(asyncio.Protocol):
     """The protocol object of a new connection, until its first bytes and any TLS handshake are handled."""
 
-    def __init__(self, acceptor: Acceptor, first: bytes = b"") -> None:
-        """`first` holds the bytes that another process has already read from the connection."""
+    def __init__(self, acceptor: Acceptor) -> None:
         self._acceptor = acceptor
-        self._first = first
         self._transport: Any = None
         # The TLS layer, but only while the handshake runs.
         self._tls: asyncio.Protocol | None = None
@@ -228,8 +223,6 @@ class PendingConnection(asyncio.Protocol):
                 return
         acceptor.pending[self] = None
         self._start_timer()
-        if self._first:
-            self.data_received(self._first)
 
     def _start_timer(self) -> None:
         if self._timer is not None:
@@ -252,9 +245,6 @@ class PendingConnection(asyncio.Protocol):
             # This is a further part of a ClientHello that is still queued, so stop reading. After the first
             # part, reading continued in order to notice a client that disconnects while it waits.
             self._transport.pause_reading()
-        elif acceptor.divert is not None and acceptor.divert(self._transport, data):
-            self.abort()
-            return
         elif data[0] != _TLS or acceptor.context is None:
             self.begin(data)
             return

@@ -21,7 +21,6 @@ from weakref import WeakKeyDictionary
 
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import Tls
-from orchestra.aio.rpc.limits import MACHINE_PROTOCOL
 from orchestra.base.errors import UsageError
 from orchestra.base.system.portability import IS_LINUX
 
@@ -92,11 +91,6 @@ def new_client_context(tls: Tls) -> ssl.SSLContext:
     context.hostname_checks_common_name = not tls.server_name
     if tls.certificate or tls.key:
         load_certificate(context, tls)
-        if tls.server_name:
-            # MACHINE_PROTOCOL is a dummy ALPN name that marks the client as a node or a control plane server.
-            # The connection still uses h2. A server that consists of several processes reads the name in the
-            # ClientHello, and passes the connection to the process that serves such clients.
-            context.set_alpn_protocols([ALPN, MACHINE_PROTOCOL])
     return context
 
 
@@ -112,7 +106,7 @@ def _context(protocol: int, tls: Tls) -> ssl.SSLContext:
     return context
 
 
-def file_in_memory() -> int:
+def _file_in_memory() -> int:
     """Returns the file descriptor of a new, anonymous file in memory. It works only on Linux."""
     if hasattr(os, "memfd_create"):
         return os.memfd_create("certificate")  # noqa: TID251
@@ -133,7 +127,7 @@ def _as_file(data: bytes) -> Iterator[str]:
     on other systems the key is a client's, which was read from a file anyway.
     """
     if IS_LINUX and os.path.isdir("/proc/self/fd"):
-        with open(file_in_memory(), "wb", buffering=0) as file:
+        with open(_file_in_memory(), "wb", buffering=0) as file:
             file.write(data)
             yield f"/proc/self/fd/{file.fileno()}"
         return

@@ -17,7 +17,7 @@ from typing import Final
 
 from orchestra.aio.http2.limits import Http2Limits
 from orchestra.aio.rpc.contract import Method, Tls
-from orchestra.aio.rpc.http2.accepting import Acceptor, PendingConnection
+from orchestra.aio.rpc.http2.accepting import Acceptor
 from orchestra.aio.rpc.http2.http1_handover import Http1Handover
 from orchestra.aio.rpc.http2.server_connection import ServerConnection
 from orchestra.aio.rpc.http2.server_state import ServerState
@@ -126,24 +126,6 @@ class Http2Server:
         self._servers.append(
             await asyncio.get_running_loop().create_server(accept, sock=bound, backlog=_BACKLOG)
         )
-
-    def divert(self, callback: Callable[[asyncio.BaseTransport, bytes], bool]) -> None:
-        """Offers each new connection and its first bytes to a callback, before serving it.
-
-        A server with several processes uses this to spread the load. The callback returns True if it has
-        passed the socket to another process, which calls `adopt`. This server then closes its own copy.
-        """
-        self._acceptor.divert = callback
-
-    async def adopt(self, connected: socket.socket, first: bytes) -> None:
-        """Serves a connection from which another process has read the bytes `first`. Raises: OSError."""
-        make_pending = partial(PendingConnection, self._acceptor, first)
-        await asyncio.get_running_loop().connect_accepted_socket(make_pending, connected)
-
-    def drain_connections(self) -> None:
-        """Sends GOAWAY, so that HTTP/2 clients make new calls on new connections. Open calls continue."""
-        for connection in tuple(self._state.connections):
-            connection.go_away()
 
     def renew_tls(self, tls: Tls) -> None:
         """Changes the certificates and TLS settings for new connections. Open connections continue.

@@ -47,7 +47,7 @@ _PATH_PREFIX: Final = f"/{pb.DESCRIPTOR.services_by_name['SignIn'].full_name}/"
 _LOOPBACK_REDIRECT: Final = re.compile(r"http://(localhost|127\.0\.0\.1):[0-9]{1,5}")
 # Source: RFC 6749 §3.3.
 _SCOPE: Final = re.compile(r"[!#-\[\]-~]+")
-# The rate of calls without credentials that one process of a master accepts from one client host.
+# The rate of calls without credentials that a master accepts from one client host.
 _REQUESTS_PER_SECOND: Final = 10
 _SETTING_BYTES_MAX: Final = 64 << 10
 _LOGIN_BYTES_MAX: Final = 32 << 10

@@ -384,11 +384,8 @@ class CredentialCache:
         # `trust.encrypted` lists the resource types that are encrypted at rest. Items are never removed, so
         # the length identifies the version of the list.
         encrypted = len(keys.trust.encrypted)
-        # A master reports these values only after it has saved them. If it serves requests in several
-        # processes, it also waits until all of them use this version of the Trust record.
+        # A master reports these values only after it has saved them.
         await keys.save()
-        if keys.wait_for_processes is not None:
-            await keys.wait_for_processes(keys.trust.version)
 
         def change(trust: pb.Trust, keyring: pb.Keyring) -> None:
             members = self.members()

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class SignIn:
-    """The providers of one process of a master. `keys` has the Trust record, with the cluster-wide setting.
+    """The providers of a master. `keys` has the Trust record, with the cluster-wide setting.
 
     `on_change` is called when tokens that were accepted may have become invalid.
     """

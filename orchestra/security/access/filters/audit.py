@@ -125,7 +125,13 @@ class AuditLog:
             "responseStatus": {"reason": code or "OK"},
             **extra_fields,
         }
-        self.add_line(json.dumps(event, separators=(",", ":")).encode() + b"\n")
+        line = json.dumps(event, separators=(",", ":")).encode() + b"\n"
+        if self._queued_bytes + len(line) > _QUEUED_BYTES_MAX:
+            self._dropped_records += 1
+            return
+        self._lines.append(line)
+        self._queued_bytes += len(line)
+        self._has_lines.set()
 
     def record_sign_in(self, method: str, source: str, user: User, *, is_renewal: bool = False) -> None:
         """Records that a user has signed in through the OpenID Connect provider, or has renewed a login.
@@ -134,15 +140,6 @@ class AuditLog:
         """
         attributes = Attributes("update" if is_renewal else "create", ORCHESTRA_API_GROUP, "logins")
         self.record(method, source, user, user, attributes, "OK", {})
-
-    def add_line(self, line: bytes) -> None:
-        """Queues an encoded event, or drops it if the queue is full."""
-        if self._queued_bytes + len(line) > _QUEUED_BYTES_MAX:
-            self._dropped_records += 1
-            return
-        self._lines.append(line)
-        self._queued_bytes += len(line)
-        self._has_lines.set()
 
     async def run(self) -> None:
         """Writes the queued records in batches. When it is cancelled, it writes the remaining records."""

@@ -16,7 +16,7 @@ each other until the first real authority exists.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -52,9 +52,6 @@ class MasterKeys:
         self.path = path
         self.hosts = tuple(hosts)
         self._certificate_hosts = (CLUSTER_TLS_NAME, *hosts)
-        # Set if this master serves requests in several processes. It waits until all of them use the given
-        # version of the Trust record, and is called before the master reports its progress in that record.
-        self.wait_for_processes: Callable[[int], Awaitable[None]] | None = None
         # The address and the names of the Service `kubernetes`.
         self.service_hosts: Sequence[str] = ()
         self._private_key = stored.private_key or new_key()
@@ -146,14 +143,10 @@ class MasterKeys:
         """Empties the Trust record and the keyring, for a new master that joins an open cluster."""
         self._set_current(pb.Trust(), pb.Keyring())
 
-    def to_message(self) -> pb.MasterKeys:
-        """Returns the current keys in the format of the key file."""
-        return pb.MasterKeys(private_key=self._private_key, trust=self.trust, keyring=self.keyring)
-
     async def save(self) -> None:
         """Writes the key file, if it is out of date. An open cluster has none. Raises: OrchestraError."""
         async with self._saving:
-            stored = self.to_message()
+            stored = pb.MasterKeys(private_key=self._private_key, trust=self.trust, keyring=self.keyring)
             if self.path is not None and self.trust.stage != pb.OPEN and stored != self._saved:
                 await in_thread(save_keys, self.path, stored)
                 self._saved = stored

@@ -30,9 +30,9 @@ REQUEST_SECONDS: Final = 10.0
 _RESPONSE_BYTES_MAX: Final = 512 << 10
 _REDIRECTS_MAX: Final = 5
 _REDIRECT_STATUSES: Final = (301, 302, 303, 307, 308)
-# The most requests that one process has open to one provider, for each purpose.
+# The most requests that one master has open to one provider, for each purpose.
 _CONCURRENT_MAX: Final = 8
-# The rate of "sign-in" requests that one process sends to one provider, for `orchestra login` and browsers
+# The rate of "sign-in" requests that one master sends to one provider, for `orchestra login` and browsers
 # together. More could make the provider throttle the cluster's client, which would also stop all renewals.
 _SIGN_INS_PER_SECOND: Final = 30
 

@@ -26,8 +26,7 @@ VIRTUAL_IPS = ("10.77.0.100", "fd77::100")
 class Site:
     """Three masters on one link, each with the virtual IPs, and a client in the link's central namespace."""
 
-    def __init__(self, machines: NetnsCluster, *flags: str) -> None:
-        self._flags = flags
+    def __init__(self, machines: NetnsCluster) -> None:
         self.machines = machines
         self.network = machines.network
 
@@ -39,7 +38,7 @@ class Site:
         self.machines.start(
             name, "master", f"--name={name}", f"--data-dir={name}", f"--listen={listen}:7070",
             f"--advertise={address}:7070", f"--initial-cluster={peers}", f"--token={'s' * 16}",
-            f"--virtual-ip={','.join(VIRTUAL_IPS)}", *self._flags,
+            f"--virtual-ip={','.join(VIRTUAL_IPS)}",
         )  # fmt: skip
 
     def holders(self, ip: str) -> list[str]:
@@ -80,10 +79,10 @@ class Site:
 
 
 @pytest.fixture
-def site(tmp_path, processes) -> Iterator[Site]:
+def site(tmp_path) -> Iterator[Site]:
     with NetnsCluster(tmp_path, MASTERS) as machines:
         machines.run(CENTRE, "ip", "address", "add", "fd77::1/64", "dev", "bridge", "nodad")
-        made = Site(machines, f"--processes={processes}")
+        made = Site(machines)
         for number, name in enumerate(MASTERS, 11):
             machines.run(name, "ip", "address", "add", f"fd77::{number}/64", "dev", "eth0", "nodad")
             made.start(name)
@@ -91,11 +90,10 @@ def site(tmp_path, processes) -> Iterator[Site]:
 
 
 @pytest.mark.parametrize(
-    ("processes", "faults"),
+    "faults",
     [
-        pytest.param(1, ["kill"], id="kill"),
-        pytest.param(1, ["freeze", "cut", "stop", "kill"], id="all-faults", marks=pytest.mark.exhaustive),
-        pytest.param(3, ["stop", "kill"], id="several-processes", marks=pytest.mark.exhaustive),
+        pytest.param(["kill"], id="kill"),
+        pytest.param(["freeze", "cut", "stop", "kill"], id="all-faults", marks=pytest.mark.exhaustive),
     ],
 )
 def test_the_address_moves_away_from_a_master_that_fails(site, kubectl, faults):

@@ -9,7 +9,6 @@ from orchestra.api.rest.health import adapt_to_kubernetes
 from orchestra.api.rest.request_info import parse_target
 from orchestra.api.rest.request_metrics import RequestMetrics
 from orchestra.base.excused_waits import EXCUSED_SECONDS, excused_wait
-from orchestra.master.processes.metrics import merge_metrics
 from tests.scrapes import Scrape
 from tests.unit.api.rest.asking import Rest
 
@@ -87,17 +86,15 @@ def test_each_form_counts_a_request_once_with_its_own_verbs() -> None:
     requests = RequestMetrics()
     for verb in ("create", "update", "patch", "apply", "deletecollection"):
         requests.record(verb, parse_target("GET", MAPS), 200, 0, 0)
-    scrapes = {"api-1": Metrics(), "api-2": Metrics(), "store": Metrics()}
-    requests.add_to(scrapes["api-1"])
-    requests.add_to(scrapes["api-2"])
-    merged = merge_metrics(scrapes)
-    own = Scrape(merged.text())
-    adapt_to_kubernetes(merged, "admin")
-    standard = Scrape(merged.text())
+    metrics = Metrics()
+    requests.add_to(metrics)
+    own = Scrape(metrics.text())
+    adapt_to_kubernetes(metrics, "admin")
+    standard = Scrape(metrics.text())
     name = "apiserver_request_total"
     assert own.values_of(name, "verb") == {"CREATE", "UPDATE", "PATCH", "DELETECOLLECTION"}
     assert standard.values_of(name, "verb") == {"POST", "PUT", "PATCH", "APPLY", "DELETE"}
-    assert own.total(name) == standard.total(name) == 10
+    assert own.total(name) == standard.total(name) == 5
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,6 @@ import pytest
 
 from orchestra.store.kv.contract import Store
 from orchestra.store.kv.memory import MemoryStore
-from tests.unit.master.processes.linking import linked_to
 from tests.unit.store.replication.group import QUICK, Group
 from tests.unit.store.replication.members import open_member
 
@@ -40,18 +39,10 @@ async def in_a_group(path: Path) -> AsyncIterator[Store]:
         yield (await group.followers())[0].store
 
 
-@asynccontextmanager
-async def over_a_link(path: Path) -> AsyncIterator[Store]:
-    """The store as a master's other processes have it."""
-    async with in_memory(path) as store, linked_to(store) as far:
-        yield far
-
-
 STORES: dict[str, Callable[[Path], AbstractAsyncContextManager[Store]]] = {
     "memory": in_memory,
     "member": on_a_log,
     "group": in_a_group,
-    "link": over_a_link,
 }
 
 
