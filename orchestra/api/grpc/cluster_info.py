@@ -49,8 +49,6 @@ class MasterInfo:
     disk_bytes_written: Callable[[], int] = field(default=lambda: 0)
     # Returns the state of this process's supervised background tasks, which are called actors.
     actors: Callable[[], Sequence[ActorStatus]] = field(default=lambda: ())
-    # The same for the other processes, if the master runs as several. They appear only in the status.
-    other_actors: Callable[[], Sequence[ActorStatus]] = field(default=lambda: ())
     # Adds the metrics of the master's other components to a scrape.
     add_metrics: Callable[["Metrics"], None] = field(default=lambda metrics: None)
     # Measures how long the event loop's iterations take.
