@@ -59,6 +59,13 @@ class OnDemand(Generic[R_co]):
         self._actor: R_co | None = None
         self.needed = needed or asyncio.Event()
 
+    @classmethod
+    def at_once(cls, load: Callable[[], Factory[R_co]]) -> "OnDemand[R_co]":
+        """Returns an actor that is needed from the start, but whose import must not block the event loop."""
+        actor = cls(load)
+        actor.needed.set()
+        return actor
+
     @property
     def actor(self) -> R_co | None:
         """The actor, or None if it has not been created yet."""

@@ -91,11 +91,11 @@ class _Child:
         self.restarts += 1
         self.last_error = f"{type(error).__name__}: {error}"[:_ERROR_CHARACTERS_MAX]
 
-    def status(self, ancestors: tuple[str, ...]) -> ActorStatus:
+    def status(self, name: str, ancestors: tuple[str, ...]) -> ActorStatus:
         actor = self.actor.actor if isinstance(self.actor, OnDemand) else self.actor
         mailbox = actor.mailbox if isinstance(actor, Actor) else self.mailbox
         return ActorStatus(
-            name=self.name,
+            name=name,
             ancestors=ancestors,
             running=self.running,
             dormant=isinstance(self.actor, OnDemand) and not self.actor.needed.is_set(),
@@ -134,8 +134,8 @@ class Supervisor:
         self._rng = rng
         self._parent = parent
         self._children: dict[str, _Child] = {}
-        # The supervisors that have this one as their `parent` and have had a crash, as an ordered set.
-        self._crashed_branches: dict[Supervisor, None] = {}
+        # An ordered set.
+        self._adopted: dict[Supervisor, None] = {}
         self._owner: weakref.ref[_Child] | None = None
         self._failure: asyncio.Future[None] | None = None
         self._stopping = False
@@ -143,7 +143,7 @@ class Supervisor:
     async def __aenter__(self) -> Self:
         if self._parent is None:
             self._owner = _CURRENT.get()
-            if (owner := self._owner and self._owner()) is not None:
+            if self._owner is not None and (owner := self._owner()) is not None:
                 owner.branches.append(self)
         return self
 
@@ -153,7 +153,7 @@ class Supervisor:
         try:
             await self.stop()
         finally:
-            if (owner := self._owner and self._owner()) is not None:
+            if self._owner is not None and (owner := self._owner()) is not None:
                 owner.branches.remove(self)
 
     def start(
@@ -178,6 +178,10 @@ class Supervisor:
             self._run_with_restarts(child), name=f"{self._name}/{name}"
         )
 
+    def adopt(self, branch: "Supervisor") -> None:
+        """Lists another supervisor's actors in this one's status. Its owner still starts and stops it."""
+        self._adopted[branch] = None
+
     def runs(self, name: str) -> bool:
         """Whether an actor of this name runs, is dormant, or waits for its restart."""
         return name in self._children and self._children[name].running
@@ -197,7 +201,7 @@ class Supervisor:
                 # task awaits a future that is cancelled.
                 child.record_crash(error)
                 if self._parent is not None and not self._stopping:
-                    self._parent._crashed_branches[self] = None
+                    self._parent.adopt(self)
                 if not child.restart:
                     child.running = False
                     self._fail(child, error)
@@ -255,13 +259,13 @@ class Supervisor:
         """Returns the tree below this supervisor: each actor in the order of starting, then its branches."""
         return list(self._walk(()))
 
-    def _walk(self, ancestors: tuple[str, ...]) -> Iterator[ActorStatus]:
+    def _walk(self, ancestors: tuple[str, ...], prefix: str = "") -> Iterator[ActorStatus]:
         for child in self._children.values():
-            yield child.status(ancestors)
+            yield child.status(prefix + child.name, ancestors)
             for branch in child.branches:
-                yield from branch._walk((*ancestors, child.name))
-        for branch in self._crashed_branches:
-            yield from branch._walk((*ancestors, branch._name))
+                yield from branch._walk((*ancestors, prefix + child.name))
+        for branch in self._adopted:
+            yield from branch._walk(ancestors, f"{branch._name}/")
 
     async def stop(self) -> None:
         """Cancels every actor, newest first, and waits for them to end.
@@ -272,7 +276,7 @@ class Supervisor:
         """
         self._stopping = True
         if self._parent is not None:
-            self._parent._crashed_branches.pop(self, None)
+            self._parent._adopted.pop(self, None)
         cancelled: asyncio.CancelledError | None = None
         for child in reversed(list(self._children.values())):
             if child.task is None or child.task.done():

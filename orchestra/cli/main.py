@@ -115,6 +115,7 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "cluster": ("verbs.cluster", _ACCESS, "Secure an insecure cluster, and rotate its keys"),
     "dashboard": ("verbs.dashboard", _TROUBLE, "Open the cluster's dashboard in a browser"),
     "doctor": ("verbs.doctor", _TROUBLE, "Find problems of this machine and of the cluster, with remedies"),
+    "actors": ("verbs.actors", _TROUBLE, "Show the supervision tree of a master or an agent"),
     "why": ("verbs.why", _TROUBLE, "Explain why a site or an application is down, or a pod is unscheduled"),
     "notify": ("verbs.notify", _TROUBLE, "Send the cluster's problems to your phone, mail or chat"),
     "can-reach": ("verbs.can_reach", _TROUBLE, "Check whether NetworkPolicies allow a connection"),

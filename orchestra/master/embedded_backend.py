@@ -176,8 +176,10 @@ class EmbeddedBackend:
         # Set this before the member can win an election, because the leader writes its address to the store.
         self._member.api_address = api_address
         if settings.etcd_listen:
-            etcd_api = await import_in_thread("orchestra.api.etcd.server")
-            self._etcd = etcd_api.EtcdServer(
+            await import_in_thread("orchestra.api.etcd.server")
+            from orchestra.api.etcd.server import EtcdServer
+
+            self._etcd = EtcdServer(
                 self._member,
                 # The interval of progress notifications on an idle watch.
                 progress_seconds=settings.progress_seconds,

@@ -110,6 +110,8 @@ class EtcdBackend:
         supervisor.start("presence", lambda: self._presence.keep(api_address))
         supervisor.start("masters", self._presence.follow)
         await self._stack.enter_async_context(self._election)
+        supervisor.adopt(self._store.supervisor)
+        supervisor.adopt(self._election.supervisor)
 
     def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupsService | None = None) -> None:
         """Starts the leader's task that compacts etcd's history, which etcd by default never does.

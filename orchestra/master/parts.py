@@ -1,16 +1,18 @@
 """Holds the components of a master."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from orchestra.aio.supervisor import ActorStatus, Supervisor
+from orchestra.aio.supervisor import Supervisor
 from orchestra.api.grpc.server import ApiServer
 from orchestra.base.live_settings import LiveSettings
+from orchestra.control.insight.history.changes import ChangeRecorder
 from orchestra.images.registry.service import RegistryService
 from orchestra.master.backend import StoreBackend
 from orchestra.master.networking.cluster_ranges import MasterNetwork
+from orchestra.master.planned_stop import PlannedStop
 from orchestra.master.settings import MasterSettings
 from orchestra.master.web import HttpDispatcher
 from orchestra.security.access.encryption.encrypted_store import EncryptedStore
@@ -18,7 +20,6 @@ from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
-    from orchestra.master.control_plane import LeaderRunner
 
 
 class MasterParts:
@@ -41,6 +42,8 @@ class MasterParts:
     server: ApiServer
     # The layer below `objects` that encrypts Secrets at rest.
     secrets: EncryptedStore
+    changes: ChangeRecorder
+    planned_stop: PlannedStop
 
     def __init__(
         self, backend: StoreBackend, live: LiveSettings[MasterSettings], supervisor: Supervisor
@@ -50,23 +53,10 @@ class MasterParts:
         self.supervisor = supervisor
         # The port of the master's API, once it listens.
         self.port = 0
-        # Called when this master becomes the leader. Returns whether the whole cluster was probably shut down
-        # on purpose: this master's previous run ended gracefully, and no master is known to have led since.
-        # Nodes that have not reconnected then count as shut down, not as crashed. Only the first call can
-        # return True.
-        self.consume_planned_stop: Callable[[], bool] = lambda: False
         # Writes the dashboard's history to the data directory, at an orderly stop.
         self.save_history: Callable[[], Awaitable[None]] = partial(asyncio.sleep, 0)
-        # Takes part in the leader election, and runs the control plane while this master leads. It is None
-        # until this process has imported the control plane's modules.
-        self.runner: LeaderRunner | None = None
-        # Each adds metrics to a scrape of this process. The control plane adds one for as long as it exists.
+        # Each adds metrics to a scrape of this process.
         self.metrics_sources: list[Callable[[Metrics], None]] = [backend.add_metrics]
-
-    def actors(self) -> Sequence[ActorStatus]:
-        """Returns the status of all actors of this process."""
-        control_plane = self.runner.actors() if self.runner is not None else ()
-        return (*self.supervisor.status(), *control_plane)
 
     def add_metrics(self, metrics: "Metrics") -> None:
         """Adds the metrics of the store and the control plane to a scrape."""

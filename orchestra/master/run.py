@@ -14,12 +14,11 @@ daemon, like the kubelet.
 import asyncio
 import contextlib
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from functools import partial
 
 from orchestra.aio import notify
 from orchestra.aio.collector import CycleCollector
-from orchestra.aio.loading import import_in_thread
 from orchestra.aio.loop_monitor import LoopMonitor
 from orchestra.aio.memory import use_one_malloc_arena
 from orchestra.aio.supervisor import Supervisor
@@ -47,8 +46,9 @@ from orchestra.master.backend import StoreBackend
 from orchestra.master.networking.cluster_ranges import MasterNetwork
 from orchestra.master.parts import MasterParts
 from orchestra.master.planned_stop import PlannedStop
-from orchestra.master.security import start_access
+from orchestra.master.security import connect_gate
 from orchestra.master.settings import MasterSettings, host_of
+from orchestra.master.tree.server import start_access_actors, start_api_actors, start_member_actors
 from orchestra.master.web import HttpDispatcher
 from orchestra.objects.pattern_worker_hook import PatternAnswer, PatternWorker
 from orchestra.pb import access_v1_pb2 as access
@@ -68,8 +68,13 @@ WRITABLE_SECONDS = 2.0
 _ADDRESSES_MAX = 8
 
 
-async def run_master(live: LiveSettings[MasterSettings], stop: asyncio.Event) -> None:
-    """Runs a master until `stop` is set. Raises: OrchestraError, with a message for the operator."""
+async def run_master(
+    live: LiveSettings[MasterSettings], stop: asyncio.Event, branches: Sequence[Supervisor] = ()
+) -> None:
+    """Runs a master until `stop` is set. `branches` are the caller's supervisors, to be listed in its tree.
+
+    Raises: OrchestraError, with a message for the operator.
+    """
     _tune_process()
     if live.value.virtual_ips:
         from orchestra.master.virtual_ip import prepare_machine
@@ -91,7 +96,7 @@ async def run_master(live: LiveSettings[MasterSettings], stop: asyncio.Event) ->
                 LoopMonitor() as loop_monitor,  # Logs slow iterations of the event loop.
                 live.subscribe(lambda new: backend.gate.reconfigure(new.caller_limits, new.audit)),
             ):
-                await serve(backend, live, stop, loop_monitor)
+                await serve(backend, live, stop, loop_monitor, branches)
         finally:
             await backend.close()
 
@@ -147,6 +152,7 @@ async def serve(
     live: LiveSettings[MasterSettings],
     stop: asyncio.Event,
     loop_monitor: LoopMonitor | None = None,
+    branches: Sequence[Supervisor] = (),
 ) -> None:
     """Serves the API on an open store, and takes part in the leader election, until `stop` is set.
 
@@ -154,37 +160,18 @@ async def serve(
     """
     async with _assemble(backend, live, loop_monitor) as parts:
         settings = live.value
-        supervisor = parts.supervisor
         network = parts.network
         server = parts.server
-        # A marker file records that this master was stopped gracefully. After a restart, the control plane
-        # calls `consume` to ask whether that happened. If so, it regards nodes that have not reconnected as
-        # shut down, and not as crashed.
-        planned_stop = PlannedStop(settings.data_dir, settings.name, backend.election)
-        parts.consume_planned_stop = planned_stop.consume
-        parts.registry.start(supervisor)
+        for branch in branches:
+            parts.supervisor.adopt(branch)
+        start_access_actors(parts)
         await _wait_writable(parts.objects, backend.gate.keys, network)
-        # This task watches the ServiceCIDRs. Orchestra stores the pod ranges there too, as annotations.
-        supervisor.start("ranges", network.follow)
-        # This task follows the CustomResourceDefinitions, and serves their kinds.
-        supervisor.start("definitions", parts.objects.defined.run)
+        start_api_actors(parts)
         # Pods cannot reach a master at 127.0.0.1. For such a master, `further_hosts` adds 127.77.255.1.
         # Although that is a loopback address too, Orchestra gives pods a route that sends it to their node.
         port = parts.port = await server.start(settings.listen, settings.further_hosts)
         try:
-            await backend.start(supervisor, settings.api_address(port), parts.objects)
-            if settings.virtual_ips:
-                from orchestra.master.virtual_ip import start_virtual_ips
-
-                await start_virtual_ips(parts)
-            if settings.authentication and settings.authentication.path:
-                from orchestra.master.authentication_file import follow_authentication_file
-
-                follow = partial(follow_authentication_file, settings.authentication.path, live)
-                supervisor.start("authentication-config", follow)
-            # Once another master is the leader, this task makes `consume` ignore the earlier graceful stop.
-            supervisor.start("planned-stop", planned_stop.watch, restart=False)
-            supervisor.start("control-plane", partial(_run_control_plane, parts))
+            await start_member_actors(parts)
             log.info("serving", master=settings.name, listen=settings.listen, port=port)
             async with _serve_metrics(settings.metrics_listen, server):
                 notify.report_ready("serving")  # To systemd, like sd_notify.
@@ -192,7 +179,7 @@ async def serve(
                 # and raises if it has to give up. Neither of them ever returns.
                 await first_of(stop.wait(), backend.failed(), network.keep_initializing())
                 if stop.is_set():
-                    planned_stop.record()
+                    parts.planned_stop.record()
                 await backend.transfer_leadership()
         finally:
             parts.web.stop()
@@ -201,34 +188,19 @@ async def serve(
     await parts.save_history()
 
 
-async def _run_control_plane(parts: MasterParts) -> None:
-    """Takes part in the leader election. The control plane's code is loaded in a thread, after the API's."""
-    if parts.runner is None:
-        # The runner clears this once its informers have synced.
-        parts.backend.set_cold(True)
-        assembly = await import_in_thread("orchestra.master.leader.assembly")
-        parts.runner = assembly.leader_runner(parts)
-    await parts.runner.run()
-
-
 @contextlib.asynccontextmanager
 async def _assemble(
     backend: StoreBackend, live: LiveSettings[MasterSettings], loop_monitor: LoopMonitor | None
 ) -> AsyncIterator[MasterParts]:
-    """Creates the components of a master, and yields them.
-
-    It starts only the tasks of access control, and the task that reports who has changed which object. The
-    caller starts the rest.
-    """
+    """Creates the components of a master. Its actors stop at the end of the block."""
     clock = SystemClock()
     settings = live.value
-    # The control plane has a supervisor of its own.
     async with Supervisor("master") as supervisor, contextlib.AsyncExitStack() as stack:
         parts = MasterParts(backend, live, supervisor)
         started_seconds = clock.wall_ns() // NS_PER_SECOND
         # `objects` stores API objects. It writes through `secrets`, a layer over the key-value store that
         # encrypts. `changes` records which user has changed which object, for the dashboard's history.
-        objects, secrets, changes = await start_access(backend, settings, supervisor, clock)
+        objects, secrets, changes = await connect_gate(backend, settings, clock)
         election = backend.election
         gate = backend.gate
         network = stack.enter_context(contextlib.closing(MasterNetwork(objects, settings, gate.keys)))
@@ -236,7 +208,8 @@ async def _assemble(
             name=settings.name,
             started_seconds=started_seconds,
             disk_bytes_written=lambda: backend.disk_bytes_written,
-            actors=parts.actors,
+            actors=supervisor.status,
+            live_addresses=backend.live_addresses,
             add_metrics=parts.add_metrics,
             loop_monitor=loop_monitor,
             cluster_address=settings.cluster_address,
@@ -280,9 +253,8 @@ async def _assemble(
         server.add(services["SignIn"], SignInLoader(gate, addresses))
         server.add(services["Access"], AccessService(gate, objects, secrets, addresses, backend.members))
         server.add_vpn(gate)
-        # This task sends the records of `changes` ("marks") to the leader, for the dashboard's history.
-        send_to_leader = server.insight.report_marks
-        supervisor.start("changes", partial(changes.run, send_to_leader))
+        parts.changes = changes
+        parts.planned_stop = PlannedStop(settings.data_dir, settings.name, election)
         parts.objects = objects
         parts.network = network
         parts.registry = registry

@@ -3,7 +3,7 @@
 1. A store backend (the embedded Raft store, or etcd) calls `open_gate` while it opens, because the
    connections between masters already need TLS. `open_gate` loads the master's key file, and creates the
    `Gate`, which authenticates, limits and authorizes calls.
-2. `run.py` calls `start_access` once the store is open. It connects the gate to the credentials
+2. `run.py` calls `connect_gate` once the store is open. It connects the gate to the credentials
    and roles in the store, and creates the object store with admission and encryption at rest.
 
 The keyring holds the cluster's secret keys. Each master has its own copy, whose `version` is 0 until the
@@ -17,8 +17,6 @@ import random
 import time
 from functools import partial
 
-from orchestra.aio.supervisor import Supervisor
-from orchestra.aio.waiting import follow_clock_jumps
 from orchestra.base.addresses import LOCAL_API_HOST, is_loopback
 from orchestra.base.clock import Clock
 from orchestra.base.errors import OrchestraError, UsageError
@@ -117,10 +115,10 @@ def _initial_keys(settings: MasterSettings) -> pb.MasterKeys:
     return keys
 
 
-async def start_access(
-    backend: StoreBackend, settings: MasterSettings, supervisor: Supervisor, clock: Clock
+async def connect_gate(
+    backend: StoreBackend, settings: MasterSettings, clock: Clock
 ) -> tuple[ObjectStore, EncryptedStore, ChangeRecorder]:
-    """Connects the gate to the store, and starts the tasks of access control.
+    """Connects the gate to the store.
 
     Returns the object store of the APIs, the encrypting store below it, and the admission plugin that records
     writes for the dashboard's history.
@@ -158,16 +156,6 @@ async def start_access(
             "put the file back, or the .keys file of a backup in its place"
         )
     gate.attach(credentials, authorizer)
-    supervisor.start("credentials", credentials.follow)
-    supervisor.start("roles", authorizer.run)
-    # This task ends the streaming calls whose callers have lost their credential or a permission.
-    supervisor.start("streams", gate.run)
-    # The nodes' Renew calls wait for the keys, and also report a jump of the clock.
-    supervisor.start("renewals", partial(follow_clock_jumps, clock, keys.wake_waiters))
-    # After each change of the Trust record, this task saves the key file, and shares the keyring with other
-    # masters.
-    supervisor.start("keys", credentials.maintain_trust)
-    supervisor.start("audit", gate.audit.run)
     if not keys.is_secure:
         log.warning(
             "this cluster is open: everybody who reaches a master can run programs on every node. "

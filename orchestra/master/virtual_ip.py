@@ -230,8 +230,8 @@ def prepare_machine(settings: MasterSettings) -> None:
         LocalVirtualIp(ip_address(text)).prepare()
 
 
-async def start_virtual_ips(parts: MasterParts) -> None:
-    """Makes the API listen on the virtual IPs, and starts an election for each. Raises: OrchestraError.
+async def listen_on_virtual_ips(parts: MasterParts) -> dict[str, VirtualIp]:
+    """Makes the API listen on the virtual IPs, and returns an election for each. Raises: OrchestraError.
 
     `parts` are the components of this master's process, such as its API server and its access to the store.
     """
@@ -240,6 +240,7 @@ async def start_virtual_ips(parts: MasterParts) -> None:
     # The backend has this master's client for the store, and knows the API addresses of all masters.
     backend = parts.backend
     candidate = f"{settings.name} {settings.api_address(parts.port)}"
+    elections = {}
     for text in settings.virtual_ips:
         if text in (host_of(each).strip("[]") for each in backend.addresses()):
             raise OrchestraError(f"--virtual-ip: {text} is the address of a master: choose an unused one")
@@ -247,8 +248,8 @@ async def start_virtual_ips(parts: MasterParts) -> None:
             await _listen(parts, text)
         address = LocalVirtualIp(ip_address(text))
         # `contact.problem` says why this master cannot use the store, as when it is cut off from the others.
-        election = VirtualIp(address, backend.store, candidate, lambda: backend.contact.problem)
-        parts.supervisor.start(f"virtual-ip/{text}", election.run)
+        elections[text] = VirtualIp(address, backend.store, candidate, lambda: backend.contact.problem)
+    return elections
 
 
 async def _listen(parts: MasterParts, host: str) -> None:

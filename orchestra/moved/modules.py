@@ -252,7 +252,6 @@ MOVED = {
     "orchestra.control.controllers.attributes_classes": (
         "orchestra.control.controllers.storage.attributes_classes"
     ),
-    "orchestra.control.controllers.autoscaling.starting": "orchestra.control.controllers.autoscaling.loader",
     "orchestra.control.controllers.budgets": "orchestra.control.controllers.policy.disruption",
     "orchestra.control.controllers.bursts": "orchestra.control.controllers.framework.pod_bursts",
     "orchestra.control.controllers.certificates": "orchestra.control.controllers.auth.certificates",
@@ -445,7 +444,8 @@ MOVED = {
     "orchestra.control.edge.ingress.part": "orchestra.control.edge.ingress.controllers",
     "orchestra.control.edge.services": "orchestra.control.edge.front_services",
     "orchestra.control.edge.table": "orchestra.control.edge.route_table",
-    "orchestra.control.edge.waking": "orchestra.control.edge.loader",
+    "orchestra.control.edge.loader": "orchestra.control.edge.demand",
+    "orchestra.control.edge.waking": "orchestra.control.edge.demand",
     "orchestra.control.insight.board": "orchestra.control.insight.publisher",
     "orchestra.control.insight.census": "orchestra.control.insight.cluster_index",
     "orchestra.control.insight.history.answers": "orchestra.control.insight.history.queries",
@@ -617,7 +617,8 @@ MOVED = {
     "orchestra.master.etcd": "orchestra.master.etcd_backend",
     "orchestra.master.health": "orchestra.master.membership.health",
     "orchestra.master.hello": "orchestra.master.membership.hello",
-    "orchestra.master.insight": "orchestra.master.leader.assembly",
+    "orchestra.master.insight": "orchestra.master.tree.services",
+    "orchestra.master.leader.assembly": "orchestra.master.tree.services",
     "orchestra.master.joining": "orchestra.master.membership.bootstrap",
     "orchestra.master.machine_networks": "orchestra.master.networking.machine_networks",
     "orchestra.master.maintenance": "orchestra.master.leader.maintenance",

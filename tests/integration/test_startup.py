@@ -98,7 +98,7 @@ async def test_a_new_cluster_imports_only_what_it_uses(tmp_path: Path) -> None:
     ):
         await until_objects(client, NODE, "", lambda nodes: any(map(is_ready, nodes.values())))
 
-    assert "orchestra.master.leader.assembly" in master
+    assert "orchestra.master.tree.services" in master
     assert (
         master & {*_UNUSED_LIBRARIES, "orchestra.api.etcd", "orchestra.api.rest", "orchestra.client.client"}
         == set()

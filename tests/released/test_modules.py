@@ -14,7 +14,20 @@ from tests.released.versions import RELEASED
 # Each line has a module, and after it the names that programs may take from it. 0.3.0 has no such list.
 MODULES = [line.split() for path in RELEASED.glob("*/modules.txt") for line in path.read_text().splitlines()]
 # Internal modules and packages that are gone. No release offered a name in them.
-DELETED = ("orchestra.base.records", "orchestra.master.processes", "orchestra.master.splitting")
+DELETED = (
+    "orchestra.base.records",
+    "orchestra.master.processes",
+    "orchestra.master.splitting",
+    "orchestra.control.controllers.attachments.loader",
+    "orchestra.control.controllers.autoscaling.loader",
+    "orchestra.control.controllers.autoscaling.starting",
+    "orchestra.control.controllers.devices.loader",
+    "orchestra.control.controllers.published_ports.loader",
+    "orchestra.control.controllers.start_order.loader",
+    "orchestra.control.controllers.storage.mirrors.loader",
+    "orchestra.control.controllers.storage.snapshots.loader",
+    "orchestra.master.leader.component_metrics.loader",
+)
 
 
 def is_in_the_tree(module: str) -> bool:

@@ -2,7 +2,7 @@
 
 The pod's state machine (`pod_model/lifecycle/machine.py`) makes the decisions. The worker feeds it events and
 carries out the instructions that it returns, mostly in background tasks. Their outcomes come back as events,
-through the worker's mailbox (`tell` adds a message, and `receive` handles it). The base class `MessageActor` calls
+through the worker's mailbox (`tell` adds a message, and `receive` handles it). The base class calls
 `started` before the first message, and `stopped` at the end. `registry.py` starts the workers.
 
 - A plan is a summary of a pod's or a container's spec, with only what the state machine needs.

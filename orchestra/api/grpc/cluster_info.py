@@ -5,16 +5,17 @@ master is a member of one Raft group, unless the store is an external etcd. The 
 runs the scheduler and the controllers. If the masters form a Raft group, it is also the Raft leader.
 """
 
-from collections.abc import AsyncGenerator, Callable, Sequence
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from orchestra import __version__
-from orchestra.aio.actor_reports import actors_report
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.supervisor import ActorStatus
+from orchestra.api.grpc.actor_trees import ActorTrees
 from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.grpc.members import Members
 from orchestra.api.requests.forwarding import Forwarding
@@ -49,6 +50,8 @@ class MasterInfo:
     disk_bytes_written: Callable[[], int] = field(default=lambda: 0)
     # Returns the state of this process's supervised background tasks, which are called actors.
     actors: Callable[[], Sequence[ActorStatus]] = field(default=lambda: ())
+    # Returns the API addresses of the running masters.
+    live_addresses: Callable[[], Awaitable[Sequence[str]]] = field(default=lambda: asyncio.sleep(0, ()))
     # Adds the metrics of the master's other components to a scrape.
     add_metrics: Callable[["Metrics"], None] = field(default=lambda metrics: None)
     # Measures how long the event loop's iterations take.
@@ -78,6 +81,9 @@ class ClusterService:
         self._info = info
         self._leader = leader
         self._members = members
+        self.actor_trees = ActorTrees(
+            info.name, info.actors, info.live_addresses, objects, agents, forwarding
+        )
 
     async def Version(self, request: api.VersionRequest, context: Context) -> api.VersionResponse:
         import platform
@@ -114,7 +120,7 @@ class ClusterService:
             revision=self._objects.store.revision,
             objects=stored.count,
             agents_connected=hub.liveness.connected_count(),
-            actors=actors_report(info.name, info.actors()).actors,
+            actors=self.actor_trees.own().actors,
             disk_bytes_written=info.disk_bytes_written(),
             started_seconds=info.started_seconds,
             detours=islice(hub.reachability.detours(), DETOURS_MAX),
@@ -122,27 +128,31 @@ class ClusterService:
             leader_address=leader.address if leader is not None and leader.name == info.name else "",
         )
 
-    async def Actors(self, request: api.ActorsRequest, context: Context) -> api.ActorsResponse:
-        return actors_report(f"master/{self._info.name}", self._info.actors())
+    async def Actors(self, request: api.ActorsRequest, context: Context) -> api.ActorsResponse | bytes:
+        return await self.actor_trees.answer(request, context)
 
     async def CheckExtensions(
         self, request: api.CheckExtensionsRequest, context: Context
     ) -> api.CheckExtensionsResponse:
         """Probes the webhooks and APIServices, and returns those that do not work."""
-        checks = await import_in_thread("orchestra.api.requests.extension_checks")
-        return api.CheckExtensionsResponse(faults=await checks.ExtensionChecks(self._objects).faults())
+        await import_in_thread("orchestra.api.requests.extension_checks")
+        from orchestra.api.requests.extension_checks import ExtensionChecks
+
+        return api.CheckExtensionsResponse(faults=await ExtensionChecks(self._objects).faults())
 
     async def HomeRoot(self, request: api.HomeRootRequest, context: Context) -> api.HomeRootResponse:
         """Returns the root certificate of Orchestra's own CA for Ingresses (the "home" CA).
 
         That CA signs certificates for names such as `web.lan`, for which no public CA would issue one.
         """
-        authority = await import_in_thread("orchestra.control.edge.certificates.ca_secrets")
+        await import_in_thread("orchestra.control.edge.certificates.ca_secrets")
+        from orchestra.control.edge.certificates.ca_secrets import home_authority
+
         # `home_authority` creates the CA's Secret if it is missing. That is the master's own write, so it
         # uses a store without the admission plugins that check the API caller. `guarded` returns one, and
         # `guards` would be extra preconditions for each write.
         internal_store = self._objects.guarded(guards=())
-        return api.HomeRootResponse(certificate=(await authority.home_authority(internal_store)).root)
+        return api.HomeRootResponse(certificate=(await home_authority(internal_store)).root)
 
     @property
     def _raft_members(self) -> Members:

@@ -71,10 +71,11 @@ async def master_metrics(
         "Bytes that the store has written to disk.",
         info.disk_bytes_written(),
     )
-    # An actor is a supervised background task.
     for actor in info.actors():
-        restarts_help = "Restarts of a background task of the master after a failure."
-        metrics.counter("orchestra_restarts_total", restarts_help, actor.restarts, part=actor.name)
+        # Deeper actors come and go with the cluster's objects, and their names repeat.
+        if actor.ancestors in ((), ("control-plane",)):
+            restarts_help = "Restarts of a background task of the master after a failure."
+            metrics.counter("orchestra_restarts_total", restarts_help, actor.restarts, part=actor.name)
     if hub is not None:
         metrics.gauge("orchestra_agents_connected", "Connected agents.", hub.liveness.connected_count())
         _add_controllers(metrics, hub.informers)

@@ -128,10 +128,8 @@ class ApiServer:
         # Serves the data for Orchestra's web dashboard, and for `orchestra why`, which explains failures.
         self.insight = Insight(objects, self._forwarding)
         add(INSIGHT, self.insight)
-        add(
-            services["Cluster"],
-            ClusterService(objects, self._agents, self._forwarding, info, leader, members),
-        )
+        self.cluster = ClusterService(objects, self._agents, self._forwarding, info, leader, members)
+        add(services["Cluster"], self.cluster)
         self.images = ImagesService(objects, self._agents, self._forwarding)
         add(IMAGES, self.images)
         self.backup_ledger = BackupLedgerService(self._agents, self._forwarding)

@@ -68,6 +68,10 @@ class Forwarding:
         self._siblings.append(sibling)
         return sibling
 
+    def to_address(self, address: str) -> "Forwarding":
+        """Returns a connection to the master at this address, leader or not. The caller closes it."""
+        return Forwarding(self._name, lambda: Leader(name="", address=address), self._tls)
+
     async def unary(self, method: str, request: bytes, context: Context | None) -> bytes:
         """Forwards a unary call; returns the encoded response.
 

@@ -46,9 +46,9 @@ def run_master_command(session: Session) -> int:
         import orchestra.master.embedded_backend  # noqa: F401
 
     async def main(stop: asyncio.Event) -> int:
-        async with config.reloading():
+        async with config.reloading() as reloader:
             if not initial_settings.follows_address:
-                await run_master(config.live, stop)
+                await run_master(config.live, stop, [reloader])
                 return 0
             from orchestra.cli.daemons.address_following import stop_when_address_changes
 
@@ -56,7 +56,7 @@ def run_master_command(session: Session) -> int:
                 stop_when_address_changes(config.options.advertise, initial_settings.advertise, stop)
             )
             try:
-                await run_master(config.live, stop)
+                await run_master(config.live, stop, [reloader])
                 return _ADDRESS_CHANGED if watcher.done() else 0
             finally:
                 watcher.cancel()

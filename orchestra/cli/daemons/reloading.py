@@ -82,7 +82,7 @@ class DaemonConfiguration(Generic[T]):
         return ",".join(name for name in self._sources.flags if one.value(name) != other.value(name))
 
     @contextlib.asynccontextmanager
-    async def reloading(self) -> AsyncIterator[None]:
+    async def reloading(self) -> AsyncIterator[Supervisor]:
         """Reloads at each SIGHUP during the block. Without a configuration file, SIGHUP is not handled."""
         async with Supervisor("config") as supervisor:
             # The supervisor restarts its task after a crash, and cancels it at the end of the block.
@@ -90,7 +90,7 @@ class DaemonConfiguration(Generic[T]):
                 # An asyncio.Event, which each SIGHUP sets.
                 hangup = listen_for_hangups()
                 supervisor.start("reload", lambda: self._reload_at_each(hangup))
-            yield
+            yield supervisor
 
     async def _reload_at_each(self, hangup: asyncio.Event) -> None:
         while True:

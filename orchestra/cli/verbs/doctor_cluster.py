@@ -166,9 +166,8 @@ class ClusterChecks:
         client = self._session.client
         # `try_masters` makes the nodes test their connections to all masters first.
         if status := await self._fetch_or_skip("the master's parts", client.status(try_masters=True)):
-            # Reports each of the master's background tasks that has failed. "Part" and "actor" both mean such
-            # a task.
-            self.findings += cluster.actor_findings(status)
+            tree = api.ActorsResponse(process=f"master/{status.master}", actors=status.actors)
+            self.findings += cluster.actor_findings(tree)
             # Reports the masters that some nodes cannot reach. `detours` lists these masters for each node.
             self.findings += masters.detour_findings(status.detours, self._members)
         nodes = await self._fetch_or_skip("the nodes", client.list(NODE))

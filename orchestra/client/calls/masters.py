@@ -38,6 +38,15 @@ class MastersCalls:
             lambda endpoint: endpoint.cluster.Status, request, write=False, timeout=timeout
         )
 
+    async def actors(
+        self, *, master: str = "", node: str = "", timeout: float | None = None
+    ) -> api.ActorsResponse:
+        """Returns the supervision tree of the named master, of a node's agent, or else of the leader."""
+        request = api.ActorsRequest(master=master, node=node)
+        return await self._connection.unary(
+            lambda endpoint: endpoint.cluster.Actors, request, write=False, timeout=timeout
+        )
+
     async def check_extensions(self, *, timeout: float | None = 30) -> api.CheckExtensionsResponse:
         """Asks a master to send a dry-run request to each webhook.
 

@@ -33,6 +33,7 @@ from typing import Final
 from orchestra.aio.batches import call_in_batches
 from orchestra.aio.rpc.arrival import Arrival
 from orchestra.aio.rpc.contract import Context
+from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
@@ -72,7 +73,7 @@ from orchestra.control.controllers.framework.long_leases import LongLeases
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.framework.sites import Sites
-from orchestra.control.controllers.published_ports.loader import ReportHandler
+from orchestra.control.controllers.published_ports.reports import ReportHandler
 from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
 from orchestra.objects.kinds import NODE
 from orchestra.objects.pods.fencing import LEASE_MS
@@ -146,7 +147,9 @@ class AgentHub:
         self._nodes = informers.of(NODE)
         site_index = sites or Sites(self._nodes, liveness, objects.clock, ControllerSettings())
         long_leases = long_leases or LongLeases(self._nodes, liveness, objects.clock)
-        self._registration_queue = RegistrationQueue()
+        self.registrations = RegistrationQueue()
+        # The parent of the sessions' supervisors.
+        self.supervisor = Supervisor("hub")
         # Builds the Welcome messages, which accept an agent and tell it the masters' addresses and the pace.
         self._welcomes = WelcomeSender(
             master,
@@ -228,12 +231,12 @@ class AgentHub:
         self.token_signer: Callable[[], PodTokenSigner] = lambda: no_token
         self._opener = SessionOpener(
             objects=objects, informers=informers, nodes=self._nodes, recorder=recorder,
-            sessions=self._sessions, registration_queue=self._registration_queue, welcomes=self._welcomes,
+            sessions=self._sessions, registration_queue=self.registrations, welcomes=self._welcomes,
             crash_detector=self._crash_detector, sites=self.sites, pod_cidrs=pod_cidrs,
             receipts=self._receipts, image_peers=self.image_peers, drain_notifier=self._drain_notifier,
             rounds=self.rounds, feed=self._feed, resources=self.resources, csi=self._csi, vpn=self.vpn,
             routes=self.routes, loads=self._loads, writes=self._writes, is_stopping=lambda: self._stopping,
-            restored_ns=lambda: self.restored_ns,
+            restored_ns=lambda: self.restored_ns, supervisor=self.supervisor,
             token_signer=lambda: self.token_signer(),  # noqa: PLW0108 - the attribute is replaced later
         )  # fmt: skip
         self._unsubscribe: Callable[[], None] | None = None
@@ -279,7 +282,7 @@ class AgentHub:
 
     def _node_count(self) -> int:
         """Returns the number of nodes, or of queued registrations if greater: their Nodes may not exist."""
-        return max(len(self._nodes), self._registration_queue.length)
+        return max(len(self._nodes), len(self.registrations))
 
     @property
     def is_stopping(self) -> bool:

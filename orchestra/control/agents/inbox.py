@@ -37,7 +37,7 @@ from orchestra.control.agents.reports.image_peers import ImagePeers
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
-from orchestra.control.controllers.published_ports.loader import ReportHandler
+from orchestra.control.controllers.published_ports.reports import ReportHandler
 from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
 from orchestra.objects.volumes import claim_names
 from orchestra.pb import agent_v1_pb2 as agent

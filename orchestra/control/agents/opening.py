@@ -70,6 +70,7 @@ class SessionOpener:
     recorder: Recorder
     sessions: SessionTable
     registration_queue: RegistrationQueue
+    supervisor: Supervisor
     welcomes: WelcomeSender
     crash_detector: CrashDetector
     sites: SiteAssigner
@@ -168,7 +169,7 @@ class SessionOpener:
             register,
             clock,
             slot,
-            Supervisor(f"session/{node}", rng=objects.rng),
+            Supervisor(f"session/{node}", rng=objects.rng, parent=self.supervisor),
             # The bookmark identifies the state of the shared objects that the agent has from an earlier
             # session, so that it is sent only the later changes.
             Outbox(node, self.rounds, register.bookmark if register.HasField("bookmark") else None),

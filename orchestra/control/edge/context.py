@@ -16,6 +16,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from typing import Final, Generic, ParamSpec
 
+from orchestra.aio.actor import Actor
 from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.control.controllers.framework.contract import ControllerContext, Key
@@ -60,7 +61,7 @@ def _encode_update(change: PieceChange) -> bytes:
     return agent.Orders(orders=[update]).SerializeToString()
 
 
-class Edge:
+class Edge(Actor):
     """The route table and its delivery to the nodes. It lives until the master stops being the leader."""
 
     def __init__(

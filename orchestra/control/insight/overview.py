@@ -411,6 +411,7 @@ class _Viewer:
         if self._sees_masters:
             is_bad = any(each.state == pb.BAD for each in publisher.masters)
             yield from (_problem_of_finding(each, is_bad=is_bad) for each in publisher.master_findings)
+            yield from (_problem_of_finding(each, is_bad=True) for each in publisher.actor_findings)
             yield from map(_problem_of_finding, publisher.destination_findings)
             # They name the data of all namespaces.
             if self._sees_all_pods and kinds.PERSISTENT_VOLUME in self._listable:

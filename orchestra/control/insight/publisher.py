@@ -35,7 +35,7 @@ from orchestra.control.insight.cards import allocatable_of
 from orchestra.control.insight.cluster_index import ClusterIndex
 from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.objects import kinds
-from orchestra.objects.findings.cluster import DiskUsage, disk_findings, node_findings
+from orchestra.objects.findings.cluster import DiskUsage, actor_findings, disk_findings, node_findings
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.findings.masters import master_findings
 from orchestra.objects.findings.volumes import volume_findings
@@ -102,6 +102,7 @@ class OverviewPublisher:
         self.machines = MachineFindings()
         self.masters: Sequence[pb.Master] = ()
         self.master_findings: Sequence[Finding] = ()
+        self.actor_findings: Sequence[Finding] = ()
         self.disk_findings: Sequence[Finding] = ()
         # The destinations of notifications that keep failing. The notifier sets it.
         self.destination_findings: Sequence[Finding] = ()
@@ -272,6 +273,7 @@ class OverviewPublisher:
             self.machines,
             self.masters,
             self.master_findings,
+            self.actor_findings,
             self.mesh_findings,
             self.backup_time,
             self.backup_problems,
@@ -343,6 +345,9 @@ class OverviewPublisher:
             )
             for each in sorted(members, key=lambda member: member.name)
         ] or [pb.Master(name=self._masters.own_name, leads=True, state=pb.WELL)]
+        if self._masters.actor_trees is not None:
+            trees = await self._masters.actor_trees()
+            self.actor_findings = [each for tree in trees for each in actor_findings(tree)]
         if self._masters.backups is not None:
             report = await self._masters.backups()
             self.backup_time = report.last_time

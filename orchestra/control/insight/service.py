@@ -119,8 +119,10 @@ class InsightLeader:
             for name in informer.names(_SYSTEM_NAMESPACE):
                 secret_changed(None, informer.get(_SYSTEM_NAMESPACE, name))
             await changed.wait()
-            module = await import_in_thread("orchestra.control.insight.notifications.notifier")
-            notifier = self._notifier = module.Notifier(self._guarded, self.publisher, secrets, changed)
+            await import_in_thread("orchestra.control.insight.notifications.notifier")
+            from orchestra.control.insight.notifications.notifier import Notifier
+
+            notifier = self._notifier = Notifier(self._guarded, self.publisher, secrets, changed)
             await notifier.run()
         finally:
             self._notifier = None

@@ -30,6 +30,7 @@ class MastersInfo:
     members: Callable[[], Sequence[api.ClusterMember]] = tuple
     # None if no backups are scheduled.
     backups: Callable[[], Awaitable[Report]] | None = None
+    actor_trees: Callable[[], Awaitable[Sequence[api.ActorsResponse]]] | None = None
 
 
 @dataclass(frozen=True, slots=True)

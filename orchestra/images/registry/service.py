@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Final
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.web import HttpRequest, HttpResponse
-from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import ApiError, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.images.registry.collector import collect
@@ -67,11 +66,6 @@ class RegistryService:
         self._server: RegistryServer | None = None
         self._is_closed = False
 
-    def start(self, supervisor: Supervisor) -> None:
-        """Starts the background work."""
-        supervisor.start("image-copies", self._replicate_pieces)
-        supervisor.start("image-collector", self._clean_up)
-
     async def answer(self, request: HttpRequest) -> HttpResponse | None:
         """Answers a request for a path below /v2. Returns None if the response has already been streamed."""
         if self._server is None:
@@ -85,7 +79,7 @@ class RegistryService:
         self._is_closed = True
         await self.pieces.close()
 
-    async def _replicate_pieces(self) -> None:
+    async def replicate(self) -> None:
         """Watches the records, whose keys start with PREFIX, and fetches every missing piece.
 
         After a failure it checks all records again.
@@ -127,7 +121,7 @@ class RegistryService:
             log.warning("this master lacks pieces of images", pieces=missing, why=why)
         return not missing
 
-    async def _clean_up(self) -> None:
+    async def clean_up(self) -> None:
         """Periodically ends idle uploads, and runs the garbage collector."""
         # A "draft" is a partial file, such as that of an unfinished upload.
         await asyncio.to_thread(self.disk.drop_old_drafts)

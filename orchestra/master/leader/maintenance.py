@@ -1,20 +1,9 @@
-"""Starts the leader's maintenance of nodes: reboots, the rebalancing of pods, and the node autoscaler.
-
-The leader is the master (control plane server) that runs the controllers. `assembly.py` calls
-`start_maintenance` at the start of each term of leadership. The rebalancer evicts pods so that they move to
-better nodes, like Kubernetes' descheduler. The node autoscaler adds and removes nodes.
-
-The `StoreBackend` is the cluster's store, which also knows the addresses of all masters. The `ControlPlane`
-holds the term's informers, controllers and Event recorder. Its `objects` reads and writes API objects, and
-its `hub` has a session with each connected agent (node daemon). The `Supervisor` runs named background tasks,
-and restarts those that fail.
-"""
+"""Connects the reboot controller and the rebalancer to the master's settings, its peers and the hub."""
 
 import asyncio
 from collections.abc import Callable, Sequence
 
-from orchestra.aio.loading import import_in_thread
-from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.actor import Actor
 from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.controllers.node.reboots import RebootsReconciler
 from orchestra.control.scheduling.rebalancer import Rebalancer
@@ -27,17 +16,17 @@ from orchestra.pb import agent_v1_pb2 as agent
 # Right after an election, Raft reports every master as alive. It needs up to this long to notice which
 # masters do not respond.
 _LIVENESS_DELAY_SECONDS = 10.0
-# The node autoscaler uses the same name in its Events.
-_NODE_AUTOSCALER_TASK_NAME = "node-demand"
 
 
-def start_maintenance(
-    backend: StoreBackend,
-    settings: Callable[[], MaintenanceSettings],
-    plane: ControlPlane,
-    supervisor: Supervisor,
-) -> None:
-    """Starts the maintenance tasks under the term's supervisor. `settings` returns the current settings."""
+def rebalancer(settings: Callable[[], MaintenanceSettings], plane: ControlPlane) -> Rebalancer:
+    recorder = plane.recorder.for_component("rebalancer")
+    return Rebalancer(plane.objects, plane.informers, recorder, lambda: settings().rebalance_seconds)
+
+
+def reboots_controller(
+    backend: StoreBackend, settings: Callable[[], MaintenanceSettings], plane: ControlPlane
+) -> Actor:
+    """Creates the controller at the start of a term. `settings` returns the current settings."""
     loop = asyncio.get_running_loop()
     liveness_known_at = loop.time() + _LIVENESS_DELAY_SECONDS
 
@@ -68,15 +57,4 @@ def start_maintenance(
     reconciler = RebootsReconciler(
         plane.controllers.context, master_liveness, send_reboot, allows_auto_reboot
     )
-    reboots = Controller("reboot", reconciler, workers=1)
-    supervisor.start("controller/reboot", reboots.run, mailbox=reboots.queue)
-    recorder = plane.recorder.for_component("rebalancer")
-    rebalancer = Rebalancer(plane.objects, plane.informers, recorder, lambda: settings().rebalance_seconds)
-    supervisor.start("rebalancer", rebalancer.run)
-    if (autoscaler_settings := settings().node_autoscaler) is not None:
-
-        async def run_node_autoscaler() -> None:
-            module = await import_in_thread("orchestra.master.leader.node_autoscaler")
-            await module.create_node_autoscaler(backend, autoscaler_settings, plane).run()
-
-        supervisor.start(_NODE_AUTOSCALER_TASK_NAME, run_node_autoscaler)
+    return Controller("reboot", reconciler, workers=1)

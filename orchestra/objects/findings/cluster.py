@@ -48,12 +48,17 @@ _CONDITIONS: Final = {
 }
 
 
-def actor_findings(status: api.ClusterStatusResponse) -> Iterator[Finding]:
-    """Yields a finding for each actor (a supervised background task of a master) that has failed."""
-    for actor in status.actors:
-        if not actor.running and actor.last_error:
-            problem = f"{actor.name} has failed on master {status.master}: {actor.last_error}"
-            yield Finding(problem, "read that master's log, and restart it", is_fatal=False)
+def actor_findings(tree: api.ActorsResponse) -> Iterator[Finding]:
+    """Yields a finding for each actor of a master that keeps crashing, or has failed permanently."""
+    for actor in tree.actors:
+        if actor.keeps_crashing or (actor.last_error and not actor.running):
+            verb = "keeps crashing" if actor.running else "has failed"
+            yield Finding(
+                f"{actor.name} {verb} on {tree.process.replace('/', ' ')}: {actor.last_error}",
+                f"see `orchestra actors {tree.process}`, read that master's log, and restart it",
+                is_fatal=False,
+                id="/".join((tree.process, *actor.ancestors, actor.name)),
+            )
 
 
 def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:

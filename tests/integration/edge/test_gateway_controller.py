@@ -6,11 +6,14 @@ from contextlib import asynccontextmanager
 import pytest
 import yaml
 
+from orchestra.aio.actor import OnDemand
 from orchestra.aio.supervisor import Supervisor
 from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.framework.settings import ControllerSettings
-from orchestra.control.edge.loader import EdgeLoader
+from orchestra.control.edge.context import Edge
+from orchestra.control.edge.demand import EdgeDemand
+from orchestra.master.tree.control_plane import start_edge
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ENDPOINT_SLICE, NODE, SERVICE, SERVICE_CIDR
 from orchestra.objects.network.gateways import GROUP
@@ -51,13 +54,14 @@ async def world():
 
 @asynccontextmanager
 async def leading(world):
-    """One term of a leader. Yields its waker and its feed, once the model is complete."""
+    """One term of a leader. Yields its edge and its feed, once the model is complete."""
     feed = RouteFeed(SessionTable(world.liveness, world.clock))
-    waker = EdgeLoader(world.group.context, feed)
+    context = world.group.context
+    edge = OnDemand(lambda: lambda: Edge(context, feed, lambda: asyncio.sleep(0, "")))
     async with Supervisor("term") as tasks:
-        tasks.start("edge", waker.run)
+        start_edge(EdgeDemand(context, feed), edge, tasks)
         await asyncio.wait_for(feed.completed.wait(), 60)
-        yield waker, feed
+        yield edge, feed
 
 
 async def status(world, kind, name, holds):
@@ -78,8 +82,8 @@ async def test_installing_the_definitions_creates_the_class(world):
 async def test_life_of_a_gateway(world):
     services = world.informers.of(SERVICE)
     async with grpc_api(world.objects) as client:
-        async with leading(world) as (waker, feed):
-            assert waker.edge is None
+        async with leading(world) as (edge, feed):
+            assert edge.actor is None
             gateway = (
                 f"{{gatewayClassName: orchestra, listeners: [{HTTP}], infrastructure: {{labels: LABELS}}}}"
             )
@@ -107,7 +111,7 @@ async def test_life_of_a_gateway(world):
             await status(world, "Gateway", "g", lambda found: found["listeners"][0]["attachedRoutes"] == 1)
             revision, pieces = await world.settle(), feed.snapshot("n1")
 
-        async with leading(world) as (waker, feed):
+        async with leading(world) as (_, feed):
             assert feed.snapshot("n1") == pieces
             assert await world.settle() == revision
             feed.record_report("n1", report)

@@ -119,7 +119,7 @@ def small_disk(tmp_path):
 @needs_root
 async def test_a_full_disk_loses_nothing_and_gets_its_space_back(small_disk, node, registry):
     # Each layer's thread may write one piece after its last check, so the reserve must hold several pieces.
-    subprocess.run(["mount", "-o", "remount,size=16m", small_disk], check=True)
+    await asyncio.to_thread(subprocess.run, ["mount", "-o", "remount,size=16m", small_disk], check=True)
     (small_disk / "other data").write_bytes(bytes(12 << 20))
     registry.push("a:1", [BASE])
     registry.push("b:1", [BASE, layer({"fits": "1"}), layer({"b": TEXT * 3}), layer({"c": "c" * 3_000_000})])

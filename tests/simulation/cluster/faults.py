@@ -199,7 +199,7 @@ class Faults:
         if master is None:
             return ""
         controller = self._rng.choice(master.controllers.controllers)
-        self.crash_at_next(controller.queue, "get")
+        self.crash_at_next(controller.mailbox, "get")
         return f"controller {controller.name} is to crash"
 
     async def scheduler_crashes(self) -> str:

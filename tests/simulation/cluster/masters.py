@@ -5,7 +5,6 @@ network.
 import asyncio
 import random
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
 from pathlib import Path
 
 from orchestra.aio.supervisor import Supervisor
@@ -16,10 +15,11 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.manager import ControllerGroup
-from orchestra.master.control_plane import ControlPlane, LeaderRunner
+from orchestra.master.control_plane import ControlPlane
 from orchestra.master.embedded_backend import EmbeddedBackend
 from orchestra.master.membership.hello import HelloResponder
 from orchestra.master.settings import MasterSettings
+from orchestra.master.tree.election import LeaderRunner
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.mvcc.retention import Retention
 from orchestra.store.mvcc.snapshot import state_hash
@@ -99,6 +99,7 @@ class Master(group.Node):
         self.agents: AgentsService | None = None
         self.runner: LeaderRunner | None = None
         self.objects: ObjectStore | None = None
+        self.supervisor: Supervisor | None = None
         self._masters = world
         self._stop = asyncio.Event()
 
@@ -131,7 +132,7 @@ class Master(group.Node):
 
     def kill(self, *, power: bool = False) -> None:
         process = self.process
-        self.agents = self.runner = self.objects = None
+        self.agents = self.runner = self.objects = self.supervisor = None
         super().kill(power=power)
         if process is not None:
             self._masters.wire.master_gone(process)
@@ -167,6 +168,11 @@ class Master(group.Node):
                 election = backend.election
                 forwarding = WireForwarding(world.wire, self.name, process, lambda: election.leader)
                 agents = AgentsService(self.name, lambda: election.leader, election.changed, forwarding)
+
+                def start_term(plane: ControlPlane, term: Supervisor) -> None:
+                    backend.lead(term, plane.recorder)
+                    world.maintenance(backend, plane, term)
+
                 runner = LeaderRunner(
                     election,
                     objects,
@@ -175,8 +181,7 @@ class Master(group.Node):
                     clock,
                     world.controller_settings,
                     masters=backend.addresses,
-                    leader_tasks=backend.lead,
-                    maintenance=partial(world.maintenance, backend),
+                    on_term=start_term,
                     members=backend.members,
                     set_cold=backend.set_cold,
                 )
@@ -184,7 +189,8 @@ class Master(group.Node):
                     await backend.start(supervisor, self.address, objects)
                     supervisor.start("ranges", lambda: _store_ranges(objects))
                     supervisor.start("definitions", objects.defined.run)
-                    supervisor.start("control-plane", runner.run)
+                    supervisor.start("control-plane", runner)
+                    self.supervisor = supervisor
                     self.agents, self.runner, self.objects = agents, runner, objects
                     await first_of(self._stop.wait(), member.failed())
                     await backend.transfer_leadership()

@@ -4,7 +4,7 @@ from collections import Counter
 from functools import partial
 from typing import Any
 
-from orchestra.master.leader.maintenance import start_maintenance
+from orchestra.master.leader.maintenance import rebalancer, reboots_controller
 from orchestra.master.settings import MaintenanceSettings
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.nodes import reboots
@@ -31,9 +31,12 @@ class Scene:
 
     async def start(self, replicas: int) -> "Scene":
         world = self.world
-        world.masters.maintenance = lambda backend, *term: start_maintenance(
-            backend, lambda: self.settings, *term
-        )
+
+        def start_maintenance(backend, plane, supervisor):
+            supervisor.start("controller/reboot", reboots_controller(backend, lambda: self.settings, plane))
+            supervisor.start("rebalancer", rebalancer(lambda: self.settings, plane).run)
+
+        world.masters.maintenance = start_maintenance
         for master in world.masters.nodes.values():
             master.kill()
         for name, node in world.nodes.items():

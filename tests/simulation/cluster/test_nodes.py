@@ -213,13 +213,13 @@ def test_a_crash_of_one_controller_does_not_stop_the_others() -> None:
         assert master.control_plane is not None
         names = [controller.name for controller in master.controllers.controllers]
         for controller in master.controllers.controllers:
-            Faults.crash_at_next(controller.queue, "get")
+            Faults.crash_at_next(controller.mailbox, "get")
         await new_version(world, "web", 2)
         await world.converge(20.0)
         Faults.crash_at_next(master.control_plane.scheduler, "_schedule")
         await new_version(world, "web", 99)
         await world.converge(20.0)
-        crashed = {s.name for s in master.runner.actors() if s.restarts}
+        crashed = {s.name for s in master.supervisor.status() if s.restarts}
         assert crashed <= {*(f"controller/{name}" for name in names), "scheduler"}
         assert {"scheduler", "controller/replicaset", "controller/deployment"} <= crashed
 

@@ -12,7 +12,7 @@ from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Unavailable
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.controllers.framework.runner import RUNNING_QUEUES
-from orchestra.master.control_plane import LeaderRunner
+from orchestra.master.tree.election import LeaderRunner
 from orchestra.objects.kinds import NAMESPACE
 from orchestra.pb import core
 from orchestra.store.kv.election import LEADER_KEY, Leader
@@ -109,13 +109,15 @@ async def scene() -> AsyncIterator[Scene]:
 
 
 async def test_every_term_has_a_new_control_plane_that_accepts_agents(scene: Scene) -> None:
-    assert (scene.runner.control_plane, tuple(scene.runner.actors())) == (None, ())
+    assert (scene.runner.control_plane, scene.runner.supervisor) == (None, None)
     first = await scene.election.win()
     await scene.agents.opened()
     control_plane = scene.runner.control_plane
     assert control_plane is not None
     assert scene.agents.hub is control_plane.hub
-    assert {"scheduler", "informers", "controller/deployment"} <= {a.name for a in scene.runner.actors()}
+    assert {"scheduler", "informers", "controller/deployment"} <= {
+        a.name for a in scene.runner.supervisor.status()
+    }
     assert (await scene.objects.get(NAMESPACE, "", "default")).metadata.name == "default"
 
     first.ended.set()

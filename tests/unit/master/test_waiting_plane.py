@@ -11,6 +11,7 @@ from orchestra.base.errors import Unavailable
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.master import control_plane
 from orchestra.master.control_plane import ControlPlane
+from orchestra.master.tree.control_plane import start_standby, start_term
 from orchestra.objects.kinds import POD, REPLICA_SET
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
@@ -29,7 +30,7 @@ class Follower:
 
     async def lead(self):
         await self.plane.catch_up(await Election(self.store).win())
-        self.supervisor.start("plane", lambda: self.plane.run(self.supervisor, Agents()))
+        start_term(self.plane, self.supervisor, Agents())
 
     async def add_pods(self, owner, count):
         """Writes what the leader's controller would."""
@@ -47,7 +48,7 @@ async def follower():
     async with Supervisor("test") as supervisor:
         made = Follower(supervisor)
         await made.objects.ensure_namespaces()
-        made.plane.start_caches(supervisor)
+        start_standby(made.plane, supervisor)
         await made.plane.informers.wait_synced()
         yield made
     made.plane.stop()

@@ -38,8 +38,10 @@ class VpnFeed:
         while VPN_GATEWAY_ID not in credentials.by_id:
             self.publish("", b"")
             await credentials.wait_for_change(credentials.revision)
-        module = await import_in_thread("orchestra.control.agents.feeds.vpn_config")
-        await module.ConfigWatcher(credentials, authorizer, self.publish).run()
+        await import_in_thread("orchestra.control.agents.feeds.vpn_config")
+        from orchestra.control.agents.feeds.vpn_config import ConfigWatcher
+
+        await ConfigWatcher(credentials, authorizer, self.publish).run()
 
     def publish(self, node: str, config: bytes) -> None:
         """Sets the gateway's node and its encoded GatewayConfig, and sends them if they have changed."""

@@ -45,6 +45,9 @@ class RegistrationQueue:
         # the cluster, because these agents' Node objects may not exist yet.
         self.length = 0
 
+    def __len__(self) -> int:
+        return self.length
+
     async def acquire(self) -> RegistrationSlot:
         """Waits for a free slot, and returns it."""
         self.length += 1

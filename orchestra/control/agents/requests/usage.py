@@ -63,6 +63,10 @@ class UsageQueries:
         # TOTALS is for older agents, as in `ask_sockets`.
         return await self._ask(session, agent.Measure(detail=metrics.TOTALS, mesh=True))
 
+    async def ask_actors(self, session: AgentSession) -> agent.UsageReport | None:
+        """Returns the agent's supervision tree, or None if the agent answers too late."""
+        return await self._ask(session, agent.Measure(detail=metrics.TOTALS, actors=True))
+
     async def ask_deleted_pods(
         self, session: AgentSession, query: agent.DeletedPodsQuery
     ) -> agent.UsageReport | None:

@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, cast
 
+from orchestra.aio.actor import Actor
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import (
     ApiError,
@@ -79,11 +80,12 @@ class _AutoscalerState:
     warned: frozenset[ReasonAndMessage] = frozenset()
 
 
-class AutoscalersReconciler:
+class AutoscalersReconciler(Actor):
     """Reconciles each autoscaler every 15 s, and at once when usage spikes or its target or pods change."""
 
     def __init__(self, context: ControllerContext, apis: AggregatedApis) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(retry_limit_ms=SYNC_SECONDS * 1000, rng=context.rng)
+        self.mailbox = self.queue
         self.controller = Controller("horizontal-pod-autoscaler", self, context.settings.workers)
         self._context = context
         self._recorder = context.recorder("horizontal-pod-autoscaler")

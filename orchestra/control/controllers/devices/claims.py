@@ -203,8 +203,3 @@ class ClaimsReconciler:
             return False
         pod = self._pods.get(claim.metadata.namespace, owner.name)
         return pod is not None and pod.metadata.uid == owner.uid and plan.is_done(pod)
-
-
-def create_reconciler(context: ControllerContext) -> ClaimsReconciler:
-    """The entry point for `loader.py`."""
-    return ClaimsReconciler(context)

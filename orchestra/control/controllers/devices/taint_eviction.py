@@ -125,8 +125,3 @@ class TaintEvictionReconciler:
         if await unless_gone(self._writes.delete(key, pod)) is not None:
             message = f"Marking for deletion Pod {name_of(pod)}"
             self._recorder.record(pod, "Normal", "DeviceTaintManagerEviction", message)
-
-
-def create_reconciler(context: ControllerContext) -> TaintEvictionReconciler:
-    """The entry point for `loader.py`."""
-    return TaintEvictionReconciler(context)

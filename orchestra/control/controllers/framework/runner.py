@@ -11,9 +11,10 @@ A *cooldown* is a time after a reconcile during which the same key is not reconc
 """
 
 import asyncio
-from collections.abc import Callable, Hashable, Sized
-from typing import Any, Final, Generic, Protocol, TypeVar
+from collections.abc import Callable, Hashable
+from typing import Any, Final, Generic, TypeVar
 
+from orchestra.aio.actor import Actor
 from orchestra.aio.mailbox import MailboxClosed
 from orchestra.aio.time_slicing import iterate_time_sliced, yield_if_due
 from orchestra.aio.workqueue import WorkQueue
@@ -40,38 +41,13 @@ ADMISSION_RETRY_MAX_MS = 10_000
 RUNNING_QUEUES: Final[dict[WorkQueue[Any], str]] = {}
 
 
-class AnyController(Protocol):
-    """A `Controller` with any type of key, so that different controllers fit in one collection."""
-
-    name: str
-    # How many reconciles have failed.
-    errors: int
-
-    @property
-    def queue(self) -> Sized:
-        """The keys that wait to be reconciled."""
-        ...
-
-    def pause(self) -> None:
-        """Gives a low priority to the keys that are queued from now until `run` is called."""
-        ...
-
-    async def prepare(self) -> None:
-        """Queues the initial keys before `run` is called."""
-        ...
-
-    async def run(self) -> None:
-        """Reconciles keys until cancelled."""
-        ...
-
-
 def end_all_delays() -> None:
     """Reconciles all delayed keys now. After a clock jump, the delays until a wall time are wrong."""
     for queue in RUNNING_QUEUES:
         queue.end_delays()
 
 
-class Controller(Generic[K]):
+class Controller(Actor, Generic[K]):
     """Runs `workers` tasks on the queue of a `Reconciler`.
 
     Slow admission webhooks must not block all workers. When a worker's API write has to wait for a webhook,
@@ -90,7 +66,8 @@ class Controller(Generic[K]):
         self, name: str, reconciler: Reconciler[K], workers: int, cooldown_ns: Callable[[], int] = lambda: 0
     ) -> None:
         self.name = name
-        self.queue = reconciler.queue
+        self.mailbox: WorkQueue[K] = reconciler.queue
+        # How many reconciles have failed.
         self.errors = 0
         self._reconciler = reconciler
         self._workers = workers
@@ -104,12 +81,12 @@ class Controller(Generic[K]):
         A standby master calls this. The leader has already reconciled most of these keys, so after a takeover
         newer keys are reconciled first.
         """
-        self.queue.pause()
+        self.mailbox.pause()
 
     async def prepare(self) -> None:
         """Queues `all_keys()` now instead of in the next `run`. Informer handlers queue all later changes."""
         async for key in iterate_time_sliced(self._reconciler.all_keys()):
-            self.queue.add(key)
+            self.mailbox.add(key)
         self._is_prepared = True
 
     async def run(self) -> None:
@@ -121,7 +98,7 @@ class Controller(Generic[K]):
         self._is_prepared = False
         # The user identity under which this controller's writes are made.
         author = author_of(self.name)
-        RUNNING_QUEUES[self.queue] = self.name
+        RUNNING_QUEUES[self.mailbox] = self.name
         try:
             if self._workers > 1:
                 await run_workers(self._process_next_key, self._workers, author)
@@ -133,16 +110,16 @@ class Controller(Generic[K]):
             # The work queue's `get` raises this once the queue is closed.
             log.debug("the queue is closed", controller=self.name)
         finally:
-            RUNNING_QUEUES.pop(self.queue, None)
+            RUNNING_QUEUES.pop(self.mailbox, None)
             # A timer would keep the queue in memory until it is due, which may be months after this term.
-            self.queue.end_delays()
+            self.mailbox.end_delays()
 
     async def _process_next_key(self) -> None:
-        key = await self.queue.get()
+        key = await self.mailbox.get()
         cooldown_ns = 0
         try:
             await yield_if_due()
-            meter = self.queue.meter
+            meter = self.mailbox.meter
             began = 0.0 if meter is None else meter.now()
             cooldown_ns = await self._reconcile(key)
             if meter is not None:
@@ -150,9 +127,9 @@ class Controller(Generic[K]):
         finally:
             # The queue does not hand out a key again before `done` is called for it.
             if cooldown_ns:
-                asyncio.get_running_loop().call_later(cooldown_ns / NS_PER_SECOND, self.queue.done, key)
+                asyncio.get_running_loop().call_later(cooldown_ns / NS_PER_SECOND, self.mailbox.done, key)
             else:
-                self.queue.done(key)
+                self.mailbox.done(key)
         # A reconcile that never waits and always requeues must not starve the other tasks.
         await asyncio.sleep(0)
 
@@ -163,22 +140,22 @@ class Controller(Generic[K]):
         except (Conflict, PreconditionFailed, NotFound) as error:
             # Another writer changed the object first. The informer's cache will soon show that change.
             # `retry` requeues the key with back-off, and returns the delay in seconds.
-            wait = self.queue.retry(key)
-            log_conflict = log.warning if self.queue.retries(key) == CONFLICTS_BEFORE_WARNING else log.debug
+            wait = self.mailbox.retry(key)
+            log_conflict = log.warning if self.mailbox.retries(key) == CONFLICTS_BEFORE_WARNING else log.debug
             log_conflict("conflict, retrying", controller=self.name, key=key, why=error, wait=wait)
             return 0
         except Exception as error:  # noqa: BLE001 - one key's defect must not stop the work on the others
             if is_namespace_terminating(error):
-                self.queue.forget(key)
+                self.mailbox.forget(key)
             else:
                 self._retry(key, error)
             # Some reconcilers keep an error in a variable until they raise it, which makes a reference cycle.
             error.__traceback__ = None
             return 0
         # As in client-go, `forget` resets the key's back-off.
-        self.queue.forget(key)
+        self.mailbox.forget(key)
         if result.requeue_after_ns is not None:
-            self.queue.add_after(key, result.requeue_after_ns / NS_PER_SECOND)
+            self.mailbox.add_after(key, result.requeue_after_ns / NS_PER_SECOND)
         return max(result.cooldown_ns, 0 if result.requeue_after_ns == 0 else self._cooldown_ns())
 
     def _retry(self, key: K, error: Exception) -> None:
@@ -188,10 +165,10 @@ class Controller(Generic[K]):
         `ApiError` is a bug, and is logged with its traceback.
         """
         self.errors += 1
-        is_first_failure = self.queue.retries(key) == 0
+        is_first_failure = self.mailbox.retries(key) == 0
         # `is_from_review` says that an admission webhook or an admission policy has caused the error.
         is_admission_failure = isinstance(error, InternalError) and error.is_from_review
-        wait = self.queue.retry(key, ADMISSION_RETRY_MAX_MS if is_admission_failure else None)
+        wait = self.mailbox.retry(key, ADMISSION_RETRY_MAX_MS if is_admission_failure else None)
         if not is_first_failure:
             log.debug("reconcile failed again", controller=self.name, key=key, why=error, wait=wait)
         elif isinstance(error, ApiError):

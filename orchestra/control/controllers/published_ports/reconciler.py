@@ -20,6 +20,7 @@ from orchestra.control.controllers.framework.contract import (
 )
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.control.controllers.published_ports.plan import NodeObserved, Outcome, has_to_wait, plan
+from orchestra.control.controllers.published_ports.reports import PortReports
 from orchestra.objects.kinds import NODE, SERVICE
 from orchestra.objects.network.published_ports import ports_condition, ports_id, publishes_ports
 from orchestra.objects.pods.readiness import is_ready
@@ -47,7 +48,7 @@ def _outcomes(encoded_report: bytes) -> Mapping[str, Outcome]:
 class PublishedPortsReconciler:
     """Maintains the addresses and the condition PortsPublished of Services."""
 
-    def __init__(self, context: ControllerContext) -> None:
+    def __init__(self, context: ControllerContext, reports: PortReports) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._clock = context.clock
         self._recorder = context.recorder("service-controller")
@@ -64,12 +65,13 @@ class PublishedPortsReconciler:
         self._waits_until_ns: dict[Key, int] = {}
         self._nodes.subscribe(self._node_changed)
         self._services.subscribe(self._service_changed)
+        reports.deliver_to(self._record_report)
 
     def all_keys(self) -> list[Key]:
         """Returns the Services with published ports."""
         return list(self._ids)
 
-    def record_report(self, node: str, report: agent.PublishedPortsReport) -> None:
+    def _record_report(self, node: str, report: agent.PublishedPortsReport) -> None:
         """Records an agent's report, and queues the Services for which it says something new."""
         before = self._reports.get(node, {})
         outcomes = self._reports[node] = _outcomes(report.SerializeToString(deterministic=True))

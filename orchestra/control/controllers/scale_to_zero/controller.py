@@ -86,7 +86,7 @@ async def run(
         async with Supervisor(name="sleep", rng=context.rng) as tasks:
             tasks.start("surveys", reconciler.surveys.run)
             controller = Controller(name="sleep", reconciler=reconciler, workers=context.settings.workers)
-            tasks.start("controller", controller.run)
+            tasks.start("controller", controller)
             await tasks.wait_for_failure()
     finally:
         for unsubscribe in reconciler.unsubscribers:

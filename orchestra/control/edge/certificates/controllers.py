@@ -115,8 +115,8 @@ async def _run_controllers(edge: Edge) -> None:
             await issuer.start()
             tasks.start("dns-leftovers", dns.remove_leftovers)
             tasks.start("dns-tests", zone_tester.run)
-            tasks.start("issuer", Controller("tls-certificate", issuer, _WORKERS).run)
-            tasks.start("status", Controller("tls-certificate", status, _WORKERS).run)
+            tasks.start("issuer", Controller("tls-certificate", issuer, _WORKERS))
+            tasks.start("status", Controller("tls-certificate", status, _WORKERS))
             # A task that is restarted after a crash is no failure, so this waits until it is cancelled.
             await tasks.wait_for_failure()
 

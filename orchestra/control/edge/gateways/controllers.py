@@ -142,7 +142,7 @@ class _PlannerLoop:
             caught_up()
             async with Supervisor(name="statuses", rng=edge.context.rng) as tasks:
                 reconciler = GatewayStatusReconciler(edge, self._planner, self._caches, self._queue)
-                tasks.start("controller/gateway", Controller("gateway", reconciler, _WORKERS).run)
+                tasks.start("controller/gateway", Controller("gateway", reconciler, _WORKERS))
                 while True:
                     await self._has_work.wait()
                     await self._plan_all()

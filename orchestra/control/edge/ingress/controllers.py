@@ -52,15 +52,15 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
             # An Ingress whose Middleware has not been read yet would be refused.
             await traefik.wait_synced()
             # There are two workers, so that the translation of a large Ingress does not delay small ones.
-            tasks.start("routing", Controller(name="ingress", reconciler=routing, workers=2).run)
+            tasks.start("routing", Controller(name="ingress", reconciler=routing, workers=2))
             await routing.caught_up.wait()
             # Puts the fronts and the default certificate into the route table, if any Ingress needs them.
             fronts.update_table()
             caught_up()
             tasks.start("seniority", partial(save_seniority, edge))
-            tasks.start("fronts", Controller("ingress", fronts, workers=2).run)
-            tasks.start("session-keys", Controller("ingress", session_keys, workers=1).run)
-            tasks.start("status", Controller("ingress", status, context.settings.workers).run)
+            tasks.start("fronts", Controller("ingress", fronts, workers=2))
+            tasks.start("session-keys", Controller("ingress", session_keys, workers=1))
+            tasks.start("status", Controller("ingress", status, context.settings.workers))
             # Queues a new Ingress for its first status once the nodes' proxies have applied its routes.
             tasks.start("new", status.queue_new_when_applied)
             # Queues the Ingresses whose status is outdated because the proxies' addresses have changed.

@@ -95,7 +95,7 @@ class EtcdElection:
         self._ttl_seconds = max(ttl_seconds, 2)
         self._clock = clock or SystemClock()
         # The supervisor runs a task, and restarts it if it crashes. `rng` adds jitter to retry delays.
-        self._supervisor = Supervisor("election", rng=store.rng)
+        self.supervisor = Supervisor("election", rng=store.rng)
         self._backoff = Backoff(RETRY_MS, RETRY_MS_MAX, rng=store.rng)
         self._leader: Leader | None = None
         # The current term, while this master leads.
@@ -113,7 +113,7 @@ class EtcdElection:
         self._last_term_revision = 0
 
     async def __aenter__(self) -> Self:
-        self._supervisor.start("campaign", self._campaign)
+        self.supervisor.start("campaign", self._campaign)
         return self
 
     async def __aexit__(
@@ -126,7 +126,7 @@ class EtcdElection:
         self._closed = True
         self._end_term()
         self._won.set()
-        await self._supervisor.stop()
+        await self.supervisor.stop()
         if self._lease:
             try:
                 async with asyncio.timeout(RESIGN_SECONDS):

@@ -65,9 +65,9 @@ class EtcdStore:
         )
         # The supervisor runs named background tasks, and restarts those that crash. The task "changes" reads
         # the ChangeStream, and the watchdog moves that stream to another member when it stalls.
-        self._supervisor = Supervisor("etcd", rng=connection.rng)
-        self._supervisor.start("changes", self._watches.run)
-        self._supervisor.start("changes/watchdog", self._watches.restart_when_stalled)
+        self.supervisor = Supervisor("etcd", rng=connection.rng)
+        self.supervisor.start("changes", self._watches.run)
+        self.supervisor.start("changes/watchdog", self._watches.restart_when_stalled)
 
     @classmethod
     async def open(
@@ -119,7 +119,7 @@ class EtcdStore:
 
     async def close(self) -> None:
         """Closes the store, its watches and its connections."""
-        await self._supervisor.stop()
+        await self.supervisor.stop()
         await self._connection.close()
         self._watches.fail("the store is closed")
 

@@ -13,6 +13,7 @@ from orchestra.base.errors import ApiError, NotFound
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.manager import ControllerGroup
+from orchestra.master.tree.controllers import declare_controllers
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, Kind
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import apps, core, meta
@@ -48,6 +49,7 @@ class World:
         self.group = ControllerGroup(
             self.objects, self.informers, self.liveness, lambda component: self.notes, self.clock, settings
         )
+        declare_controllers(self.group)
         self.supervisor = Supervisor("test")
         self.is_broken: Callable[[core.Pod], bool] = lambda pod: False
         self.dead: set[str] = set()
@@ -180,7 +182,7 @@ class World:
 
     def is_busy(self) -> bool:
         """Whether a controller has keys in its queue, in work or in back-off, or a pod has to be run."""
-        queues = [controller.queue for controller in self.group.controllers]
+        queues = [controller.mailbox for controller in self.group.controllers]
         return not self._queue.empty() or any(len(q) or q._processing or q._failures for q in queues)
 
     async def settle(self, *, idle: bool = True) -> int:

@@ -12,7 +12,7 @@ from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Unavailable
 from orchestra.base.versions import REPORTED_VERSION
 from orchestra.control.controllers.framework.settings import ControllerSettings
-from orchestra.master.control_plane import LeaderRunner
+from orchestra.master.tree.election import LeaderRunner
 from orchestra.objects.kinds import EVENT, INGRESS, INGRESS_CLASS
 from orchestra.objects.network.ranges import ClusterRanges, parse_pod_cidrs, parse_service_cidrs
 from orchestra.objects.network.route_revisions import unguard_rules
@@ -252,7 +252,7 @@ async def leading(pool="", acme=None) -> AsyncIterator[Leader]:
         await until(lambda: leader.runner.control_plane.informers.of(INGRESS_CLASS).list())
         yield leader
         plane = leader.runner.control_plane
-        assert not [each for each in leader.runner.actors() if each.restarts]
+        assert not [each for each in leader.runner.supervisor.status() if each.restarts]
         assert not plane.informers.of(INGRESS).status().handler_errors
         for agent in leader.agents:
             await agent.disconnect()

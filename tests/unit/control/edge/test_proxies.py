@@ -15,7 +15,7 @@ async def test_a_report_concerns_only_the_fronts_in_which_it_differs():
         agent, told = await leader.join("n1"), []
         await leader.create(ingress("web", "a.org/ web"))
         await until(lambda: leader.addresses("web"))
-        leader.runner.control_plane.edge_loader.edge.front_status_changed.subscribe(told.append)
+        leader.runner.control_plane.edge.actor.front_status_changed.subscribe(told.append)
         ports = {"nodes/80": 80, "nodes/443": 443, "a/g/80": 61000}
         unserved = {"a/h/80": "taken"}
         for fields, fronts in (
@@ -35,7 +35,7 @@ async def test_the_report_deadlines_of_a_deleted_node_are_forgotten():
         for _ in range(2):
             agent = await leader.join("n1", is_silent=True)
             await asyncio.sleep(1)
-            proxies = leader.runner.control_plane.edge_loader.edge.proxies
+            proxies = leader.runner.control_plane.edge.actor.proxies
             assert proxies.selected_nodes == ["n1"]
             assert not proxies.front_status("nodes/80").is_known
             await asyncio.sleep(REPORT_SECONDS + 1)

@@ -26,7 +26,7 @@ async def run(context: ControllerContext, run_commands: RunCommands) -> None:
     """Runs the controllers until it is cancelled."""
     with contextlib.closing(VolumeFiller(context, run_commands)) as filler:
         async with Supervisor("volume-snapshots", rng=context.rng) as tasks:
-            tasks.start("filler", Controller("volume-filler", filler, _COPIES_MAX).run)
+            tasks.start("filler", Controller("volume-filler", filler, _COPIES_MAX))
             await run_with_caches(context.objects, _KINDS, "snapshots", partial(_reconcile, context), GROUP)
 
 

@@ -83,9 +83,10 @@ async def disks(world):
 
     for name in ("n1", "n2"):
         await world.objects.mutate(NODE, "", name, mark)
-    assert not world.group.attach_detach.controllers
+    controllers = [world.group.dormant[name] for name in ("attachdetach", "attached-volumes")]
+    assert not [each for each in controllers if each.actor]
     yield Disks(world)
-    assert not [each.name for each in world.group.attach_detach.controllers if each.errors]
+    assert not [each.actor.name for each in controllers if each.actor and each.actor.errors]
 
 
 def test_an_attachment_has_the_name_that_kubernetes_gives_it():

@@ -58,7 +58,7 @@ async def label(leader, node, value, key=PROXY_LABEL):
 
 async def test_routes_exist_only_while_an_ingress_does(leader):
     first = leader.agents[0]
-    assert (leader.runner.control_plane.edge_loader.edge, first.orders) == (None, [])
+    assert (leader.runner.control_plane.edge.actor, first.orders) == (None, [])
     await leader.create(ingress("web", "a.org/ web"))
     assert [agent.decide("https://a.org/") for agent in leader.agents] == ["web:80"] * 2
     assert await leader.addresses("web") == BOTH

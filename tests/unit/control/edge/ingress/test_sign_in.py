@@ -127,7 +127,7 @@ async def test_the_keys_follow_the_provider_and_the_dashboard():
         return await until(settings, holds)
 
     async with leading() as leader:
-        leader.runner.control_plane.edge_loader.sign_in_provider = sign_in_provider
+        leader.runner.control_plane.sign_in_provider = sign_in_provider
         agent = await leader.join("n1")
         agent.report = routes.ProxyReport(ports=PORTS, routes_revision=route_revisions.ROUTES_REVISION)
         await leader.create(service("web"), dashboard(), protected("a", "a.org/ web"))

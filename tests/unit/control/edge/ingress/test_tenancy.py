@@ -303,7 +303,7 @@ async def test_a_new_leader_knows_who_came_first():
         await leader.objects.delete(INGRESS, "default", "web")
         await asyncio.sleep(1)
         assert agent.decide("http://a.org/x") == "evil:80"
-        seniority = leader.runner.control_plane.edge_loader.edge.table.seniority
+        seniority = leader.runner.control_plane.edge.actor.table.seniority
         assert not seniority.lists
         assert not seniority.unsaved
 

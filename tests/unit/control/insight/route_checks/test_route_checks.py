@@ -95,9 +95,7 @@ async def running():
     async with leading() as leader:
         agent = await leader.join("n1")
         plane = leader.runner.control_plane
-        sources = InsightSources(
-            plane.hub, plane.controllers.context.selections, lambda: plane.edge_loader.edge
-        )
+        sources = InsightSources(plane.hub, plane.controllers.context.selections, lambda: plane.edge.actor)
         term = InsightLeader(leader.objects, sources, ClusterHistory(0), MastersInfo("m1"), None)
         task = asyncio.create_task(term.publisher.run())
         yield Cluster(leader, agent, term)

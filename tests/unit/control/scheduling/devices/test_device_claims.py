@@ -9,12 +9,10 @@ import pytest
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Forbidden, Invalid
-from orchestra.control.controllers.devices.loader import DevicesLoader
-from orchestra.control.controllers.framework.contract import ControllerContext
 from orchestra.control.controllers.framework.liveness import Liveness
-from orchestra.control.controllers.framework.pod_loads import PodLoads
-from orchestra.control.controllers.framework.settings import ControllerSettings
+from orchestra.control.controllers.manager import ControllerGroup
 from orchestra.control.scheduling.scheduler import Scheduler
+from orchestra.master.tree.controllers import declare_controllers
 from orchestra.objects.devices import ADMIN_ACCESS_LABEL, FINALIZER, RESERVATIONS_MAX
 from orchestra.objects.kinds import NAMESPACE, NODE, POD, RESOURCE_CLAIM, RESOURCE_SLICE
 from orchestra.objects.pods.placement import unscheduled_message
@@ -55,21 +53,12 @@ class Cluster:
         clock = self.objects.clock
         informers = Informers(self.objects)
         self.scheduler = scheduler = Scheduler(self.objects, informers, self.events, clock)
-        loader = DevicesLoader(
-            ControllerContext(
-                self.objects,
-                informers,
-                Liveness(),
-                lambda _: self.events,
-                clock,
-                ControllerSettings(),
-                PodLoads(clock),
-            )
-        )
+        group = ControllerGroup(self.objects, informers, Liveness(), lambda _: self.events, clock)
+        declare_controllers(group)
         async with Supervisor("test") as supervisor:
             supervisor.start("informers", informers.run)
-            supervisor.start("claims", loader.run_claims)
-            supervisor.start("taints", loader.run_taint_eviction)
+            supervisor.start("claims", group.dormant["resource-claim"])
+            supervisor.start("taints", group.dormant["device-taint-eviction"])
             scheduler.start(supervisor)
             yield
             assert not [each for each in supervisor.status() if each.restarts]

@@ -1,0 +1,26 @@
+"""Tracks the pods that wait at the start order gate, also before their controller exists."""
+
+import asyncio
+
+from orchestra.objects.pods.start_order import has_start_order_gate
+from orchestra.pb import core
+from orchestra.store.change_detection import SPEC
+from orchestra.store.informer import Informer
+
+
+class GatedPods:
+    def __init__(self, pods: Informer[core.Pod]) -> None:
+        # Their names, by namespace. No set is empty.
+        self.names: dict[str, set[str]] = {}
+        self.first_seen = asyncio.Event()
+        pods.subscribe(self._pod_changed, parts=SPEC)
+
+    def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        if new is not None and has_start_order_gate(new):
+            self.names.setdefault(new.metadata.namespace, set()).add(new.metadata.name)
+            self.first_seen.set()
+        elif self.names and old is not None and old.metadata.namespace in self.names:
+            names = self.names[old.metadata.namespace]
+            names.discard(old.metadata.name)
+            if not names:
+                del self.names[old.metadata.namespace]
