@@ -12,3 +12,8 @@ def crash(task: asyncio.Task[None]) -> None:
 def actor_tasks(name: str) -> list[asyncio.Task[None]]:
     """Returns the tasks of the actors with this name, under any supervisor of the running event loop."""
     return [task for task in asyncio.all_tasks() if task.get_name().endswith(f"/{name}")]
+
+
+def waits_for_restart(task: asyncio.Task[None]) -> bool:
+    """Whether a crashed actor's task is in its back-off, where `crash` would end it."""
+    return getattr(task.get_coro().cr_await, "cr_code", None) is asyncio.sleep.__code__

@@ -46,7 +46,7 @@ class OnDemand(Generic[R_co]):
     succeeded once:
 
         def load() -> Factory[Actor]:
-            from orchestra.feature import Feature
+            from feature import Feature
 
             return lambda: Feature(context)
 
