@@ -9,6 +9,7 @@ import copy
 import weakref
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from typing import TYPE_CHECKING
 
 from orchestra.base.errors import BadRequest
 from orchestra.objects.copying import copy_of
@@ -17,6 +18,9 @@ from orchestra.objects.kinds import added_kind
 from orchestra.objects.kinds.added import KindDefinition
 from orchestra.objects.kinds.registry import version_rank
 from orchestra.pb import apiextensions
+
+if TYPE_CHECKING:
+    from orchestra.objects.custom.declared import Schema
 
 
 class CustomDefinition(KindDefinition):
@@ -34,11 +38,11 @@ class CustomDefinition(KindDefinition):
     storage: CustomVersion
 
     def __init__(
-        self, crd: apiextensions.CustomResourceDefinition, read_schema: Callable[[str], bytes] | None = None
+        self, crd: apiextensions.CustomResourceDefinition, declared: "Callable[[str], Schema] | None" = None
     ) -> None:
         """Raises BadRequest without a storage version, or if the names could collide in the store's keys.
 
-        read_schema: for a `crd` without schemas, returns the serialized schema of the version with a name.
+        declared: for a `crd` without schemas, returns the schema of the version with a name.
         """
         spec = crd.spec
         names = _effective_names(crd)
@@ -64,7 +68,7 @@ class CustomDefinition(KindDefinition):
                 names,
                 entry,
                 _deprecation_warning(spec, entry),
-                None if read_schema is None else partial(read_schema, entry.name),
+                None if declared is None else partial(declared, entry.name),
             )
             for entry in spec.versions
         ]

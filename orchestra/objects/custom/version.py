@@ -31,6 +31,7 @@ from orchestra.pb import apiextensions, custom
 # code for objects is imported where it is first used.
 if TYPE_CHECKING:
     from orchestra.objects.custom.columns import Columns
+    from orchestra.objects.custom.declared import Schema
     from orchestra.objects.custom.scale import ScalePaths
     from orchestra.objects.schemas import CustomSchema
 
@@ -44,8 +45,8 @@ _serials: Final = count()
 class CustomVersion(Resource, CustomVersionForm):
     """A custom kind in one API version. The base classes document the members that it overrides.
 
-    `CustomVersionForm` is the interface that server-side apply needs of it. If `read_schema` is given, it
-    returns the serialized schema, which `spec` then lacks.
+    `CustomVersionForm` is the interface that server-side apply needs of it. If `declared` is given, it
+    returns the schema, which `spec` then lacks.
     """
 
     # The CustomDefinition to which this version belongs. It is a `weakref.proxy` in the copies of the
@@ -58,7 +59,7 @@ class CustomVersion(Resource, CustomVersionForm):
         names: apiextensions.CustomResourceDefinitionNames,
         spec: apiextensions.CustomResourceDefinitionVersion,
         warning: str,
-        read_schema: Callable[[], bytes] | None = None,
+        declared: "Callable[[], Schema] | None" = None,
     ) -> None:
         super().__init__(
             kind,
@@ -90,8 +91,13 @@ class CustomVersion(Resource, CustomVersionForm):
             selectableFields=spec.selectableFields,
         )
         # Serialized, a schema takes a fraction of the memory.
-        serialized = spec.schema.openAPIV3Schema.SerializeToString(deterministic=True)
-        self._read_schema = read_schema or (lambda: serialized)
+        self._serialized = spec.schema.openAPIV3Schema.SerializeToString(deterministic=True)
+        self._declared = declared
+
+    def _read_schema(self) -> bytes:
+        if self._declared and not self._serialized:
+            self._serialized = self._declared().props().SerializeToString(deterministic=True)
+        return self._serialized
 
     @property
     def has_status(self) -> bool:
@@ -105,21 +111,15 @@ class CustomVersion(Resource, CustomVersionForm):
     def schema(self) -> "CustomSchema":
         """The schema, which the first access compiles."""
         from orchestra.objects.schemas import CustomSchema
+        from orchestra.objects.schemas.nodes import compile_node
 
-        schema = CustomSchema(self.props())
-        # The first access to `root` compiles the schema. Do that here, because `is_slow_to_load` assumes that
-        # a cached `schema` is compiled.
-        _ = schema.root
-        return schema
+        root = compile_node(self.props())
+        return CustomSchema(self._declared().attach_checks(root) if self._declared else root)
 
     @property
     def is_slow_to_load(self) -> bool:
         """Whether the schema is not compiled yet, and compiling it would block the event loop too long."""
-        return "schema" not in vars(self) and self._is_schema_large
-
-    @cached_property
-    def _is_schema_large(self) -> bool:
-        return len(self._read_schema()) > _LARGE_SCHEMA_BYTES
+        return "schema" not in vars(self) and len(self._read_schema()) > _LARGE_SCHEMA_BYTES
 
     @cached_property
     def schema_hash(self) -> int:

@@ -3,6 +3,8 @@
 from typing import Final
 
 GROUP: Final = "gateway.networking.k8s.io"
+# The release whose kinds are built in.
+RELEASE: Final = "v1.6.1"
 # The name of Orchestra's GatewayClass, and its spec.controllerName.
 CLASS: Final = "orchestra"
 CONTROLLER: Final = "orchestra.dev/gateway"
@@ -11,8 +13,8 @@ CONTROLLER: Final = "orchestra.dev/gateway"
 # They are unrelated to a Service's NodePorts.
 NODE_PORTS_ANNOTATION: Final = "orchestra.dev/node-ports"
 # The command that installs the Gateway API's CustomResourceDefinitions, for masters that are too old to have
-# them built in. Its release is that of the definitions in `store/objects/bundled`.
+# them built in.
 INSTALL_COMMAND: Final = (
     "orchestra apply --server-side -f "
-    "https://github.com/kubernetes-sigs/gateway-api/releases/download/v1.6.1/standard-install.yaml"
+    f"https://github.com/kubernetes-sigs/gateway-api/releases/download/{RELEASE}/standard-install.yaml"
 )

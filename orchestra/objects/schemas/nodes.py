@@ -4,7 +4,7 @@ Pruning, defaulting and validation walk this tree instead of the protobuf messag
 the keyword `description`, and equal subtrees are one shared object, even across kinds.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from hashlib import blake2b
 from sys import intern
 from types import MappingProxyType
@@ -19,6 +19,10 @@ if TYPE_CHECKING:
     from orchestra.objects.schemas.programs import CompiledValidationRule
 
 Props: TypeAlias = apiextensions.JSONSchemaProps
+# A validation rule in Python. It yields a message for each problem of a value.
+Check: TypeAlias = Callable[[Any], Iterable[str]]
+# The same for a transition rule. It gets the value and the old value, and runs only if both exist.
+UpdateCheck: TypeAlias = Callable[[Any, Any], Iterable[str]]
 
 # For each OpenAPI type: the Python types of its values.
 PYTHON_TYPES: Final[dict[str, tuple[type, ...]]] = {
@@ -84,6 +88,7 @@ class SchemaNode:
     __slots__ = (
         "__weakref__",
         "allows_additional",
+        "checks",
         "compiled_rules",
         "constraints",
         "default",
@@ -105,6 +110,7 @@ class SchemaNode:
         "required",
         "rules",
         "type",
+        "update_checks",
     )
 
     def __init__(self) -> None:
@@ -139,10 +145,13 @@ class SchemaNode:
         self.properties_with_defaults: tuple[tuple[str, SchemaNode], ...] = ()
         # Whether any descendant has a default. The node's own default does not count.
         self.has_defaults = False
-        # Whether this node or any descendant has CEL validation rules.
+        # Whether this node or any descendant has CEL validation rules or checks.
         self.has_rules = False
         self.constraints = NO_CONSTRAINTS
         self.rules: tuple[ValidationRule, ...] = ()
+        # Only a schema that is declared in Python has these.
+        self.checks: tuple[Check, ...] = ()
+        self.update_checks: tuple[UpdateCheck, ...] = ()
         # `rules` as CEL programs, which `programs.py` compiles at first use. The key is True if the node is
         # the schema of a whole API object, where `self` in CEL also has apiVersion, kind and metadata, and
         # False if it is the schema of an ordinary field. A shared node may be used in both ways.

@@ -1,4 +1,4 @@
-"""Evaluates the CEL validation rules (`x-kubernetes-validations`) of a schema on a custom object.
+"""Evaluates the CEL validation rules (`x-kubernetes-validations`) and Python checks of a custom object.
 
 `CustomSchema.validate` calls it after the other checks of the schema. The functions here share these names:
 
@@ -75,6 +75,8 @@ class RuleRunner:
             is_root = link is None
             for compiled in compiled_rules(node, is_root, self._budget):
                 self._evaluate(compiled, node, value, link, old, correlated)
+        if node.checks or node.update_checks:
+            self._run_checks(node, value, link, old, correlated)
         if type(value) is dict:
             properties = node.properties
             map_values = node.map_values
@@ -127,11 +129,28 @@ class RuleRunner:
         reason = rule.reason if rule.reason in (DUPLICATE, FORBIDDEN, REQUIRED) else INVALID
         message = self._message(compiled, values, node, link)
         fault = SchemaFault(link, reason, node.type, "" if reason == DUPLICATE else message)
-        if (
-            compiled.uses_old_self
-            or correlated is None
-            or not self._change_detector.is_unchanged(*correlated)
-        ):
+        self._add_or_ratchet(fault, None if compiled.uses_old_self else correlated)
+
+    def _run_checks(
+        self, node: SchemaNode, value: Any, link: PathLink, old: Any, correlated: _Correlated
+    ) -> None:
+        self._budget.spend(_STEPS_PER_RULE * (len(node.checks) + len(node.update_checks)))
+        try:
+            for check in node.checks:
+                for message in check(value):
+                    self._add_or_ratchet(SchemaFault(link, INVALID, node.type, message), correlated)
+            if old is not ABSENT and old is not None:
+                for update_check in node.update_checks:
+                    for message in update_check(value, old):
+                        self._add(SchemaFault(link, INVALID, node.type, message))
+        except (AttributeError, LookupError, TypeError, ValueError) as error:
+            # Checks assume that the value fits the schema, but ratcheting lets through whatever was stored
+            # under another one. Like the evaluation error of a CEL rule, this is not ratcheted.
+            detail = f"cannot be checked, because it does not fit the schema: {error}"
+            self._add(SchemaFault(link, INVALID, node.type, detail))
+
+    def _add_or_ratchet(self, fault: SchemaFault, correlated: _Correlated) -> None:
+        if correlated is None or not self._change_detector.is_unchanged(*correlated):
             self._add(fault)
         elif len(self.ratcheted) < FAULTS_MAX:
             self.ratcheted.append(fault)

@@ -34,7 +34,7 @@ _RULES_SKIPPED = Violation(
 class CustomSchema:
     """A version's openAPIV3Schema. It is compiled at first use.
 
-    `props` is the schema as the protobuf message JSONSchemaProps. It is copied, so the caller may change it.
+    `props` is the schema as the protobuf message JSONSchemaProps, which is copied, or already compiled.
 
     An object is a dict of plain JSON values, at most 64 levels deep. Pruning and defaulting ignore its
     top-level apiVersion, kind and metadata, so callers may omit those. `validate` needs them, because a
@@ -43,9 +43,11 @@ class CustomSchema:
 
     __slots__ = ("_state",)
 
-    def __init__(self, props: Props) -> None:
+    def __init__(self, props: Props | SchemaNode) -> None:
         # The serialized message until `root` replaces it with the compiled schema.
-        self._state: bytes | SchemaNode = props.SerializeToString()
+        self._state: bytes | SchemaNode = (
+            props if isinstance(props, SchemaNode) else props.SerializeToString()
+        )
 
     @property
     def root(self) -> SchemaNode:
