@@ -54,7 +54,7 @@ def _inputs(options: argparse.Namespace, search: Search) -> Iterator[Input]:
 
 
 async def _install_gateway_api(sender: Sender) -> None:
-    """These large real definitions are inputs themselves."""
+    """These large definitions are inputs themselves."""
     for plural in ("gatewayclasses", "gateways", "httproutes"):
         answer = await sender.write(Sent(gateway_crd(plural)), "apply")
         if not answer.is_success:

@@ -28,3 +28,18 @@ def test_tables_load_no_rules_of_pods() -> None:
     )
     loaded = loaded_by(code)
     assert not loaded & {"orchestra.objects.codec", "orchestra.objects.validation.pod.containers"}
+
+
+def test_the_bundled_definitions_load_no_schema() -> None:
+    loaded = loaded_by(
+        "from orchestra.store.objects.bundled import bundled_definitions\nbundled_definitions()"
+    )
+    assert not loaded & {"orchestra.objects.schemas", "orchestra.store.objects.bundled.schemas"}
+
+
+def test_the_bundled_kinds_are_validated_without_the_cel_library() -> None:
+    code = (
+        "from tests.unit.store.objects.bundled.test_checks import ROWS, errors_of\n"
+        "assert all(errors_of(invalid, valid) and not errors_of(valid) for valid, invalid, *_ in ROWS)"
+    )
+    assert not [name for name in loaded_by(code) if name.startswith("cel_expr_python")]

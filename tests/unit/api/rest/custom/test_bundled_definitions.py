@@ -3,10 +3,11 @@
 import pytest
 
 from orchestra.base.clock import ManualClock
+from orchestra.objects.codec import to_manifest
 from orchestra.objects.network.gateways import GROUP
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.bundled import bundled_definitions
+from orchestra.store.objects.bundled import bundled_crd, bundled_definitions
 from tests.unit.api.rest.asking import Rest
 from tests.unit.api.rest.custom.widgets import MERGE, good, names
 from tests.unit.objects.custom.samples import manifest
@@ -118,3 +119,18 @@ async def test_the_fields_of_a_kind_without_a_spec_are_checked(rest, fields, cod
     schema = {"type": "object", "properties": {name: {"type": "string"} for name in fields}}
     definition["spec"]["versions"][0]["schema"] = {"openAPIV3Schema": schema}
     assert (await rest.ask("POST", DEFINITIONS, definition)).status == code
+
+
+@pytest.mark.parametrize("plural", [each.kind.plural for each in bundled_definitions()])
+async def test_each_definition_is_a_valid_crd_without_cel(rest, plural):
+    created = await good(rest, "POST", DEFINITIONS, to_manifest(bundled_crd(plural)))
+    assert "x-kubernetes-validations" not in str(created)
+
+
+async def test_the_checks_apply_only_until_a_crd_takes_over(rest):
+    routes = f"/apis/{GROUP}/v1/namespaces/default/httproutes"
+    route = grant("portless", rules=[{"backendRefs": [{"name": "web"}]}]) | {"kind": "HTTPRoute"}
+    refused = await rest.ask("POST", routes, route)
+    assert [each["field"] for each in refused.json["details"]["causes"]] == ["spec.rules[0].backendRefs[0]"]
+    await good(rest, "POST", DEFINITIONS, to_manifest(bundled_crd("httproutes")))
+    await good(rest, "POST", routes, route)
