@@ -93,7 +93,9 @@ def text(
     max_length: int | None = None,
     pattern: str | None = None,
 ) -> Schema:
-    keywords = Props(type="string", minLength=min_length, maxLength=max_length, pattern=pattern)
+    keywords = Props(type="string", minLength=min_length, maxLength=max_length)
+    if pattern is not None:
+        keywords.pattern = pattern
     return _with_description(keywords, description)
 
 

@@ -114,6 +114,10 @@ def content(**spec):
     return made("VolumeSnapshotContent", **(usual | spec))
 
 
+def content_from(**source):
+    return content(source=source)
+
+
 # Each row has a valid object, a similar invalid one, the path of its error, and a part of the message.
 def listener_rows():
     for owner in (gateway, listener_set):
@@ -263,7 +267,7 @@ def policy_rows():
 def snapshot_rows():
     for owner, one, other in (
         (snapshot, "persistentVolumeClaimName", "volumeSnapshotContentName"),
-        (lambda **source: content(source=source), "volumeHandle", "snapshotHandle"),
+        (content_from, "volumeHandle", "snapshotHandle"),
     ):
         yield owner(**{one: "a"}), owner(), "spec.source", "exactly one"
         yield owner(**{other: ""}), owner(**{one: "a", other: ""}), "spec.source", "exactly one"
@@ -280,7 +284,7 @@ def update_rows():
     yield *classes, "spec.controllerName", "changed"
     for owner, names in (
         (snapshot, ["persistentVolumeClaimName", "volumeSnapshotContentName"]),
-        (lambda **source: content(source=source), ["volumeHandle", "snapshotHandle"]),
+        (content_from, ["volumeHandle", "snapshotHandle"]),
     ):
         for one, other in (names, names[::-1]):
             yield owner(**{one: "a"}), owner(**{one: "b"}), f"spec.source.{one}", "changed"
