@@ -17,7 +17,7 @@ from orchestra_agent.agent import Agent
 from orchestra_agent.node import memory
 from orchestra_agent.node.data_dir import FILES_UMASK, locked
 from orchestra_agent.runtime.contract import RuntimeLost
-from orchestra_agent.runtime.spawner.linux.code_pages import avoid_huge_pages
+from orchestra_agent.runtime.spawner.linux.memory_pages import avoid_huge_pages
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes import node_logs
 

@@ -1,12 +1,12 @@
 """Runs the event loop of a daemon, such as Orchestra's control plane server, until it is told to stop."""
 
 import asyncio
+import gc
 import os
 import signal
 from collections.abc import Awaitable, Callable
 
 from orchestra.aio import notify
-from orchestra.base.startup.garbage_collection import resume_collections
 
 
 def run_until_stopped(main: Callable[[asyncio.Event], Awaitable[int]], *, with_parent: bool = False) -> int:
@@ -30,8 +30,8 @@ def run_until_stopped(main: Callable[[asyncio.Event], Awaitable[int]], *, with_p
             loop.add_reader(0, _read_stdin, loop, stop)
         return await main(stop)
 
-    # Calls gc.enable(). The program has disabled garbage collection so far, to speed up its imports.
-    resume_collections()
+    # What the imports have created lives as long as the process, so later collections need not visit it.
+    gc.freeze()
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         return runner.run(run())
 

@@ -1,7 +1,6 @@
 """Serves the metrics of a control plane server or a node agent to Prometheus, in its text format.
 
-This module is imported only when metrics are needed. The library prometheus-client is not used because it
-adds 3 to 4 MB to an agent, which idles at 42 MB and has a memory budget of 45 MB.
+This module is imported only when metrics are needed.
 Source: Prometheus, "Exposition formats", text format 0.0.4.
 """
 

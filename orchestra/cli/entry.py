@@ -3,6 +3,8 @@
 Until the other modules are imported, Ctrl-C ends the process at once instead of with a traceback.
 """
 
+import atexit
+import gc
 import os
 import signal
 import sys
@@ -18,17 +20,10 @@ def main() -> int:
     """
     if sys.getfilesystemencoding() != "utf-8" and not sys.flags.utf8_mode:
         os.execv(sys.executable, [sys.executable, "-X", "utf8", *sys.orig_argv[1:]])
-    from orchestra.base.startup.fast_imports import use_fast_imports
-    from orchestra.base.startup.garbage_collection import pause_collections, skip_last_collections
-
-    # To save time, the cyclic garbage collector stays off until an event loop is started.
-    pause_collections()
-    # Installs an import hook that loads Orchestra's modules directly from their .pyc files.
-    use_fast_imports()
     from orchestra.cli.main import main as run
 
-    # Keeps Python from collecting cyclic garbage at exit.
-    skip_last_collections()
+    # The search for cyclic garbage at exit takes up to a fifth of a short command's processor time.
+    atexit.register(gc.freeze)
     signal.signal(signal.SIGINT, signal.default_int_handler)
     code = run()
     if "asyncio" not in sys.modules:

@@ -17,9 +17,6 @@ from typing import TextIO
 
 from orchestra import __version__
 from orchestra.base.errors import UsageError
-from orchestra.base.startup.garbage_collection import pause_collections, resume_collections
-from orchestra.base.startup.lazy_modules import defer_standard_modules
-from orchestra.base.startup.lazy_protobuf import defer_python_messages
 from orchestra.base.system.portability import IS_WINDOWS
 from orchestra.cli.command import Command, global_help
 from orchestra.cli.config import resolve_settings
@@ -152,10 +149,6 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Runs one command line. Returns the exit code."""
     arguments = list(sys.argv[1:] if argv is None else argv)
     _open_closed_streams()
-    # To start faster, postpone the import of rarely used standard modules, and of protobuf's pure Python
-    # implementation.
-    defer_standard_modules()
-    defer_python_messages()
     for stream in (sys.stdout, sys.stderr):
         reconfigure = getattr(stream, "reconfigure", None)
         if reconfigure is not None:
@@ -196,8 +189,6 @@ def _run_async_command(invocation: Invocation) -> int:
         return code
     import asyncio
 
-    # Python's garbage collector (`gc`) has been disabled until now, to start faster.
-    resume_collections()
     try:
         return asyncio.run(_run_interruptibly(invocation))
     except asyncio.CancelledError:
@@ -410,13 +401,4 @@ def _help(verb: str, rest: list[str]) -> str:
 
 
 if __name__ == "__main__":
-    from orchestra.base.startup.fast_imports import use_fast_imports
-    from orchestra.base.startup.garbage_collection import skip_last_collections
-
-    # Disables Python's garbage collector (`gc`), to start faster.
-    pause_collections()
-    # Imports Orchestra's own modules by a shortcut, if their .pyc files are up to date.
-    use_fast_imports()
-    # Skips the garbage collection that Python does when it exits.
-    skip_last_collections()
     sys.exit(main())

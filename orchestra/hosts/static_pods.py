@@ -13,7 +13,6 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.manifests import load_documents
@@ -74,6 +73,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    # Garbage collection at exit would only delay the waiting agent.
-    skip_last_collections()
     main()

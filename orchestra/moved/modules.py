@@ -83,10 +83,8 @@ MOVED = {
     "orchestra.backups.places": "orchestra.master.backups.destinations",
     "orchestra.backups.trial": "orchestra.master.backups.trial_restore",
     "orchestra.base.descriptors": "orchestra.base.system.open_files_limit",
-    "orchestra.base.exiting": "orchestra.base.startup.garbage_collection",
     "orchestra.base.files": "orchestra.base.system.files",
     "orchestra.base.haproxy": "orchestra.base.system.haproxy",
-    "orchestra.base.lazy_protobuf": "orchestra.base.startup.lazy_protobuf",
     "orchestra.base.live": "orchestra.base.live_settings",
     "orchestra.base.local_sockets": "orchestra.base.system.local_sockets",
     "orchestra.base.pace": "orchestra.base.token_bucket",
@@ -1015,7 +1013,6 @@ MOVED = {
     "orchestra_agent.runtime.spawner.cgroupfs": "orchestra_agent.runtime.spawner.control_groups.cgroupfs",
     "orchestra_agent.runtime.spawner.cgroups": "orchestra_agent.runtime.spawner.control_groups.cgroups",
     "orchestra_agent.runtime.spawner.child": "orchestra_agent.runtime.spawner.containers.child",
-    "orchestra_agent.runtime.spawner.code_pages": "orchestra_agent.runtime.spawner.linux.code_pages",
     "orchestra_agent.runtime.spawner.confined_rootfs": (
         "orchestra_agent.runtime.spawner.filesystem.confined_rootfs"
     ),

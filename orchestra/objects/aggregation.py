@@ -7,10 +7,9 @@ document. The REST API and the aggregation controllers use it.
 """
 
 import json
+import re
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
-
-from orchestra.base.lazy_patterns import lazy_pattern
 
 if TYPE_CHECKING:
     from orchestra.pb import apiregistration
@@ -64,7 +63,7 @@ _PRIORITIES_WITHOUT_API_SERVICE: Final = {
     METRICS_API_SERVICE: (100, 100),
 }
 # Matches the name of a resource, but not of a subresource. It is compiled at its first use.
-_PLURAL: Final = lazy_pattern(r"[a-z0-9][-a-z0-9.]*")
+_PLURAL: Final = re.compile(r"[a-z0-9][-a-z0-9.]*")
 
 
 class DiscoveredResource(NamedTuple):

@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import Message
 
-from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.objects.pods.service_accounts import TOKEN_SECONDS
 from orchestra.pb import core
 
@@ -28,8 +27,7 @@ _PATH_COMPONENT = r"[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*"
 # A name above this length is invalid. Matching it against `_REPOSITORY` could block the event loop.
 _IMAGE_NAME_CHARS_MAX = 1024
 # An image name without tag or digest: an optional registry and a path. It must not be a bare image ID.
-# `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
-_REPOSITORY = lazy_pattern(
+_REPOSITORY = re.compile(
     rf"(?![a-f0-9]{{64}}$)(?:(?:[-.\w]+|\[[\w:]+\])(?::\d+)?/)?{_PATH_COMPONENT}(?:/{_PATH_COMPONENT})*",
     re.ASCII,
 )

@@ -2,15 +2,13 @@
 
 import re
 
-from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.pb import meta
 
 # The values of the field `type`.
 INT = 0
 STRING = 1
 
-# `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
-_PERCENT = lazy_pattern(r"(\d{1,9})%", re.ASCII)
+_PERCENT = re.compile(r"(\d{1,9})%", re.ASCII)
 
 
 def of(value: int | str) -> meta.IntOrString:

@@ -8,8 +8,6 @@ Source: Kubernetes, apimachinery/pkg/util/validation and api/validate/content.
 
 import re
 
-from orchestra.base.lazy_patterns import lazy_pattern
-
 # The node label that selects the nodes on which Orchestra runs its built-in proxy for Ingresses and Gateways.
 # If any node has the value "true", only such nodes run the proxy. A node with "false" never does.
 PROXY_LABEL = "orchestra.dev/proxy"
@@ -21,18 +19,17 @@ SUBDOMAIN_LENGTH_MAX = 253
 PORT_NAME_LENGTH_MAX = 15
 _SIGNER_LENGTH_MAX = 571
 
-# `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
-_DNS_LABEL = lazy_pattern(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?")
-_DNS_1035_LABEL = lazy_pattern(r"[a-z]([-a-z0-9]*[a-z0-9])?")
-_DNS_SUBDOMAIN = lazy_pattern(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
-_QUALIFIED = lazy_pattern(r"([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]")
-_LABEL_VALUE = lazy_pattern(r"(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?")
-_CONFIG_KEY = lazy_pattern(r"[-._a-zA-Z0-9]+")
-_ENV_VAR_NAME = lazy_pattern(r"[ -<>-~]+")
+_DNS_LABEL = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?")
+_DNS_1035_LABEL = re.compile(r"[a-z]([-a-z0-9]*[a-z0-9])?")
+_DNS_SUBDOMAIN = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
+_QUALIFIED = re.compile(r"([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]")
+_LABEL_VALUE = re.compile(r"(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?")
+_CONFIG_KEY = re.compile(r"[-._a-zA-Z0-9]+")
+_ENV_VAR_NAME = re.compile(r"[ -<>-~]+")
 _SYSCTL_PART = r"[a-z0-9]([-_a-z0-9]*[a-z0-9])?"
-_SYSCTL = lazy_pattern(rf"({_SYSCTL_PART}[./])*{_SYSCTL_PART}")
-_PORT_NAME_CHARACTERS = lazy_pattern(r"[-a-z0-9]+")
-_HEADER_NAME = lazy_pattern(r"[-A-Za-z0-9]+")
+_SYSCTL = re.compile(rf"({_SYSCTL_PART}[./])*{_SYSCTL_PART}")
+_PORT_NAME_CHARACTERS = re.compile(r"[-a-z0-9]+")
+_HEADER_NAME = re.compile(r"[-A-Za-z0-9]+")
 
 
 def _too_long(limit: int) -> str:

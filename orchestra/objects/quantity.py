@@ -9,8 +9,6 @@ from dataclasses import dataclass
 from functools import lru_cache, total_ordering
 from typing import Final
 
-from orchestra.base.lazy_patterns import lazy_pattern
-
 # The nano-units in one unit, and in one thousandth of a unit.
 NANO: Final = 1_000_000_000
 MILLI_IN_NANOS: Final = 1_000_000
@@ -28,10 +26,7 @@ _DECIMAL_POWERS = {
 }  # fmt: skip
 _DECIMAL_SUFFIXES = {power: suffix for suffix, power in _DECIMAL_POWERS.items()}
 _BINARY_SUFFIXES = ("", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei")
-# `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
-_GRAMMAR = lazy_pattern(
-    r"([+-]?)(?:(\d+)(?:\.(\d*))?|\.(\d+))([KMGTPE]i|[numkMGTPE]|[eE][+-]?\d+)?", re.ASCII
-)
+_GRAMMAR = re.compile(r"([+-]?)(?:(\d+)(?:\.(\d*))?|\.(\d+))([KMGTPE]i|[numkMGTPE]|[eE][+-]?\d+)?", re.ASCII)
 
 
 @total_ordering

@@ -1,7 +1,7 @@
 """Parses cron schedules as Kubernetes does, and finds their next times in a time zone.
 
 CronJobs use them, and so do Orchestra's scheduled backups and its time windows for rebooting nodes. Times are
-whole seconds since the epoch. `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
+whole seconds since the epoch.
 
 The cronsim library is used without time zones: it only finds the matching wall-clock times. This module
 converts those to timestamps, and handles clock changes (daylight saving time) itself, as `Schedule` explains.
@@ -14,8 +14,6 @@ from functools import lru_cache
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from cronsim import CronSim, CronSimError
-
-from orchestra.base.lazy_patterns import lazy_pattern
 
 _PREDEFINED_SCHEDULES = {
     "@yearly": "0 0 1 1 *",
@@ -38,9 +36,9 @@ _UNIT_NS = {
     "h": 3600 * 10**9,
 }
 # One number with its unit in a Go duration, such as `30m` in `1h30m`.
-_DURATION_PART = lazy_pattern(r"(\d++\.?\d*+|\.\d++)(ns|us|µs|μs|ms|s|m|h)", re.ASCII)
-_EVERY = lazy_pattern(rf"@every ([-+]?)(0|(?:{_DURATION_PART.pattern})+)", re.ASCII)
-_ZONE = lazy_pattern(r"[A-Z][\w+-]{0,30}(/[\w+-]{1,30}){0,2}", re.ASCII)
+_DURATION_PART = re.compile(r"(\d++\.?\d*+|\.\d++)(ns|us|µs|μs|ms|s|m|h)", re.ASCII)
+_EVERY = re.compile(rf"@every ([-+]?)(0|(?:{_DURATION_PART.pattern})+)", re.ASCII)
+_ZONE = re.compile(r"[A-Z][\w+-]{0,30}(/[\w+-]{1,30}){0,2}", re.ASCII)
 _SCHEDULE_CHARS_MAX = 512
 _EPOCH = datetime(1970, 1, 1)
 # A timestamp in the year 8307. No search starts later, because datetime ends with the year 9999.

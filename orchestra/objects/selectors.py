@@ -12,7 +12,6 @@ from functools import lru_cache
 from typing import Final
 
 from orchestra.base.errors import BadRequest
-from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.objects.field_selectors import FieldSelector, parse_field_selector
 from orchestra.objects.names import label_value, qualified_name
 from orchestra.pb import meta
@@ -45,8 +44,7 @@ DOES_NOT_EXIST: Final = "DoesNotExist"
 GREATER: Final = "Gt"
 LESS: Final = "Lt"
 
-# `lazy_pattern` is `re.compile`, deferred until the pattern's first use.
-_INTEGER = lazy_pattern(r"[+-]?\d{1,19}", re.ASCII)
+_INTEGER = re.compile(r"[+-]?\d{1,19}", re.ASCII)
 
 
 @dataclass(frozen=True, slots=True)
@@ -250,7 +248,7 @@ def _parse(text: str) -> Selector:
 
 _parse_cached = lru_cache(maxsize=512)(_parse)
 
-_TOKEN = lazy_pattern(r"\s*(==|!=|[=<>!(),]|[^\s=<>!(),]+)")
+_TOKEN = re.compile(r"\s*(==|!=|[=<>!(),]|[^\s=<>!(),]+)")
 
 
 class _Parser:

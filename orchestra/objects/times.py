@@ -8,7 +8,6 @@ import re
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 
-from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.pb import meta
 
@@ -17,8 +16,7 @@ _EPOCH_NAIVE = datetime(1970, 1, 1)
 # The Unix times of the start of the year 1, which is Go's zero time, and of the end of the year 9999.
 _SECONDS_MIN = -62_135_596_800
 _SECONDS_MAX = 253_402_300_799
-# `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
-_RFC3339 = lazy_pattern(
+_RFC3339 = re.compile(
     r"(\d{4})-(\d\d)-(\d\d)T(\d\d):(\d\d):(\d\d)(?:\.(\d{1,9})\d*)?(Z|[+-]\d\d:\d\d)", re.ASCII
 )
 # As in Go, microseconds can be written with the micro sign or with the Greek letter mu, which look alike.
@@ -33,8 +31,8 @@ _UNIT_NS = {
     "h": 3600 * 10**9,
 }
 # A number with its unit, such as `1.5h`. The lookahead requires a digit before or after the decimal point.
-_DURATION_PART = lazy_pattern(r"(?=\.?\d)(\d*+)\.?(\d*+)(ns|us|µs|μs|ms|s|m|h)", re.ASCII)
-_DURATION = lazy_pattern(rf"[+-]?(?:0|(?:{_DURATION_PART.pattern})+)", re.ASCII)
+_DURATION_PART = re.compile(r"(?=\.?\d)(\d*+)\.?(\d*+)(ns|us|µs|μs|ms|s|m|h)", re.ASCII)
+_DURATION = re.compile(rf"[+-]?(?:0|(?:{_DURATION_PART.pattern})+)", re.ASCII)
 
 
 def is_unset(time: meta.Time | meta.MicroTime) -> bool:

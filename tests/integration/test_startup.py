@@ -19,27 +19,18 @@ from scripts.installer.programs import ROOT
 from tests.integration.clusters import PATIENT, patient_client, until_objects
 from tests.integration.objects.test_imports import loaded_by
 
-# The word "docstrings" follows the modules' names if the program has kept its docstrings.
 _PRINTS_ITS_MODULES = """
 import sys
 from orchestra.cli.entry import main
 code = main()
-print(*sys.modules, "docstrings" if sys.modules["asyncio"].wait_for.__doc__ else "")
+print(*sys.modules)
 sys.exit(code)
 """
 # Imports the code of an agent that runs pods, in a mesh with the kernel's WireGuard.
 _MESH_AGENT = """
-from orchestra.base.startup.lazy_modules import defer_standard_modules, import_asyncio_for_uvloop
-from orchestra.base.startup.lazy_protobuf import defer_python_messages
-defer_standard_modules()
-defer_python_messages()
-from orchestra.base.startup.lazy_messages import defer_message_classes
-import_asyncio_for_uvloop()
-defer_message_classes()
 import orchestra.linux.wireguard_kernel, orchestra_agent.main, orchestra_agent.daemon.sites
 import orchestra_agent.network.mesh.node_mesh, orchestra_agent.network.routing.paths.checks
 import orchestra_agent.network.dns.responder, orchestra_agent.network.dns.server, orchestra_agent.pods.worker, uvloop
-assert "NFSVolumeSource" not in vars(orchestra.pb.core_v1_volume_pb2)
 """
 _UNUSED_LIBRARIES = {
     "aiohttp",
@@ -105,10 +96,8 @@ async def test_a_new_cluster_imports_only_what_it_uses(tmp_path: Path) -> None:
     )
     assert count_own(master) <= 860
     assert "orchestra_agent.agent" in agent
-    assert "docstrings" in master - agent
     assert agent & {*_UNUSED_LIBRARIES, "cryptography", "orchestra.objects.kinds"} == set()
     assert agent & {"orchestra_agent.pods.worker", "orchestra_agent.pod_model.lifecycle.machine"} == set()
-    assert "asyncio.selector_events" not in agent
     assert count_own(agent) <= 312
 
 
@@ -151,17 +140,11 @@ def test_a_node_in_a_mesh_loads_nothing_large_that_it_does_not_use() -> None:
     """`./scripts/bench mesh_agent_idle_mb` measures the memory, to which each module adds about 25 KB."""
     loaded = loaded_by(_MESH_AGENT)
     unused = {
-        # Only the deferred modules of asyncio's own event loop import these two.
-        "asyncio.selector_events",
-        "asyncio.staggered",
         "cryptography",
         "orchestra.linux.wireguard_userspace",
         "orchestra.pb.storage_v1_csi_pb2",
         "shutil",
     }
-    # From Python 3.14 on, `dataclasses` needs `ast`, and `dis` is not deferred.
-    if sys.version_info < (3, 14):
-        unused |= {"_ast", "opcode"}
     assert loaded & unused == set()
     assert count_own(loaded) <= 367
 

@@ -15,9 +15,11 @@ from tests.released.versions import RELEASED
 MODULES = [line.split() for path in RELEASED.glob("*/modules.txt") for line in path.read_text().splitlines()]
 # Internal modules and packages that are gone. No release offered a name in them.
 DELETED = (
+    "orchestra.base.exiting",
+    "orchestra.base.lazy_patterns",
+    "orchestra.base.lazy_protobuf",
     "orchestra.base.records",
-    "orchestra.master.processes",
-    "orchestra.master.splitting",
+    "orchestra.base.startup",
     "orchestra.control.controllers.attachments.loader",
     "orchestra.control.controllers.autoscaling.loader",
     "orchestra.control.controllers.autoscaling.starting",
@@ -26,7 +28,13 @@ DELETED = (
     "orchestra.control.controllers.start_order.loader",
     "orchestra.control.controllers.storage.mirrors.loader",
     "orchestra.control.controllers.storage.snapshots.loader",
+    "orchestra.hosts.local.hibernation",
+    "orchestra.hosts.local.waiter",
     "orchestra.master.leader.component_metrics.loader",
+    "orchestra.master.processes",
+    "orchestra.master.splitting",
+    "orchestra_agent.runtime.spawner.code_pages",
+    "orchestra_agent.runtime.spawner.linux.code_pages",
 )
 
 

@@ -10,7 +10,7 @@ import gc
 import sys
 
 from orchestra.aio.memory import collect_all, release_memory, reuse_buffers
-from orchestra_agent.runtime.spawner.linux.code_pages import avoid_huge_pages, release_code_pages
+from orchestra_agent.runtime.spawner.linux.memory_pages import avoid_huge_pages
 
 _OOM_SCORE = "-999"
 # More than the size of the agent's I/O buffers.
@@ -84,5 +84,3 @@ class MemoryTrimmer:
         avoid_huge_pages()
         # Calls glibc's malloc_trim, which returns the allocator's free pages to the system.
         release_memory()
-        # Unmaps the unmodified pages of mapped files, such as program code, until they are used again.
-        release_code_pages()

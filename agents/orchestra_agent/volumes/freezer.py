@@ -13,11 +13,11 @@ Source: the kernel's Documentation/admin-guide/{cgroup-v1/freezer-subsystem,cgro
 import contextlib
 import fcntl
 import os
+import re
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra_agent.runtime.spawner.control_groups import cgroupfs
 
 # The name of the lock file, in the node's data directory.
@@ -25,7 +25,7 @@ LOCK_FILE: Final = "pause.lock"
 _V1_FREEZER_FILE: Final = "freezer.state"
 # Matches a container's cgroup, .../orchestra-NODE/POD/CONTAINER, at the start of a path. NODE is a hex number
 # that identifies the node. The path is longer if the container's programs have created cgroups of their own.
-_CONTAINER_CGROUP: Final = lazy_pattern(r".*/orchestra-[0-9a-f]+/[^/]+/[^/]+")
+_CONTAINER_CGROUP: Final = re.compile(r".*/orchestra-[0-9a-f]+/[^/]+/[^/]+")
 
 
 def freezer_file_of(pid: int) -> str:

@@ -14,8 +14,6 @@ from typing import TYPE_CHECKING, Any
 
 from orchestra.base import log as logging
 from orchestra.base.errors import UsageError
-from orchestra.base.startup.docstrings import drop_docstrings
-from orchestra.base.startup.lazy_modules import import_asyncio_for_uvloop
 from orchestra.cli.command import Command
 from orchestra.cli.daemons.agent_flags import (
     FLAGS,
@@ -73,7 +71,6 @@ def run_agent_command(session: Session) -> int:
         user_namespace.enter_for(_data_dir(options))
         asyncio.run(reset(_data_dir(options), session.print_line, _node_log_dir(options)))
         return 0
-    _save_memory()
     from asyncio import Event
 
     from orchestra.cli.daemons.reloading import DaemonConfiguration
@@ -108,15 +105,6 @@ def run_agent_command(session: Session) -> int:
 
     # SIGINT and SIGTERM set `stop`. With --with-parent, so does the end of stdin, a pipe from the parent.
     return run_until_stopped(main, with_parent=options.with_parent)
-
-
-def _save_memory() -> None:
-    """Makes the agent's imports take less memory. It must run before asyncio or any message is imported."""
-    from orchestra.base.startup.lazy_messages import defer_message_classes
-
-    import_asyncio_for_uvloop()
-    drop_docstrings()
-    defer_message_classes()
 
 
 def _node_name(options: Any) -> str:

@@ -8,7 +8,6 @@ import asyncio
 
 from orchestra.base.errors import UsageError
 from orchestra.base.log import get_logger
-from orchestra.base.startup.lazy_x509 import import_x509
 from orchestra.cli.command import Command
 from orchestra.cli.daemons.flag_sources import FlagSources
 from orchestra.cli.daemons.master_flags import FLAGS, RELOADABLE, settings_of
@@ -26,9 +25,6 @@ def run_master_command(session: Session) -> int:
     """Runs a master until it is stopped. Returns the exit code."""
     if session.arguments:
         raise UsageError(f"master takes no arguments, got {session.arguments[0]!r}")
-    # This imports `cryptography.x509` faster than a plain import would. So it has to run before another
-    # module imports that package.
-    import_x509()
     # `sources` merges the flags of the command line, the environment and the file. `settings_of` converts
     # them to the master's settings. A reload applies only the flags in RELOADABLE; others need a restart.
     sources = FlagSources("master", FLAGS, session.options, session.given_flags)
@@ -40,10 +36,6 @@ def run_master_command(session: Session) -> int:
 
     # `config.live` holds the current settings, and gets new ones at each reload.
     initial_settings = config.live.value
-    if not initial_settings.etcd:
-        # Without an external etcd, the master needs its embedded store. Import that now, because imports are
-        # faster while garbage collection is disabled, which it is until `run_until_stopped`.
-        import orchestra.master.embedded_backend  # noqa: F401
 
     async def main(stop: asyncio.Event) -> int:
         async with config.reloading() as reloader:

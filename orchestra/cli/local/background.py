@@ -16,7 +16,6 @@ from pathlib import Path
 
 from orchestra.aio.lifetime import run_until_stopped
 from orchestra.base import log as logging
-from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.cli.invocation import report_error
 from orchestra.cli.local.cluster_flags import ClusterFlags, create_cluster
 from orchestra.cli.local.progress import ProgressPrinter
@@ -31,7 +30,7 @@ async def _run(data_dir: Path, verbosity: int, flags: ClusterFlags, stop: asynci
 
     async def work(haproxy: HAProxyProvider) -> None:
         record_cluster(cluster, flags, started_at, is_detached=True)
-        await supervise(cluster, haproxy, stop, began=progress.began, verbosity=verbosity, needs_haproxy=True)
+        await supervise(cluster, haproxy, stop, needs_haproxy=True)
 
     return await run_and_report(cluster, progress, work)
 
@@ -47,6 +46,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    # Saves time at the exit, when Python would otherwise search for cyclic garbage.
-    skip_last_collections()
     sys.exit(main())

@@ -24,9 +24,8 @@ from orchestra.cli.flags import (
 )
 from orchestra.cli.session import Session
 from orchestra.client.context_writing import write_file
-from orchestra.hosts.local.cluster import DEFAULT_PORT, MASTERS_MAX
+from orchestra.hosts.local.cluster import DEFAULT_PORT, MASTERS_MAX, LocalCluster
 from orchestra.hosts.local.records import FLAGS_FILE
-from orchestra.hosts.local.resumable import ResumableCluster
 
 # The value of each flag that was given, as on a command line, by the flag's name: {"agents": "1"}.
 ClusterFlags: TypeAlias = Mapping[str, str]
@@ -149,7 +148,7 @@ def saved_flags(data_dir: Path) -> ClusterFlags:
 
 def create_cluster(
     flags: ClusterFlags, data_dir: Path | None, *, verbosity: int, report: Callable[[str], None]
-) -> ResumableCluster:
+) -> LocalCluster:
     """Validates the flags, and returns their cluster without starting it. Raises: UsageError.
 
     With a `data_dir` of None, the cluster gets a temporary one. `report` receives messages for the user.
@@ -164,7 +163,7 @@ def create_cluster(
     registries = flags.get("registries")
     if registries and not Path(registries).exists():
         raise UsageError(f"--registries: there is no file {registries}")
-    return ResumableCluster(
+    return LocalCluster(
         options.agents,
         masters=options.masters,
         data_dir=data_dir,

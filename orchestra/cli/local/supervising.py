@@ -1,8 +1,4 @@
-"""Records, supervises and stops a local cluster, in the parent process of its masters and agents.
-
-Three programs use this module: `orchestra up` in the foreground, the background process of `up -d`
-(`background.py`), and `verbs/up_resume.py`, which continues either of them after a hibernation.
-"""
+"""Records, supervises and stops a local cluster, in the parent process of its masters and agents."""
 
 import asyncio
 import os
@@ -17,7 +13,6 @@ from orchestra.cli.kubeconfig.locations import paths_with_orchestra_entries
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.haproxy_provider import HAProxyProvider
-from orchestra.hosts.local.hibernation import hibernate_when_idle
 from orchestra.hosts.local.records import (
     STATE_DIR_VARIABLE,
     ClusterRecord,
@@ -25,7 +20,6 @@ from orchestra.hosts.local.records import (
     save_record,
     state_dir,
 )
-from orchestra.hosts.local.resumable import ResumableCluster
 from orchestra.hosts.services.state import process_identity
 
 log = get_logger("up")
@@ -92,29 +86,20 @@ def remove_kubeconfig_entries(servers: Iterable[str], say: Callable[[str], None]
 
 
 async def supervise(
-    cluster: ResumableCluster,
-    haproxy: HAProxyProvider,
-    stop: asyncio.Event,
-    *,
-    began: float,
-    verbosity: int,
-    needs_haproxy: bool,
+    cluster: LocalCluster, haproxy: HAProxyProvider, stop: asyncio.Event, *, needs_haproxy: bool
 ) -> None:
-    """Supervises the cluster until `stop` is set, and hibernates when it is idle.
+    """Supervises the cluster until `stop` is set.
 
-    began: when `up` was started, on the monotonic clock.
     needs_haproxy: whether to download HAProxy, if the machine has none, once the cluster has a route.
     Raises: OrchestraError if so many masters fail to start that the others cannot run the cluster.
     """
-    work = [hibernate_when_idle(cluster, haproxy, stop, began=began, verbosity=verbosity)]
-    if needs_haproxy:
-        work.append(_provide_haproxy(cluster, haproxy))
+    work = [_provide_haproxy(cluster, haproxy)] if needs_haproxy else []
     await first_of(stop.wait(), cluster.failed.wait(), *work)
     if cluster.failed.is_set():
         raise cluster.start_error()
 
 
-async def _provide_haproxy(cluster: ResumableCluster, haproxy: HAProxyProvider) -> None:
+async def _provide_haproxy(cluster: LocalCluster, haproxy: HAProxyProvider) -> None:
     """Waits for the cluster's first Ingress or Gateway route, and then downloads HAProxy. Never returns."""
     from orchestra.client import Client, Credentials
 

@@ -13,10 +13,8 @@ from orchestra.cli.session import Session
 def _run(session: Session, *, installs: bool) -> int:
     import asyncio
 
-    from orchestra.base.startup.garbage_collection import resume_collections
     from orchestra.cli.install import commands
 
-    resume_collections()
     return asyncio.run(commands.install(session) if installs else commands.uninstall(session))
 
 

@@ -6,14 +6,9 @@ agents are children of a background process instead (`cli/local/detached.py`), a
 --watch, it also builds an image from a folder of source code and runs it as a Deployment, and does so again
 whenever a file in the folder is saved. The work is done in `hosts/local`, by these classes:
 
-- `ResumableCluster` supervises the child processes.
+- `LocalCluster` supervises the child processes.
 - `HAProxyProvider` downloads HAProxy, which serves Ingresses, if the machine has none.
 - `LocalhostIngresses` creates Ingresses with names such as `web.localhost` for Services that serve HTTP.
-
-Python cannot unload modules. So to free memory once the cluster is up and idle, this process "hibernates": it
-saves its state and calls exec to become a small program that only waits. The children keep running. When one
-of them exits, on Ctrl-C, or when HAProxy must be downloaded, a second exec starts `up_resume.py`, which
-continues from the saved state.
 
 A `Session` is one run of a command, with its options and its output. `progress.say` prints a line that stays,
 and `progress.show` prints one that the next line overwrites.
@@ -46,11 +41,9 @@ from orchestra.cli.no_cluster import down_command, own_command
 from orchestra.cli.session import Session
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.haproxy_provider import HAProxyProvider
-from orchestra.hosts.local.hibernation import hibernate_when_idle
 from orchestra.hosts.local.localhost_ingresses import LocalhostIngresses
 from orchestra.hosts.local.readiness import wait_for_nodes
 from orchestra.hosts.local.records import ClusterRecord, default_data_dir, find_record, has_cluster
-from orchestra.hosts.local.resumable import ResumableCluster
 from orchestra.hosts.local.running import keep_running
 from orchestra.hosts.services.installed import installed_roles
 
@@ -231,7 +224,7 @@ async def _run_cluster(session: Session, applications: Deployable, stop: asyncio
             cluster,
             stop,
             bring_up=partial(bring_up, record, haproxy),
-            maintain=partial(_maintain, session, cluster, progress, haproxy, stop),
+            maintain=partial(_maintain, session, cluster, progress, haproxy),
         )
 
     # Starts the cluster's processes, runs `work`, stops them, prints the outcome and returns the exit code.
@@ -261,13 +254,9 @@ async def _deploy_and_report(
 
 
 async def _maintain(
-    session: Session,
-    cluster: ResumableCluster,
-    progress: ProgressPrinter,
-    haproxy: HAProxyProvider,
-    stop: asyncio.Event,
+    session: Session, cluster: LocalCluster, progress: ProgressPrinter, haproxy: HAProxyProvider
 ) -> None:
-    """Runs once the cluster is up: provides HAProxy on demand, and watches the folder or else hibernates."""
+    """Runs once the cluster is up: provides HAProxy on demand, and watches the folder of --watch."""
     from orchestra.client import Client, Credentials
 
     async with Client(cluster.server, credentials=Credentials()) as client:
@@ -276,13 +265,9 @@ async def _maintain(
                 client, haproxy, progress.say, creates_ingresses=session.options.localhost
             )
             work = _run_watched_folder(session, cluster, progress, client, localhost_ingresses)
+            await first_of(haproxy.run(client), work)
         else:
-            # `began` is when this command started. Progress lines show the time since then.
-            work = hibernate_when_idle(
-                cluster, haproxy, stop, began=progress.began, verbosity=session.options.v
-            )
-        # `haproxy.run` downloads HAProxy once it is needed. Run both until one of them ends.
-        await first_of(haproxy.run(client), work)
+            await haproxy.run(client)
 
 
 async def _run_watched_folder(

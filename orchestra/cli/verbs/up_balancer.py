@@ -3,9 +3,7 @@
 It gives a local cluster one port that survives the loss of a master, so that a kubeconfig can name a single
 address. It needs no privileges, and forwards the bytes without terminating TLS.
 
-It cannot be a task within `orchestra up`, because that process replaces itself (exec) with a smaller program
-while it is idle, to save memory. So it is a separate process. Its arguments are the HOST:PORT to listen on,
-and then the HOST:PORT of each master.
+Its arguments are the HOST:PORT to listen on, and then the HOST:PORT of each master.
 """
 
 import asyncio

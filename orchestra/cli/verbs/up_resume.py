@@ -1,54 +1,47 @@
-"""The entry point that resumes `orchestra up` after a hibernation.
+"""Continues an `orchestra up` of 0.6.0 whose files have been upgraded while its cluster ran.
 
-`orchestra up` runs a local cluster as child processes. While it is idle, it "hibernates" to free its memory:
-it saves its state in a file, and replaces itself (exec) with a tiny waiting program. When there is work
-again, such as a signal or a child that has exited, that program execs this module. An exec keeps the process
-id, so the cluster's processes are still its children. See `hosts/local/hibernation.py`.
-
-The only argument is the file descriptor of the saved state.
+An idle `up` of that release replaces itself with a small waiting program. At a signal, a child's exit or the
+first route, that program executes this module by name, with the descriptor of the saved state as its
+argument. Without this module the process would fail, and its cluster would stop.
 """
 
 import asyncio
+import json
+import signal
 import sys
 from functools import partial
+from typing import TypedDict
 
 from orchestra.aio.lifetime import run_until_stopped
 from orchestra.base import log as logging
-from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.cli.invocation import PIPE_CLOSED, report_error
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.local.supervising import run_and_report, supervise
-from orchestra.hosts.local.hibernation import (
-    SavedState,
-    load_state,
-    unblock_stop_signals,
-)
-from orchestra.hosts.local.resumable import ResumableCluster
+from orchestra.hosts.local.resumable import ClusterState, ResumedCluster
 
 
-async def _resume(state: SavedState, stop: asyncio.Event) -> int:
+class _SavedState(TypedDict):
+    cluster: ClusterState
+    # Whether HAProxy is still to be downloaded when the cluster gets its first route.
+    awaits_route: bool
+    # When `up` began, on the monotonic clock.
+    began: float
+    verbosity: int
+
+
+async def _resume(state: _SavedState, stop: asyncio.Event) -> int:
     # The signals were blocked across the exec, so that none was lost before its handler existed.
-    unblock_stop_signals()
-    # `began` is when `up` was started, on the monotonic clock. `progress.say` prints a line for the user,
-    # with the seconds since then.
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, (signal.SIGINT, signal.SIGTERM))
     progress = ProgressPrinter(state["began"])
-    cluster = ResumableCluster.resumed(state["cluster"], progress.say)
-    work = partial(
-        supervise,
-        cluster,
-        stop=stop,
-        began=state["began"],
-        verbosity=state["verbosity"],
-        # The machine has no HAProxy, and the cluster has had no Ingress or Gateway route that needs it.
-        needs_haproxy=state["awaits_route"],
-    )
-    # This runs the cluster until `work` ends, then stops it and prints the outcome.
+    cluster = ResumedCluster(state["cluster"], progress.say)
+    work = partial(supervise, cluster, stop=stop, needs_haproxy=state["awaits_route"])
     return await run_and_report(cluster, progress, work)
 
 
 def main() -> int:
     """Resumes the cluster, and returns the exit code of `up`."""
-    state = load_state(int(sys.argv[1]))
+    with open(int(sys.argv[1])) as file:
+        state: _SavedState = json.load(file)
     logging.configure(state["verbosity"])
     try:
         # `_resume` is passed an event that SIGINT and SIGTERM set.
@@ -61,6 +54,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    # Saves time at the exit, when Python would otherwise search for cyclic garbage.
-    skip_last_collections()
     sys.exit(main())

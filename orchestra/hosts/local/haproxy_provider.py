@@ -39,20 +39,6 @@ class HAProxyProvider:
         self._archive = archive
         # The one attempt to find or download HAProxy, which all callers of `provide` share.
         self._providing: asyncio.Task[bool] | None = None
-        # Whether `run` has started and has not finished its work yet.
-        self._is_running = False
-        # Whether `run` waits for the cluster's first route.
-        self.awaits_route = False
-
-    @property
-    def is_busy(self) -> bool:
-        """Whether it is looking for HAProxy or downloading it.
-
-        To save memory, an idle `orchestra up` replaces itself (exec) with the small program `waiter.py`. That
-        would abort the download, so `up` does not do it while this is true.
-        """
-        is_providing = self._providing is not None and not self._providing.done()
-        return is_providing or (self._is_running and not self.awaits_route)
 
     async def provide(self) -> bool:
         """Returns whether the machine has HAProxy, after one attempt to download it. It warns only once."""
@@ -64,9 +50,7 @@ class HAProxyProvider:
 
         If the HAProxy in use is a downloaded one, it checks once whether Debian has a newer version.
         """
-        self._is_running = True
         if await self._lacks_system_haproxy():
-            self.awaits_route = True
             proxy_selector = ",".join(f"{key}={value}" for key, value in PROXY_LABELS.items())
             # This does not watch the routes themselves. When a node gets its first route, it creates a static
             # pod to run HAProxy, or reports in an Event that it cannot. Wait for either.
@@ -78,13 +62,11 @@ class HAProxyProvider:
                     client, POD, namespace="kube-system", enough=_has_any, seconds=None, labels=proxy_selector
                 ),
             )
-            self.awaits_route = False
             if await self.provide() and await self._lacks_system_haproxy():
                 try:
                     await self._install()
                 except OrchestraError as error:
                     self._say(f"warning: cannot look for security fixes of HAProxy: {error}")
-        self._is_running = False
         await asyncio.Event().wait()
 
     async def aclose(self) -> None:

@@ -2,27 +2,20 @@
 
 `orchestra up` runs such a cluster. A master is a control plane server, an agent is a node's daemon, and the
 load balancer spreads API connections over several masters.
-
-`cluster.py` starts and restarts these processes. To free memory while it only waits for them, `orchestra up`
-replaces itself with a small program, by exec(2). That program execs `orchestra up` again when it is needed,
-for example to restart a child. An exec keeps the process id and the children, but loses all Python objects.
-So `LocalProcess.state` is saved as JSON first, and `LocalProcess.adopted` later rebuilds the object from it.
 """
 
 import asyncio
 import os
-import signal
 import sys
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Self, TypedDict
+from typing import Protocol
 
 from orchestra.hosts.services.layout import FLAG_VARIABLE_PREFIXES
 
 LOG_TAIL_BYTES = 64 << 10
-_ADOPTED_POLL_SECONDS = 0.02
 
 
 def descendants(root: int) -> list[int]:
@@ -47,46 +40,20 @@ def descendants(root: int) -> list[int]:
     return found
 
 
-class AdoptedProcess:
-    """A child that this process started before an exec. It replaces asyncio's lost Process object."""
+class ChildProcess(Protocol):
+    """What a cluster uses of `asyncio.subprocess.Process`."""
 
-    def __init__(self, pid: int) -> None:
-        self.pid = pid
-        # The exit code, or the negative number of the signal that ended it. `wait` sets it.
-        self.returncode: int | None = None
+    @property
+    def pid(self) -> int: ...
 
-    async def wait(self) -> int:
-        """Returns `returncode` once the process has ended."""
-        # It polls, because the event loop owns SIGCHLD, and not every Python has `os.pidfd_open`.
-        while self.returncode is None:
-            exited, status = os.waitpid(self.pid, os.WNOHANG)  # noqa: ASYNC222 - it does not block
-            if exited:
-                self.returncode = os.waitstatus_to_exitcode(status)
-            else:
-                await asyncio.sleep(_ADOPTED_POLL_SECONDS)
-        return self.returncode
+    @property
+    def returncode(self) -> int | None: ...
 
-    def terminate(self) -> None:
-        """Sends SIGTERM, unless the process has ended."""
-        if self.returncode is None:
-            os.kill(self.pid, signal.SIGTERM)
+    async def wait(self) -> int: ...
 
-    def kill(self) -> None:
-        """Sends SIGKILL, unless the process has ended."""
-        if self.returncode is None:
-            os.kill(self.pid, signal.SIGKILL)
+    def terminate(self) -> None: ...
 
-
-class ProcessState(TypedDict):
-    """A running LocalProcess, as it is saved in JSON. That class explains the fields."""
-
-    name: str
-    arguments: list[str]
-    module: str
-    log_path: str
-    pid: int
-    stdin: int
-    started_at: float
+    def kill(self) -> None: ...
 
 
 @dataclass(slots=True)
@@ -101,7 +68,7 @@ class LocalProcess:
     # The Python module that runs with the arguments.
     module: str = "orchestra.cli.main"
     # The current or most recent process, or None before the first start.
-    process: asyncio.subprocess.Process | AdoptedProcess | None = None
+    process: ChildProcess | None = None
     # The file descriptor of the pipe to its standard input, or -1. The child watches for that pipe's end of
     # file, and then exits.
     stdin: int = -1
@@ -147,28 +114,6 @@ class LocalProcess:
         self.stdin = write_end
         self.started_at = time.monotonic()
         self.started.set()
-
-    def state(self) -> ProcessState:
-        """Returns the state that `adopted` needs after an exec."""
-        return ProcessState(
-            name=self.name,
-            arguments=list(self.arguments),
-            module=self.module,
-            log_path=str(self.log_path),
-            pid=self.pid,
-            stdin=self.stdin,
-            started_at=self.started_at,
-        )
-
-    @classmethod
-    def adopted(cls, state: ProcessState, restart_ms: tuple[int, int]) -> Self:
-        """Takes over a child that this process started before an exec."""
-        child = cls(state["name"], state["arguments"], Path(state["log_path"]), restart_ms, state["module"])
-        child.process = AdoptedProcess(state["pid"])
-        child.stdin = state["stdin"]
-        child.started_at = state["started_at"]
-        child.started.set()
-        return child
 
     def close_stdin(self) -> None:
         """Closes the pipe to the process's standard input, which makes the process exit."""

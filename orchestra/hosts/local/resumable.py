@@ -1,122 +1,114 @@
-"""A local cluster whose processes survive an exec of their parent process.
+"""Takes over the running cluster of an `orchestra up` of 0.6.0, from the state that it saved before an exec.
 
-The command `orchestra up` runs a cluster on the local machine. Its child processes, the cluster's "members",
-are masters (control plane servers), agents (node daemons, like the kubelet), and perhaps a load balancer.
-
-While the command is idle, it replaces its own program with a small one to save memory, and later executes the
-full program again (see `hibernation.py`). This module saves and restores what it knows about its children
-across those execs.
+An exec keeps the process id, the children and the open descriptors, and loses all Python objects.
 """
 
+import asyncio
 import os
+import signal
 import socket
-import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Self, TypedDict
+from typing import TypedDict
 
-from orchestra.aio.supervisor import HEALTHY_SECONDS
 from orchestra.hosts.local.addresses import AddressBlock
 from orchestra.hosts.local.cluster import AGENT_RESTART_MS, MASTER_RESTART_MS, LocalCluster
-from orchestra.hosts.local.process import LocalProcess, ProcessState
+from orchestra.hosts.local.process import LocalProcess
+
+_ADOPTED_POLL_SECONDS = 0.02
+
+
+class ProcessState(TypedDict):
+    """A running LocalProcess, as 0.6.0 saves it."""
+
+    name: str
+    arguments: list[str]
+    module: str
+    log_path: str
+    pid: int
+    stdin: int
+    started_at: float
 
 
 class ClusterState(TypedDict):
-    """A running LocalCluster, as it is saved in JSON. Its file descriptors must stay open across the exec."""
+    """A running LocalCluster, as 0.6.0 saves it."""
 
     data_dir: str
-    # Whether the data directory is removed when the cluster stops.
     is_temporary: bool
-    # If true, a temporary data directory is kept after all if a persistent volume in it has data.
     keeps_volumes: bool
-    # The API address of each master, by name.
     servers: dict[str, str]
-    # The file descriptor that locks the data directory, or -1.
+    # The descriptor that locks the data directory.
     lock: int
-    # The cluster uses the loopback addresses 127.77.N.0/24, and `block` is N. `block_lock` is the descriptor
-    # of a Unix socket whose name contains N. While it is open, no other cluster takes these addresses.
+    # The number of the AddressBlock, and the descriptor of the socket that reserves it.
     block: int
     block_lock: int
     masters: list[ProcessState]
     agents: list[ProcessState]
-    # The load balancer in front of several masters, if there is one.
     balancer: ProcessState | None
 
 
-class ResumableCluster(LocalCluster):
-    """A LocalCluster that can be saved with `state` before an exec, and restored with `resumed` after it."""
+class AdoptedProcess:
+    """A child that this process started before an exec. It replaces asyncio's lost Process object."""
 
-    _is_resumed = False
+    def __init__(self, pid: int) -> None:
+        self.pid = pid
+        # The exit code, or the negative number of the signal that ended it. `wait` sets it.
+        self.returncode: int | None = None
 
-    async def start(self) -> None:
-        """Starts all processes. A resumed cluster only monitors them, to restart those that exit."""
-        if self._is_resumed:
-            for member in self.members():
-                self._start_watching(member)
-        else:
-            await super().start()
+    async def wait(self) -> int:
+        """Returns `returncode` once the process has ended."""
+        # It polls, because the event loop owns SIGCHLD, and not every Python has `os.pidfd_open`.
+        while self.returncode is None:
+            exited, status = os.waitpid(self.pid, os.WNOHANG)  # noqa: ASYNC222 - it does not block
+            if exited:
+                self.returncode = os.waitstatus_to_exitcode(status)
+            else:
+                await asyncio.sleep(_ADOPTED_POLL_SECONDS)
+        return self.returncode
 
-    @property
-    def is_steady(self) -> bool:
-        """Whether all processes run, and none was restarted so recently that its backoff still matters.
+    def terminate(self) -> None:
+        """Sends SIGTERM, unless the process has ended."""
+        if self.returncode is None:
+            os.kill(self.pid, signal.SIGTERM)
 
-        Only then may the cluster be saved, because the state includes no backoff.
-        """
-        now = time.monotonic()
-        # A process's restart backoff is reset once it has run for HEALTHY_SECONDS.
-        return all(
-            member.pid and (not member.restarts or now - member.started_at > HEALTHY_SECONDS)
-            for member in self.members()
-        )
+    def kill(self) -> None:
+        """Sends SIGKILL, unless the process has ended."""
+        if self.returncode is None:
+            os.kill(self.pid, signal.SIGKILL)
 
-    def state(self) -> ClusterState:
-        """Returns the state that `resumed` needs after an exec. `is_steady` must hold."""
-        assert self._block is not None
-        return ClusterState(
-            data_dir=str(self.data_dir),
-            is_temporary=self.is_temporary,
-            keeps_volumes=self._keeps_volumes,
-            servers=self.servers,
-            lock=self._lock,
-            block=self._block.number,
-            block_lock=self._block.lock.fileno(),
-            masters=[member.state() for member in self.masters.values()],
-            agents=[member.state() for member in self.agents.values()],
-            balancer=self.balancer.state() if self.balancer else None,
-        )
 
-    def descriptors(self) -> list[int]:
-        """Returns the file descriptors of the locks and pipes that `state` refers to."""
-        assert self._block is not None
-        # A member exits when the pipe to its standard input closes. `stdin` is our end of that pipe, or -1.
-        held = [self._lock, self._block.lock.fileno(), *(member.stdin for member in self.members())]
-        return [descriptor for descriptor in held if descriptor >= 0]
+def _adopt(state: ProcessState, restart_ms: tuple[int, int]) -> LocalProcess:
+    member = LocalProcess(
+        state["name"], state["arguments"], Path(state["log_path"]), restart_ms, state["module"]
+    )
+    member.process = AdoptedProcess(state["pid"])
+    member.stdin = state["stdin"]
+    member.started_at = state["started_at"]
+    member.started.set()
+    return member
 
-    @classmethod
-    def resumed(cls, state: ClusterState, report: Callable[[str], None]) -> Self:
-        """Returns the cluster that this process ran before an exec. `report` receives messages for the user.
 
-        The original options are not saved, so `join_master`, which adds a master, must not be called on it.
-        """
+class ResumedCluster(LocalCluster):
+    """A cluster whose processes run already. The state lacks the options that `join_master` would need."""
+
+    def __init__(self, state: ClusterState, report: Callable[[str], None]) -> None:
         data_dir = Path(state["data_dir"])
         given_dir = None if state["is_temporary"] else data_dir
-        cluster = cls(data_dir=given_dir, keeps_volumes=state["keeps_volumes"], report=report)
-        cluster._is_resumed = True
-        cluster.data_dir = data_dir
-        cluster.servers = state["servers"]
-        # `server` has all masters' addresses in the form of the command-line option --server.
-        cluster.server = ",".join(cluster.servers.values())
-        cluster._lock = state["lock"]
-        cluster._block = AddressBlock(state["block"], socket.socket(fileno=state["block_lock"]))
-        # `adopted` takes over a running child. Each *_RESTART_MS is a restart backoff: (first, longest)
-        # delay.
-        for master in state["masters"]:
-            cluster.masters[master["name"]] = LocalProcess.adopted(master, MASTER_RESTART_MS)
-        for agent in state["agents"]:
-            cluster.agents[agent["name"]] = LocalProcess.adopted(agent, AGENT_RESTART_MS)
+        super().__init__(data_dir=given_dir, keeps_volumes=state["keeps_volumes"], report=report)
+        self.data_dir = data_dir
+        self.servers = state["servers"]
+        self.server = ",".join(self.servers.values())
+        self._lock = state["lock"]
+        self._block = AddressBlock(state["block"], socket.socket(fileno=state["block_lock"]))
+        self.masters = {each["name"]: _adopt(each, MASTER_RESTART_MS) for each in state["masters"]}
+        self.agents = {each["name"]: _adopt(each, AGENT_RESTART_MS) for each in state["agents"]}
         if balancer := state["balancer"]:
-            cluster.balancer = LocalProcess.adopted(balancer, MASTER_RESTART_MS)
+            self.balancer = _adopt(balancer, MASTER_RESTART_MS)
         # A restarted child must not inherit the locks, or the pipes to the other children.
-        for descriptor in cluster.descriptors():
+        for descriptor in (state["lock"], state["block_lock"], *(each.stdin for each in self.members())):
             os.set_inheritable(descriptor, False)
-        return cluster
+
+    async def start(self) -> None:
+        """Watches the processes, to restart those that exit."""
+        for member in self.members():
+            self._start_watching(member)

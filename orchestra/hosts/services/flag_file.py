@@ -15,7 +15,6 @@ from collections.abc import Iterator
 
 import yaml
 
-from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.objects.syntax.settings import NULL, compose
 from orchestra.objects.syntax.tree import Unreadable
 
@@ -74,8 +73,6 @@ def _scalar_text(node: yaml.Node) -> str:
 
 
 if __name__ == "__main__":
-    # Turns off Python's garbage collection at exit, which would only delay the waiting caller.
-    skip_last_collections()
     try:
         json.dump({"entries": parse_entries(sys.stdin.buffer.read())}, sys.stdout)
     except Unreadable as error:

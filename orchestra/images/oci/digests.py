@@ -1,13 +1,12 @@
 """Checks and computes digests, ALGORITHM:HEX. Source: the OCI image specification, descriptor.md."""
 
 import hashlib
+import re
 from typing import Final
 
-from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.images.oci.errors import FormatError
 
-# `lazy_pattern` is like re.compile, but compiles the pattern at its first use.
-_DIGEST: Final = lazy_pattern(r"sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}")
+_DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}")
 
 
 def is_digest(text: str) -> bool:

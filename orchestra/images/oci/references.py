@@ -3,18 +3,16 @@
 import re
 from typing import Final, NamedTuple
 
-from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.images.oci.digests import check_digest
 from orchestra.images.oci.errors import FormatError
 
 DOCKER_HUB: Final = "docker.io"
 _NAME_LENGTH_MAX: Final = 255
 _PATH_COMPONENT: Final = r"[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*"
-# `lazy_pattern` is like `re.compile`, but compiles at the first use.
-_REPOSITORY: Final = lazy_pattern(rf"{_PATH_COMPONENT}(?:/{_PATH_COMPONENT})*")
+_REPOSITORY: Final = re.compile(rf"{_PATH_COMPONENT}(?:/{_PATH_COMPONENT})*")
 _DNS_LABEL: Final = r"[a-zA-Z0-9]+(?:-+[a-zA-Z0-9]+)*"
-_HOST: Final = lazy_pattern(rf"(?:{_DNS_LABEL}(?:\.{_DNS_LABEL})*|\[[0-9a-fA-F:]+\])(?::[0-9]{{1,5}})?")
-_TAG: Final = lazy_pattern(r"\w[\w.-]{0,127}", re.ASCII)
+_HOST: Final = re.compile(rf"(?:{_DNS_LABEL}(?:\.{_DNS_LABEL})*|\[[0-9a-fA-F:]+\])(?::[0-9]{{1,5}})?")
+_TAG: Final = re.compile(r"\w[\w.-]{0,127}", re.ASCII)
 
 
 class Reference(NamedTuple):

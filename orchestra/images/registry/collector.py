@@ -16,12 +16,12 @@ Three rules keep it from deleting a piece that a push relies on:
 - A file without a record is kept for longer than a push takes to write the record.
 """
 
+import re
 from collections import defaultdict
 from collections.abc import Container, Iterable, Mapping
 from typing import Final
 
 from orchestra.base.errors import Unavailable
-from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.images.registry.pieces import REPLICATION_SECONDS_MAX, ReplicatedPieces
 from orchestra.images.registry.records import RECORDS_PER_TRANSACTION, ImageRecords, parts_of, unwritten_since
 from orchestra.objects.kinds import REGISTRY as OBJECT_KEY_PREFIX
@@ -40,7 +40,7 @@ UNUSED_SECONDS: Final = 24 * 3600
 # How long a file without a record is kept. REPLICATION_SECONDS_MAX is the longest time between the arrival of
 # a file and the writing of its record.
 _UNRECORDED_SECONDS: Final = 2 * REPLICATION_SECONDS_MAX
-_DIGEST: Final = lazy_pattern(rb"sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}")
+_DIGEST: Final = re.compile(rb"sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}")
 # The resources whose objects can pin an image by its digest.
 _WORKLOADS: Final = (
     "pods podtemplates replicationcontrollers replicasets deployments statefulsets daemonsets "

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING
 from orchestra.aio.memory import reuse_buffers
 from orchestra.base.errors import OrchestraError
 from orchestra.base.restic import PACK_BYTES_MAX
-from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.master.backups import plan, survey
 from orchestra.master.backups.contents import Contents, contents_of
 from orchestra.master.backups.destinations import BackupDestination, open_destination
@@ -190,6 +189,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    # Python's garbage collections at exit would only cost time.
-    skip_last_collections()
     main()

@@ -5,9 +5,9 @@ Service `kubernetes`. The ingress controller recognizes the Ingress by its name 
 it to /dashboard/ on the masters' API port (see `objects/ingress/sign_in.py`).
 """
 
+import re
 from typing import Final
 
-from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.pb import networking
 
 # The namespace and the name of the Ingress and of the Service.
@@ -16,7 +16,7 @@ DASHBOARD_KEY: Final = ("kube-system", "orchestra-dashboard")
 URL_ANNOTATION: Final = "orchestra.dev/dashboard-url"
 # Appended to that origin, this is the only redirect URI that the provider has to know for browsers.
 CALLBACK_PATH: Final = "/sign-in/callback"
-_ORIGIN: Final = lazy_pattern(r"https://([-.a-z0-9]{1,253})(?::[0-9]{1,5})?")
+_ORIGIN: Final = re.compile(r"https://([-.a-z0-9]{1,253})(?::[0-9]{1,5})?")
 
 
 def is_dashboard(ingress: networking.Ingress) -> bool:

@@ -5,14 +5,13 @@ canonical: equal values have equal bytes. So objects can be compared with `==`, 
 bytes without parsing them. Numbers are written as in Go, the language of Kubernetes' API server.
 
 `large_json` works like the module `json`, but lets other threads run while it processes a large document.
-`lazy_pattern` is `re.compile`, delayed until the pattern is first used.
 """
 
+import re
 from typing import Any, Final
 
 from orchestra.base import large_json
 from orchestra.base.errors import BadRequest
-from orchestra.base.lazy_patterns import lazy_pattern
 
 # The top-level fields that are not content.
 ENVELOPE: Final = ("apiVersion", "kind", "metadata")
@@ -20,11 +19,11 @@ ENVELOPE: Final = ("apiVersion", "kind", "metadata")
 _dumps = large_json.encoder(sort_keys=True, ensure_ascii=False, allow_nan=False, check_circular=False)
 # Finds every number that Go would write differently: 1.0, 1e+16, and integers of 19 or more digits. It also
 # matches inside some strings, which only costs time.
-_NON_GO_NUMBER: Final = lazy_pattern(r"[0-9](?:\.0[,\]}]|e\+|[0-9]{18})")
+_NON_GO_NUMBER: Final = re.compile(r"[0-9](?:\.0[,\]}]|e\+|[0-9]{18})")
 # The longest match of that pattern, and so the overlap of the windows in which a text is searched.
 _MATCH_CHARS_MAX: Final = 19
 _WINDOW_CHARS: Final = 64 << 10
-_SURROGATE: Final = lazy_pattern("[\ud800-\udfff]")
+_SURROGATE: Final = re.compile("[\ud800-\udfff]")
 _INT64: Final = range(-(2**63), 2**63)
 
 

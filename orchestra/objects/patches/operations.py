@@ -13,13 +13,11 @@ import re
 from typing import Any, Final
 
 from orchestra.base.errors import BadRequest, Invalid, TooLarge
-from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.objects.patches.values import PATCH_BYTES_MAX, check_size, clone, json_equal, json_size
 
 OPERATIONS_MAX: Final = 10_000
 
-# `lazy_pattern` is `re.compile`, deferred until the first use.
-_INDEX = lazy_pattern(r"[-+]?\d{1,18}", re.ASCII)
+_INDEX = re.compile(r"[-+]?\d{1,18}", re.ASCII)
 _OPERATIONS: Final = ("add", "remove", "replace", "move", "copy", "test")
 _TEXT_FIELDS: Final = ("op", "path", "from")
 

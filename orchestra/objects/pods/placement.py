@@ -4,17 +4,17 @@ The scheduler, the DaemonSet controller and volume binding use it. So does the c
 explains why a pod gets no node.
 """
 
+import re
 from collections.abc import Iterable, Mapping
 from typing import Protocol
 
-from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.pb import core
 
 # The reason of an Event that Orchestra adds to an unschedulable pod, to name the node that it almost fits on.
 NEAREST_NODE_EVENT_REASON = "NearestNode"
 # An integer for the operators Gt and Lt. Python's `int` is too lenient: it accepts `1_0`, which Kubernetes
 # rejects. The pattern is compiled at its first use.
-_INTEGER = lazy_pattern(r"[+-]?[0-9]{1,19}")
+_INTEGER = re.compile(r"[+-]?[0-9]{1,19}")
 
 
 class LabelledNode(Protocol):

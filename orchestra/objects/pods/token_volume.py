@@ -13,18 +13,18 @@ Loops run over slices (`[:]`), which is faster than over protobuf's repeated fie
 Source: Kubernetes, "Managing Service Accounts".
 """
 
+import re
 from collections.abc import MutableSequence
 from typing import Final
 
 from orchestra.base import service_account_files
-from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.pb import core
 
 # The prefix of the token volume's name. Five random characters follow it.
 PREFIX: Final = "kube-api-access-"
 # The ConfigMap with the cluster's CA certificates.
 ROOT_CA: Final = "kube-root-ca.crt"
-_GENERATED_NAME: Final = lazy_pattern(PREFIX + "[a-z0-9]{5}")
+_GENERATED_NAME: Final = re.compile(PREFIX + "[a-z0-9]{5}")
 # `encode_for_cache` puts this in place of a generated name. It has the same length as such a name, because
 # protobuf encodes the length of each string.
 _FIXED_NAME: Final = f"{PREFIX}00000".encode()

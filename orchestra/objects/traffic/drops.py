@@ -4,10 +4,10 @@ A node's agent writes the message, but knows only the IP address of the remote s
 server) then adds the name of the pod or node that has this address.
 """
 
+import re
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.objects.traffic.peers import DNS_PORT, Role, TrafficEndpoint
 
 # The reason of these Events. Their count is the number of dropped packets.
@@ -15,8 +15,7 @@ POLICY_DROPPED_REASON: Final = "PolicyDropped"
 _NAMES_SHOWN: Final = 3
 _PROTOCOLS: Final = {1: "ICMP", 6: "TCP", 17: "UDP", 58: "ICMPv6", 132: "SCTP"}
 # Finds the direction (group 1) and the remote IP address (group 2) in a result of `drop_message`.
-# `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
-_PEER: Final = lazy_pattern(r"(?<=^Dropped packets )(from|to) ([0-9a-f.:]{2,45})(?=,)")
+_PEER: Final = re.compile(r"(?<=^Dropped packets )(from|to) ([0-9a-f.:]{2,45})(?=,)")
 
 
 def drop_message(direction: str, peer: str, protocol: int, port: int, policies: Sequence[str]) -> str:

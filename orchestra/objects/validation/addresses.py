@@ -4,17 +4,16 @@ Each function `*_problem` returns Kubernetes' error message, or None if the text
 `*_warnings` yields warnings for the client, as a `Violation` with the field's `path` and a message.
 """
 
+import re
 from collections.abc import Iterator
 from contextlib import suppress
 from ipaddress import IPv6Address, ip_address, ip_interface, ip_network
 
 from orchestra.base.errors import Violation
-from orchestra.base.lazy_patterns import lazy_pattern
 
 FAMILIES = ("IPv4", "IPv6")
 # A fast path. Every pod and endpoint has an address, and `ipaddress` takes ten times as long to parse it.
-# `lazy_pattern` compiles the regular expression at its first use.
-_IPV4 = lazy_pattern(r"\.".join(["(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"] * 4))
+_IPV4 = re.compile(r"\.".join(["(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"] * 4))
 # Only addresses with these prefixes can be unspecified, loopback, link-local or link-local multicast. The
 # prefix "f" covers fe80::/10 and ff02::/16.
 _SPECIAL_PREFIXES = ("0", "127.", "169.254.", "224.0.0.", ":", "f")

@@ -15,9 +15,9 @@ A `Check`, such as each function in `names`, returns a description of the proble
 `errors.check` records that problem, and `errors.check_required` also reports an empty text as missing.
 """
 
+import re
 from collections.abc import Mapping, Sequence
 
-from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.objects import names
 from orchestra.objects.kinds import Kind
 from orchestra.objects.validation.violations import Check, FieldErrors
@@ -29,8 +29,7 @@ LABELS_BYTES_MAX = 256 * 1024
 STANDARD_FINALIZERS = ("orphan", "foregroundDeletion", "kubernetes")
 _SELECTOR_OPERATORS = ("In", "NotIn", "Exists", "DoesNotExist")
 _STATUSES = ("False", "True", "Unknown")
-# `lazy_pattern` is like re.compile, but compiles the pattern at its first use.
-_REASON = lazy_pattern(r"[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?")
+_REASON = re.compile(r"[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?")
 
 
 def validate_metadata(errors: FieldErrors, metadata: meta.ObjectMeta, kind: Kind, name_check: Check) -> None:

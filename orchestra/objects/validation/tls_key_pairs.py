@@ -4,14 +4,13 @@ A Secret that fails the check is still stored, but the client gets a warning. As
 warnings are the error messages of Go's `tls.X509KeyPair`.
 """
 
+import re
 from base64 import b64decode
 from contextlib import suppress
 
-from orchestra.base.lazy_patterns import lazy_pattern
-
 # A line that begins or ends a PEM block. The groups are BEGIN or END, and the block's type: printable ASCII
-# without "-". `lazy_pattern` is like `re.compile`, but compiles at the first use.
-_BOUNDARY = lazy_pattern(r"(?m)^-----(BEGIN|END) ([ -,.-~]{0,100})-----[ \t\r]*$")
+# without "-".
+_BOUNDARY = re.compile(r"(?m)^-----(BEGIN|END) ([ -,.-~]{0,100})-----[ \t\r]*$")
 _PRIVATE_KEY = "PRIVATE KEY"
 _TYPES_SHOWN_MAX = 10
 

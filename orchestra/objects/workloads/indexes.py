@@ -7,10 +7,7 @@ import re
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 
-from orchestra.base.lazy_patterns import lazy_pattern
-
-# `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
-_RANGE = lazy_pattern(r"(\d{1,10})(?:-(\d{1,10}))?", re.ASCII)
+_RANGE = re.compile(r"(\d{1,10})(?:-(\d{1,10}))?", re.ASCII)
 
 
 class Indexes:

@@ -1,16 +1,16 @@
 """The ordinals and names of a StatefulSet's pods and volume claims, for controllers and validation."""
 
+import re
 from collections.abc import Sequence
 from typing import Final
 
-from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.pb import apps, core, storage
 
 POD_NAME_LABEL: Final = "statefulset.kubernetes.io/pod-name"
 POD_INDEX_LABEL: Final = "apps.kubernetes.io/pod-index"
 
-# A name that ends in an ordinal. `lazy_pattern` is like `re.compile`, but compiles at the first use.
-_NUMBERED: Final = lazy_pattern(r"(.+)-(0|[1-9][0-9]{0,9})")
+# A name that ends in an ordinal.
+_NUMBERED: Final = re.compile(r"(.+)-(0|[1-9][0-9]{0,9})")
 
 
 def split_ordinal(name: str) -> tuple[str, int]:

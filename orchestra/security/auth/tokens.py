@@ -15,19 +15,17 @@ import re
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import UsageError
-from orchestra.base.lazy_patterns import lazy_pattern
 
 # The random bytes in a token. The first 5 become the ID (8 characters), and the other 20 the secret.
 TOKEN_RANDOM_BYTES: Final = 25
 # The environment variable for the join string. Unlike a flag, it does not appear in the process list.
 JOIN_VARIABLE: Final = "ORCHESTRA_JOIN"
 _PREFIX: Final = "orc1."
-# `lazy_pattern` is like `re.compile`, but compiles at the first use.
-_TOKEN: Final = lazy_pattern(r"([a-z2-7]{8})\.[a-z2-7]{32}")
-_JOIN: Final = lazy_pattern(
+_TOKEN: Final = re.compile(r"([a-z2-7]{8})\.[a-z2-7]{32}")
+_JOIN: Final = re.compile(
     rf"orc1\.(?P<token>{_TOKEN.pattern})\.(?P<pin>[a-z2-7]{{53}})(?:@(?P<masters>\S+))?"
 )
-_ADDRESS: Final = lazy_pattern(r"[^/,]+:[0-9]{1,5}")
+_ADDRESS: Final = re.compile(r"[^/,]+:[0-9]{1,5}")
 # The characters that editors, terminals and quoting leave around a pasted string.
 _PADDING: Final = " \t\r\n\ufeff\"'"
 

@@ -12,6 +12,7 @@ certificates.
 
 import hashlib
 import ipaddress
+import re
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from functools import lru_cache
@@ -25,7 +26,6 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKey
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from orchestra.base.errors import BadRequest, UsageError
-from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.security.pki.keys import compressed_point, key_id, load_private, load_public_key, new_key
 
 # Clients that use the TLS library rustls refuse a certificate whose validity begins before 1970.
@@ -34,7 +34,7 @@ _BEGIN: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _END: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 _COMMON_NAME_BYTES_MAX: Final = 64
 _MASTER_USAGES: Final = frozenset((ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH))
-_HOST_NAME: Final = lazy_pattern(r"(\*\.)?[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
+_HOST_NAME: Final = re.compile(r"(\*\.)?[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
 
 
 class CertificateSubject(NamedTuple):

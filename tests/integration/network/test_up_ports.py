@@ -20,7 +20,7 @@ from orchestra.hosts.local.cluster import free_port
 from orchestra.objects.kinds import DAEMON_SET, NETWORK_POLICY, NODE, POD, SERVICE
 from tests.integration.clusters import PATIENT, patient_client
 from tests.integration.network import node_server
-from tests.integration.test_up_hibernation import children, is_waiter
+from tests.integration.test_up_process import children
 from tests.needs import needs_pod_network
 from tests.waiting import DEADLINE_SECONDS, until, until_heard
 
@@ -260,9 +260,7 @@ async def test_a_deleted_link_and_flushed_rules_are_repaired(up: Up) -> None:
 
 @pytest.mark.exhaustive
 async def test_a_restarted_agent_takes_over_its_namespace(up: Up) -> None:
-    await until(lambda: is_waiter(up.process))
-    # The master comes first.
-    os.kill(children(up.process)[2], signal.SIGKILL)
+    os.kill(children(up.process, "agent")[1], signal.SIGKILL)
     await expect("n2", up.at("n2", UNDECLARED))
     await until_heard(up.process.stdout, b"n2 restarted")
     spec = server_spec("late", "tcp:0.0.0.0:9400") | {"hostNetwork": True, "nodeName": "n2"}

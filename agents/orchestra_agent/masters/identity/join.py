@@ -10,23 +10,11 @@ Joining runs in a separate process for two reasons:
 - A master requires no credentials from a local process that runs as root or as the master's Unix user, so a
   node on a master's machine can join without any. This process can use that privilege. The agent has opted
   out of it (see `tag_as_relay`), or else the user of a `kubectl port-forward` through the agent would get it.
-
-This module only enables the start-up optimizations, before it imports the real code in `join_request.py`.
 """
 
 import sys
 
-from orchestra.base.startup.fast_imports import use_fast_imports
-from orchestra.base.startup.garbage_collection import pause_collections, skip_last_collections
-from orchestra.base.startup.lazy_protobuf import defer_python_messages
+from orchestra_agent.masters.identity.join_request import main
 
 if __name__ == "__main__":
-    # Start-up optimizations: no garbage collection during the imports or at exit, faster imports of
-    # Orchestra's modules, and no import of protobuf's pure Python implementation.
-    pause_collections()
-    use_fast_imports()
-    skip_last_collections()
-    defer_python_messages()
-    from orchestra_agent.masters.identity.join_request import main
-
     sys.exit(main())

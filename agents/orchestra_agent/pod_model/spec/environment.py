@@ -13,7 +13,7 @@ Kubernetes lacks:
 - VOLUME_<NAME>: the path of each volume in `volumeMounts`.
 
 A `Config` is a ConfigMap or a Secret, and a `ConfigLookup` finds one by its kind and name. `Quantity.nanos`
-is an amount in billionths. `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
+is an amount in billionths.
 
 Source: Kubernetes, "Define Dependent Environment Variables", and third_party/forked/golang/expansion.
 """
@@ -23,16 +23,15 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN, hostname_of
 from orchestra.objects.pods.references import CONFIG_MAP, SECRET
 from orchestra.objects.quantity import NANO, Quantity, parse_quantity, quantity_of_bytes, quantity_of_milli
 from orchestra.pb import core, meta
 from orchestra_agent.pod_model.spec.configs import Config, ConfigLookup, no_configs
 
-_LABEL_OR_ANNOTATION_PATH = lazy_pattern(r"^metadata\.(labels|annotations)\['([^']*)'\]$")
-_INVALID_NAME_CHARACTER = lazy_pattern(r"[^A-Z0-9_]")
-_REFERENCE = lazy_pattern(r"\$\$|\$\(([^()]*)\)")
+_LABEL_OR_ANNOTATION_PATH = re.compile(r"^metadata\.(labels|annotations)\['([^']*)'\]$")
+_INVALID_NAME_CHARACTER = re.compile(r"[^A-Z0-9_]")
+_REFERENCE = re.compile(r"\$\$|\$\(([^()]*)\)")
 
 
 class EnvironmentFailure(OrchestraError):

@@ -2,7 +2,7 @@
 
 Responses are read only up to a size limit, and are parsed with the library h11. That library is imported at
 the first request, so the agent (the node daemon, like the kubelet) never loads it on a node without HTTP
-probes. `lazy_pattern` is a `re.compile` that compiles at the first use.
+probes.
 
 Source: Kubernetes' pkg/probe/http, also for the error messages.
 """
@@ -18,7 +18,6 @@ from functools import lru_cache
 
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import OrchestraError
-from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.base.versions import KUBERNETES_VERSION
 from orchestra_agent.network.kernel import netns
 
@@ -29,9 +28,9 @@ _REDIRECTS_MAX = 10
 _USER_AGENT = f"kube-probe/{KUBERNETES_VERSION.rpartition('.')[0]}"
 _READ_BYTES = 16 << 10
 # The characters that have to be percent-encoded in a request's path: spaces, and all but printable ASCII.
-_UNSAFE = lazy_pattern(r"[^!-~]")
-_HEAD_END = lazy_pattern(rb"\r?\n\r?\n")
-_LOCATION = lazy_pattern(rb"^[ \t]*location[ \t]*:(.*)", re.IGNORECASE | re.MULTILINE)
+_UNSAFE = re.compile(r"[^!-~]")
+_HEAD_END = re.compile(rb"\r?\n\r?\n")
+_LOCATION = re.compile(rb"^[ \t]*location[ \t]*:(.*)", re.IGNORECASE | re.MULTILINE)
 
 # Opens a non-blocking TCP socket in the network namespace from which a probe connects to the given host.
 SocketOpener = Callable[[str], Awaitable[socket.socket]]

@@ -17,8 +17,8 @@ from orchestra_agent.runtime.spawner.containers.forker import Forker
 from orchestra_agent.runtime.spawner.filesystem.node_rootfs import NodeRootfs
 from orchestra_agent.runtime.spawner.isolation import namespaces
 from orchestra_agent.runtime.spawner.linux import syscalls
-from orchestra_agent.runtime.spawner.linux.code_pages import avoid_huge_pages
 from orchestra_agent.runtime.spawner.linux.descriptors import open_descriptors
+from orchestra_agent.runtime.spawner.linux.memory_pages import avoid_huge_pages
 from orchestra_agent.runtime.spawner.server import reexec
 from orchestra_agent.runtime.spawner.server.daemon import STATE_CLASSES, Spawner
 

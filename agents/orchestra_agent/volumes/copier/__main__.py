@@ -26,7 +26,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra_agent.volumes.copier.frames import FrameStream
 from orchestra_agent.volumes.copier.pause import paused
@@ -76,6 +75,4 @@ def main(volume_directory: str, lock: str, descriptor: str, command: str, *thres
 
 
 if __name__ == "__main__":
-    # Exit faster, without Python's final garbage collections.
-    skip_last_collections()
     main(*sys.argv[1:])

@@ -14,7 +14,6 @@ from orchestra.aio.rpc.http2.server_connection import ServerConnection
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
 from orchestra.base.log import get_logger
-from orchestra.base.startup.lazy_modules import defer_aiohttp_client
 
 log = get_logger("rpc")
 
@@ -45,8 +44,6 @@ class Http1Handover(asyncio.Protocol):
 
     async def _hand_over(self) -> None:
         try:
-            # Keeps the import below from loading aiohttp's client, which would only make it slower.
-            defer_aiohttp_client()
             module = await import_in_thread(f"{__package__}.http1")
         except (ImportError, OSError) as error:
             log.error("cannot serve HTTP/1", error)

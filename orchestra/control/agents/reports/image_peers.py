@@ -8,16 +8,16 @@ table with the gRPC call FindImage.
 
 import ipaddress
 import random
+import re
 from typing import Final
 
 from orchestra.base.addresses import host_port
-from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.objects.nodes.images import IMAGE_NAME_CHARS_MAX, SHARED_IMAGES_MAX
 from orchestra.pb import agent_v1_pb2 as agent
 
 _PEERS_PER_ANSWER_MAX: Final = 3
 # The format of `report.secret`, a random token with which the URL paths of a node's image server begin.
-_SECRET: Final = lazy_pattern(r"[0-9a-f]{32}")
+_SECRET: Final = re.compile(r"[0-9a-f]{32}")
 
 
 class ImagePeers:

@@ -3,10 +3,10 @@
 The reasons and messages are those of Kubernetes' kube-aggregator.
 """
 
+import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.objects.aggregation import (
     AVAILABLE,
     LOCAL_REASON_AND_MESSAGE,
@@ -22,7 +22,7 @@ MISSING_ENDPOINTS: Final = "MissingEndpoints"
 _MESSAGE_CHARS_MAX: Final = 1024
 # Matches pod names and words with digits, such as addresses and times. These differ even between checks that
 # fail for the same cause, so `set_verdict` ignores them when it compares the messages of two failed checks.
-_VARYING: Final = lazy_pattern(r"pod \S+|\S*\d\S*")
+_VARYING: Final = re.compile(r"pod \S+|\S*\d\S*")
 
 
 class AvailabilityVerdict(NamedTuple):

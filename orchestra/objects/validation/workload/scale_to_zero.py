@@ -6,11 +6,11 @@ annotation ASLEEP (orchestra.dev/asleep) records the replica count to restore.
 `orchestra.objects.generic.validation` calls this module. See docs/how-to/scale-to-zero.md.
 """
 
+import re
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Final, cast
 
 from orchestra.base.errors import Violation
-from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.base.units import NS_PER_MS
 from orchestra.objects.kinds import (
     DEPLOYMENT,
@@ -39,8 +39,7 @@ SCALE_TO_ZERO_KINDS: Final[tuple[Kind[ScalableObject], ...]] = (
     REPLICATION_CONTROLLER,
 )
 _IDLE_NS_MIN: Final = 10 * NS_PER_MS
-# `lazy_pattern` is like `re.compile`, but compiles at the first use.
-_DAYS: Final = lazy_pattern(r"([0-9]{1,5})d(.*)")
+_DAYS: Final = re.compile(r"([0-9]{1,5})d(.*)")
 _MISPLACED_ADVICE: Final = "put it into metadata.annotations of"
 _WORKLOADS: Final = "a Deployment, StatefulSet, ReplicaSet or ReplicationController"
 

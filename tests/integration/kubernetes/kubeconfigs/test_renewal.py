@@ -22,7 +22,7 @@ from orchestra.objects.syntax.yaml_writer import yaml_text
 from tests.integration.access.secure_master import secure_master, typed
 from tests.integration.clusters import PATIENT_COMMAND
 from tests.integration.kubernetes.kubeconfigs.test_kubeconfig import OTHERS
-from tests.integration.test_up_hibernation import children, hibernating, stopped_by
+from tests.integration.test_up_process import children, running_up, stopped_by
 from tests.waiting import until
 
 
@@ -32,7 +32,7 @@ async def test_a_second_up_renews_what_a_killed_one_has_left_and_removes_it(tmp_
     kubectl.kubeconfig.write_text(others)
     port = free_port()
     up = str(Path(sys.executable).parent / "orchestra"), "up", "--agents=0", f"--port={port}"
-    async with hibernating(*up, TMPDIR=str(tmp_path)) as first:
+    async with running_up(*up, TMPDIR=str(tmp_path)) as first:
         assert (await typed(f"config kubeconfig --server 127.0.0.1:{port} --name mine {PATIENT_COMMAND}"))[
             0
         ] == 0
@@ -41,12 +41,12 @@ async def test_a_second_up_renews_what_a_killed_one_has_left_and_removes_it(tmp_
         await first.wait()
     await until(lambda: is_free(port))
 
-    async with hibernating(*up, f"--masters={masters}", TMPDIR=str(tmp_path)) as second:
+    async with running_up(*up, f"--masters={masters}", TMPDIR=str(tmp_path)) as second:
         assert read_value(kubectl.kubeconfig.read_bytes())["current-context"] == "work"
         assert "exec" not in kubectl.kubeconfig.read_text()
         await kubectl.good("--context mine get --raw /api")
         # A load balancer has chosen one of the masters, so one of these makes it change.
-        frozen_in_turn = children(second)[:masters] if masters > 1 else []
+        frozen_in_turn = children(second, "master") if masters > 1 else []
         for master in frozen_in_turn:
             os.kill(master, signal.SIGSTOP)
             try:

@@ -33,8 +33,8 @@ from orchestra_agent.runtime.spawner.containers.pid_namespaces import PidNamespa
 from orchestra_agent.runtime.spawner.filesystem.node_rootfs import NodeRootfs
 from orchestra_agent.runtime.spawner.filesystem.pod_rootfs import PodRootfs
 from orchestra_agent.runtime.spawner.linux import syscalls
-from orchestra_agent.runtime.spawner.linux.code_pages import copy_shared_pages
 from orchestra_agent.runtime.spawner.linux.descriptors import close_all, close_others
+from orchestra_agent.runtime.spawner.linux.memory_pages import copy_shared_pages
 
 # This replaces `typing.TYPE_CHECKING`, to save the import of `typing`.
 TYPE_CHECKING = False
@@ -58,11 +58,6 @@ class PreforkedProcesses:
 
     def _all(self) -> list[PreforkedProcess]:
         return [each for slots in self._by_kind.values() for each in slots]
-
-    @property
-    def has_any(self) -> bool:
-        """Whether a process waits for a container."""
-        return any(each.pid for each in self._all())
 
     def of_kind(self, *, for_image: bool) -> PreforkedProcess:
         """Returns a slot with a process of this kind, or else an empty one. Marks the kind as in use."""

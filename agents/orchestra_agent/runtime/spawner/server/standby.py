@@ -3,9 +3,6 @@
 The spawner is the process that starts a node's containers, and its Forker creates their processes. To prepare
 is to fork a process (`preforked`) and to create Linux namespaces (`spare_namespaces`) in advance. The
 spawner's event loop in `daemon.py` tells `Standby` about each start, and uses `timeouts` to wake up in time.
-
-To release code pages is to unmap the clean pages of mapped files, such as the interpreter and its libraries.
-The kernel maps them again when they are used.
 """
 
 from __future__ import annotations
@@ -13,13 +10,9 @@ from __future__ import annotations
 import time
 
 from orchestra_agent.runtime.spawner.containers.forker import Forker
-from orchestra_agent.runtime.spawner.linux.code_pages import release_code_pages
 
-# The time from the last start until memory is freed. Most of the spawner's code is only needed for starts.
+# The time from the last start until memory is freed.
 _IDLE_S = 10.0
-# The time from killing the preforked processes until code pages are released. Reaping those processes runs
-# code, which would map some of the pages again.
-_REAP_S = 0.1
 # The time from a container's start until the next is prepared. A fork at once would slow down the start of
 # that container's program.
 _SETTLE_S = 0.01
@@ -67,17 +60,12 @@ class Standby:
         return [moment - time.monotonic() for moment in (self._due_at, self._idle_at) if moment]
 
     def free_when_idle(self, forker: Forker) -> None:
-        """After 10 s without a start: undoes what was prepared, then releases code pages."""
+        """After 10 s without a start: undoes what was prepared."""
         if not self._idle_at or self._idle_at > time.monotonic():
             return
         # `unstarted` has the uids of the pods that have a sandbox but no container yet. The Forker preforks a
         # process for each of them. After this long they are not about to start, so forget them.
         forker.unstarted.clear()
         forker.spare_namespaces.close()
-        if forker.preforked.has_any:
-            # This kills the preforked processes. Code pages are released by a later call.
-            forker.preforked.end()
-            self._idle_at = time.monotonic() + _REAP_S
-        else:
-            self._idle_at = 0.0
-            release_code_pages()
+        forker.preforked.end()
+        self._idle_at = 0.0

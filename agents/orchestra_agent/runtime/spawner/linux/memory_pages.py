@@ -1,9 +1,4 @@
-"""Tunes this process's memory: unmaps rarely used code, avoids huge pages, and copies shared pages early.
-
-Pages of programs and libraries are mapped from files. A page that was never written to can be unmapped, and
-the next use maps it again, mostly from the page cache. For the node agent and its spawner (the process that
-runs containers), which are idle nearly always, such pages are a third of their resident memory.
-"""
+"""Keeps huge pages out of this process's memory, and copies the pages that it shares since a fork."""
 
 import os
 import re
@@ -11,35 +6,8 @@ import re
 from orchestra_agent.runtime.spawner.linux import syscalls
 
 # Values for madvise(2), which `syscalls.advise` calls.
-_MADV_DONTNEED = 4
 _MADV_NOHUGEPAGE = 15
 _MADV_POPULATE_WRITE = 23
-
-
-def _clean_mappings() -> list[tuple[int, int]]:
-    """Returns (start, length) of each read-only file mapping in which this process has changed no page."""
-    mappings = []
-    start = length = 0
-    with open("/proc/self/smaps", "rb") as lines:
-        for line in lines:
-            word, _, rest = line.partition(b" ")
-            if not word.endswith(b":"):
-                # A new mapping: `start-end permissions offset device inode path`.
-                fields = rest.split()
-                begin, _, end = word.partition(b"-")
-                start = int(begin, 16)
-                # The inode of an anonymous mapping is 0.
-                is_read_only_file = fields[0][:2] == b"r-" and fields[3] != b"0"
-                length = int(end, 16) - start if is_read_only_file else 0
-            elif word == b"Anonymous:" and length and rest.split()[0] == b"0":
-                mappings.append((start, length))
-    return mappings
-
-
-def release_code_pages() -> None:
-    """Unmaps the pages of unchanged read-only file mappings until their next use. Takes about 1 ms."""
-    for start, length in _clean_mappings():
-        syscalls.advise(start, length, _MADV_DONTNEED)
 
 
 def _writable_mappings() -> list[tuple[int, int]]:
