@@ -59,6 +59,7 @@ DEBIAN = {
         "runc": "runc",
         "busybox": "busybox-static",
     },
+    "assembler": {"llvm-mc": "llvm", "llvm-objcopy": "llvm"},
     "apparmor": {"apparmor_parser": "apparmor"},
     "builders": {"buildah": "buildah", "podman": "podman"},
     "kubelet": {

@@ -17,7 +17,7 @@ from orchestra_agent.runtime.spawner.linux import syscalls
 
 _NAME = "orchestra-init"
 
-# The machine code for each architecture is assembled from the files in scripts/generators/init_process.
+# The machine code for each architecture is assembled from assembly/init_process_*.s.
 # It starts with all signals blocked, and does the following:
 #
 #     program = atoi(argv[1]);

@@ -17,7 +17,7 @@ from collections.abc import Callable
 
 NAME = "orchestra-pause"
 
-# The machine code for each architecture does the following. aarch64 has no pause(2), and calls ppoll(2).
+# The machine code for each architecture is assembled from assembly/pause_*.s. It does the following:
 #
 #     chdir("/proc/self/fdinfo"); chroot("."); capset(none);
 #     prctl(PR_SET_NO_NEW_PRIVS, 1); prctl(PR_SET_DUMPABLE, 0); prctl(PR_SET_PDEATHSIG, SIGKILL);

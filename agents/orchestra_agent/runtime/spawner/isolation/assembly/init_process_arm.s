@@ -1,6 +1,4 @@
-/* The source of `_ARM` in the spawner's isolation/init_process.py, which describes the program.
- * To print its bytes: as -o init.o arm.s && objcopy -O binary init.o init.bin && xxd -p init.bin
- */
+/* The source of `_ARM` in init_process.py, which describes the program. */
 .arch armv6
 .arm
     ldr r1,[sp,#8]

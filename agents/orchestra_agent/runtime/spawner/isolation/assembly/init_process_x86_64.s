@@ -1,6 +1,4 @@
-/* The source of `_X86_64` in the spawner's isolation/init_process.py, which describes the program.
- * To print its bytes: as -o init.o x86_64.s && objcopy -O binary init.o init.bin && xxd -p init.bin
- */
+/* The source of `_X86_64` in init_process.py, which describes the program. */
 .intel_syntax noprefix
     mov rsi,[rsp+16]
     xor ebx,ebx

@@ -1,6 +1,4 @@
-/* The source of `_AARCH64` in the spawner's isolation/init_process.py, which describes the program.
- * To print its bytes: as -o init.o aarch64.s && objcopy -O binary init.o init.bin && xxd -p init.bin
- */
+/* The source of `_AARCH64` in init_process.py, which describes the program. */
     ldr x1,[sp,#16]
     mov w19,#0
     mov w2,#10
