@@ -69,18 +69,18 @@ def container_run(rounds: int = 20) -> tuple[str, float]:
 
 
 def bare_grpc_mb() -> float:
-    """Resident memory of a Python process that has imported grpc.aio and uvloop.
+    """PSS of a Python process that has imported grpc.aio and uvloop.
 
     Units: MB.
     """
-    status = subprocess.run(
-        [sys.executable, "-c", "import grpc.aio, uvloop; print(open('/proc/self/status').read())"],
+    rollup = subprocess.run(
+        [sys.executable, "-c", "import grpc.aio, uvloop; print(open('/proc/self/smaps_rollup').read())"],
         capture_output=True,
         text=True,
         check=True,
         timeout=30,
     ).stdout
-    return next(int(line.split()[1]) for line in status.splitlines() if line.startswith("VmRSS")) / 1024
+    return next(int(line.split()[1]) for line in rollup.splitlines() if line.startswith("Pss:")) / 1024
 
 
 async def grpc_echo_per_s(seconds: float = 3.0, clients: int = 64) -> float:

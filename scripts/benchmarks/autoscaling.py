@@ -16,7 +16,7 @@ from orchestra.pb import autoscaling_v2_pb2 as autoscaling
 from scripts.benchmarks.figures import Figure, latency, percentile
 from scripts.benchmarks.idle import SETTLE_SECONDS, own_processes
 from scripts.benchmarks.pods import cluster_of, sleepers
-from scripts.benchmarks.processes import cpu_seconds, resident_mb
+from scripts.benchmarks.processes import cpu_seconds, proportional_mb
 from scripts.harness.load import Caller
 from scripts.harness.services import TARGET_PORT, service
 from scripts.harness.tour import WAIT_SECONDS
@@ -119,7 +119,7 @@ async def _cost(pids: list[int]) -> tuple[float, float]:
     await asyncio.sleep(SETTLE_SECONDS)
     before = sum(map(cpu_seconds, pids))
     await asyncio.sleep(WATCHED_SECONDS)
-    return (sum(map(cpu_seconds, pids)) - before) / WATCHED_SECONDS * 100, sum(map(resident_mb, pids))
+    return (sum(map(cpu_seconds, pids)) - before) / WATCHED_SECONDS * 100, sum(map(proportional_mb, pids))
 
 
 async def agent_measuring_cpu_pct() -> list[Figure]:

@@ -17,7 +17,7 @@ from orchestra.objects.kinds import DEPLOYMENT, NODE, POD
 from orchestra.pb import apps
 from scripts.benchmarks.figures import Figure, latency, percentile
 from scripts.benchmarks.pods import cluster_of, sleepers
-from scripts.benchmarks.processes import cpu_seconds, resident_mb
+from scripts.benchmarks.processes import cpu_seconds, proportional_mb
 from scripts.benchmarks.scale.agents import simulated_agents
 from scripts.benchmarks.tools import install
 from scripts.installer.programs import TOOLS
@@ -82,7 +82,7 @@ async def dashboard() -> list[Figure]:
         await asyncio.sleep(10)
         alone = [await _cpu_pct(cluster, client, replaced) for replaced in (False, True)]
         assert cluster.master is not None
-        before_mb = resident_mb(cluster.master.pid)
+        before_mb = proportional_mb(cluster.master.pid)
         first_view = await _first_view(cluster, client, browser)
         first_view.notes.update(nodes=node_count, pods=PODS)
         figures = [first_view, await _change(cluster, client, browser)]
@@ -93,7 +93,7 @@ async def dashboard() -> list[Figure]:
             await asyncio.sleep(10)
             watched = [await _cpu_pct(cluster, client, replaced) for replaced in (False, True)]
             notes = {
-                "master_mb": round(resident_mb(cluster.master.pid)),
+                "master_mb": round(proportional_mb(cluster.master.pid)),
                 "before_any_page_mb": round(before_mb),
             }
     return [

@@ -89,7 +89,7 @@ async def definitions() -> list[Figure]:
 
         figures = [figure("install_s", "s", [await _install(each, installed) for each in servers])]
         await asyncio.sleep(SETTLE_SECONDS)
-        figures.append(figure("idle_mb", "MB", [each.resident_mb() for each in servers]))
+        figures.append(figure("idle_mb", "MB", [each.proportional_mb() for each in servers]))
         before = [_written(each) for each in servers]
         await asyncio.sleep(WATCHED_SECONDS)
         rates = [
@@ -98,7 +98,7 @@ async def definitions() -> list[Figure]:
         figures.append(figure("idle_disk", "bytes/min", rates))
         figures.append(figure("start_s", "s", [await _restart(each) for each in servers]))
         await asyncio.sleep(SETTLE_SECONDS)
-        figures.append(figure("started_mb", "MB", [each.resident_mb() for each in servers]))
+        figures.append(figure("started_mb", "MB", [each.proportional_mb() for each in servers]))
         rounds = [replace(create, first=at * CREATES) for at in range(CREATE_ROUNDS)]
         return [*figures, await compare("custom_create_per_s", rounds, ours, theirs)]
 

@@ -11,7 +11,7 @@ from orchestra.objects.pods.network import HOST, PODS
 from scripts.benchmarks import anchors
 from scripts.benchmarks.figures import Figure
 from scripts.benchmarks.pods import cluster_of, sleepers
-from scripts.benchmarks.processes import cpu_seconds, disk_bytes, resident_mb
+from scripts.benchmarks.processes import anonymous_mb, cpu_seconds, disk_bytes, proportional_mb
 from scripts.benchmarks.rest_servers import PROTOBUF, Load, server_of
 from scripts.benchmarks.scale.agents import simulated_agents
 from scripts.harness.services import output_in, service
@@ -81,7 +81,8 @@ async def agent_idle() -> list[Figure]:
         cpu = sum(cpu_seconds(pid) for pid in pids)
         await asyncio.sleep(20)
         used = (sum(cpu_seconds(pid) for pid in pids) - cpu) / 20 * 100
-        memory = sum(resident_mb(pid) for pid in pids)
+        memory = sum(proportional_mb(pid) for pid in pids)
+        anonymous = sum(map(anonymous_mb, pids))
     bare = anchors.bare_grpc_mb()
     return [
         Figure(
@@ -90,7 +91,7 @@ async def agent_idle() -> list[Figure]:
             "MB",
             anchor="bare_grpc_aio_mb",
             anchor_value=bare,
-            notes={"processes": len(pids), "network": network},
+            notes={"anonymous_mb": round(anonymous, 1), "processes": len(pids), "network": network},
         ),
         Figure("agent_idle_cpu_pct", used, "%"),
     ]
@@ -108,11 +109,12 @@ async def master_idle_mb() -> list[Figure]:
             120,
         )
         server = await server_of(cluster, client)
-        before = server.resident_mb()
+        before = server.proportional_mb()
         for load in _REST_USES:
             await server.run(load)
         await asyncio.sleep(SETTLE_SECONDS)
-        memory = server.resident_mb()
+        memory = server.proportional_mb()
+        anonymous = sum(map(anonymous_mb, server.pids))
     return [
         Figure(
             "master_idle_mb",
@@ -120,7 +122,7 @@ async def master_idle_mb() -> list[Figure]:
             "MB",
             anchor="bare_grpc_aio_mb",
             anchor_value=anchors.bare_grpc_mb(),
-            notes={"pods": 1000, "before_rest_mb": round(before, 1)},
+            notes={"anonymous_mb": round(anonymous, 1), "pods": 1000, "before_rest_mb": round(before, 1)},
         )
     ]
 

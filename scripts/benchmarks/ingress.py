@@ -16,7 +16,7 @@ from scripts.benchmarks import rolling
 from scripts.benchmarks.figures import Figure, latency
 from scripts.benchmarks.idle import own_processes
 from scripts.benchmarks.pods import cluster_of, need_pod_network
-from scripts.benchmarks.processes import resident_mb
+from scripts.benchmarks.processes import proportional_mb
 from scripts.benchmarks.routes import HAND_PORTS, Authority, Route, proxy_by_hand
 from scripts.benchmarks.throughput import (
     CONNECTIONS,
@@ -136,7 +136,7 @@ async def _new_routes(cluster: LocalCluster, client: Client, count: int, authori
     for route in routes:
         await client.delete(INGRESS, "default", route.name)
     figure = latency("new_route_ms", taken, anchor="api_write_ms", anchor_value=median(writes))
-    figure.notes["agent_mb"] = round(sum(map(resident_mb, own_processes(cluster, "n1"))), 1)
+    figure.notes["agent_mb"] = round(sum(map(proportional_mb, own_processes(cluster, "n1"))), 1)
     return figure
 
 

@@ -10,7 +10,7 @@ from orchestra.objects.workloads import jobs
 from orchestra.pb import batch
 from scripts.benchmarks.figures import Figure, latency, percentile
 from scripts.benchmarks.pods import STARTS, cluster_of, start_times
-from scripts.benchmarks.processes import resident_mb
+from scripts.benchmarks.processes import anonymous_mb
 
 JOBS = 1_000
 AT_ONCE = 50
@@ -88,7 +88,7 @@ async def jobs_per_s(count: int = JOBS) -> list[Figure]:
     for name, at_once in (("jobs_per_s", 1), (f"jobs_per_s_{AT_ONCE}_at_once", AT_ONCE)):
         async with cluster_of(1) as (cluster, client):
             (agent,) = cluster.agents.values()
-            before_mb = resident_mb(agent.pid, "RssAnon")
+            before_mb = anonymous_mb(agent.pid)
             began = time.perf_counter()
             taken = await run_jobs(client, count, at_once)
             rate = count / (time.perf_counter() - began)
@@ -97,7 +97,7 @@ async def jobs_per_s(count: int = JOBS) -> list[Figure]:
                 "n": count,
                 "first_start_ms": round(percentile(taken[:tenth], 0.5), 1),
                 "last_start_ms": round(percentile(taken[-tenth:], 0.5), 1),
-                "agent_kb_each": round((resident_mb(agent.pid, "RssAnon") - before_mb) * 1024 / count),
+                "agent_kb_each": round((anonymous_mb(agent.pid) - before_mb) * 1024 / count),
             }
         figures.append(Figure(name, rate, "jobs/s", None, "shell", await shell_per_s(count, at_once), notes))
     return figures

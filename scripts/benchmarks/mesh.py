@@ -15,7 +15,7 @@ from statistics import median
 from scripts.benchmarks import idle, mesh_throughput, tools
 from scripts.benchmarks.figures import Figure, latency
 from scripts.benchmarks.mesh_throughput import ONE_BEHIND_NAT, running_cluster
-from scripts.benchmarks.processes import cpu_seconds, resident_mb
+from scripts.benchmarks.processes import anonymous_mb, cpu_seconds, proportional_mb
 from scripts.site_network.layout import Lan
 from tests.integration.mesh.clusters import wait_for_kinds
 from tests.integration.netns_cluster import until
@@ -127,8 +127,12 @@ def _idle_memory() -> list[Figure]:
         cpu = sum(map(cpu_seconds, measured))
         time.sleep(20)
         used = (sum(map(cpu_seconds, measured)) - cpu) / 20 * 100
-        notes = {"processes": len(own), "wireguard_go_mb": round(sum(map(resident_mb, wireguard)), 1)}
+        notes = {
+            "anonymous_mb": round(sum(map(anonymous_mb, own)), 1),
+            "processes": len(own),
+            "wireguard_go_mb": round(sum(map(proportional_mb, wireguard)), 1),
+        }
         return [
-            Figure("mesh_agent_idle_mb", sum(map(resident_mb, own)), "MB", notes=notes),
+            Figure("mesh_agent_idle_mb", sum(map(proportional_mb, own)), "MB", notes=notes),
             Figure("mesh_agent_idle_cpu_pct", used, "%"),
         ]

@@ -49,8 +49,8 @@ _DURABLE = "by_hand_durable"
 _BY_HAND = ("by_hand", _DURABLE)
 _VOLUMES = 10
 _SETTLE_SECONDS = 20
-# Prints the resident memory in KiB of the agent's main process.
-_AGENT_MEMORY = "awk '/VmRSS/ {print $2}' /proc/$(systemctl show -P MainPID orchestra-agent)/status"
+# Prints the PSS in KiB of the agent's main process.
+_AGENT_MEMORY = "awk '/^Pss:/ {print $2}' /proc/$(systemctl show -P MainPID orchestra-agent)/smaps_rollup"
 
 
 async def mirror_write_ratio() -> list[Figure]:

@@ -16,7 +16,7 @@ from scripts.benchmarks import anchors
 from scripts.benchmarks.figures import Figure, latency, percentile
 from scripts.benchmarks.idle import own_processes
 from scripts.benchmarks.pods import cluster_of, sleepers
-from scripts.benchmarks.processes import resident_mb
+from scripts.benchmarks.processes import proportional_mb
 
 STARTS = 200
 AT_ONCE = 8
@@ -85,7 +85,7 @@ def _node_mb(cluster: LocalCluster) -> float:
         for pid in descendants(cluster.agents["n1"].pid)
         if pid not in own and Path(f"/proc/{pid}/comm").read_text().startswith("orchestra-")
     ]
-    return sum(map(resident_mb, (*own, *helpers)))
+    return sum(map(proportional_mb, (*own, *helpers)))
 
 
 async def pod_overhead_mb() -> list[Figure]:

@@ -11,7 +11,7 @@ from orchestra.pb import networking
 from scripts.benchmarks.figures import Figure, latency
 from scripts.benchmarks.idle import own_processes
 from scripts.benchmarks.pods import cluster_of, need_pod_network, sleeper, start_times
-from scripts.benchmarks.processes import resident_mb
+from scripts.benchmarks.processes import proportional_mb
 from scripts.benchmarks.throughput import (
     CONNECTIONS,
     NO_KEEP_ALIVE,
@@ -100,7 +100,7 @@ async def policy_costs() -> list[Figure]:
             slower += await start_times(guarded, STARTS_EACH)
             usual += await start_times(plain, STARTS_EACH)
         starts = latency("policy_pod_start_ms", slower, anchor="without_ms", anchor_value=median(usual))
-        starts.notes["agent_mb"] = round(sum(map(resident_mb, own_processes(cluster, "n1"))), 1)
+        starts.notes["agent_mb"] = round(sum(map(proportional_mb, own_processes(cluster, "n1"))), 1)
         figures = []
         for keep_alive, flags in (("yes", ()), ("no", NO_KEEP_ALIVE)):
             words = (f"-c{CONNECTIONS}", *flags)

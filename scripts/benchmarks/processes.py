@@ -7,16 +7,24 @@ from pathlib import Path
 _TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 
 
-def resident_mb(pid: int, part: str = "VmRSS") -> float:
-    """Resident memory; with RssAnon, without mapped files. Units: MB."""
-    lines = Path(f"/proc/{pid}/status").read_text().splitlines()
-    return next(int(line.split()[1]) for line in lines if line.startswith(part)) / 1024
+def _field_mb(pid: int, file: str, field: str) -> float:
+    lines = Path(f"/proc/{pid}/{file}").read_text().splitlines()
+    return next(int(line.split()[1]) for line in lines if line.startswith(f"{field}:")) / 1024
 
 
 def proportional_mb(pid: int) -> float:
-    """Resident memory, with each shared page divided among the processes that map it (PSS). Units: MB."""
-    lines = Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()
-    return next(int(line.split()[1]) for line in lines if line.startswith("Pss:")) / 1024
+    """Resident memory, with each shared page divided among the processes that map it (PSS)."""
+    return _field_mb(pid, "smaps_rollup", "Pss")
+
+
+def anonymous_mb(pid: int) -> float:
+    """Resident memory that no file backs, and that the kernel cannot reclaim without swap."""
+    return _field_mb(pid, "smaps_rollup", "Anonymous")
+
+
+def peak_mb(pid: int) -> float:
+    """The largest resident set so far, with shared pages in full. Linux records no other peak."""
+    return _field_mb(pid, "status", "VmHWM")
 
 
 def disk_bytes(pid: int) -> int:

@@ -58,7 +58,7 @@ async def rest() -> list[Figure]:
             await server.run(replace(creates(JSON), path=_WATCHED, count=WATCHED_PODS))
         figures += [await compare(name, loads, ours, theirs) for name, loads in _watch_rounds().items()]
         memory = Figure(
-            "rest_mb", ours.resident_mb(), "MB", None, _ANCHOR, theirs.resident_mb(), {"pods": PODS}
+            "rest_mb", ours.proportional_mb(), "MB", None, _ANCHOR, theirs.proportional_mb(), {"pods": PODS}
         )
     return [*figures, memory]
 

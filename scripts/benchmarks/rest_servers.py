@@ -20,7 +20,7 @@ from orchestra.security.auth.model import SUPERUSERS
 from orchestra.security.pki.keys import load_private, new_key
 from scripts.benchmarks import stores
 from scripts.benchmarks.pods import cluster_of
-from scripts.benchmarks.processes import cpu_seconds, resident_mb
+from scripts.benchmarks.processes import cpu_seconds, proportional_mb
 from scripts.benchmarks.tools import install
 from scripts.installer.programs import TOOLS, search_path
 
@@ -72,9 +72,9 @@ class Server:
     pids: list[int]
     restart: Callable[[], Awaitable[None]]
 
-    def resident_mb(self) -> float:
+    def proportional_mb(self) -> float:
         """The memory of all its processes."""
-        return sum(map(resident_mb, self.pids))
+        return sum(map(proportional_mb, self.pids))
 
     def kubeconfig(self) -> str:
         """A kubeconfig for Kubernetes' own programs."""

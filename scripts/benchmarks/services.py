@@ -8,7 +8,7 @@ from orchestra.client import Client
 from scripts.benchmarks.figures import Figure, latency
 from scripts.benchmarks.idle import own_processes
 from scripts.benchmarks.pods import cluster_of, need_pod_network, sleeper
-from scripts.benchmarks.processes import resident_mb
+from scripts.benchmarks.processes import proportional_mb
 from scripts.benchmarks.throughput import (
     CONNECTIONS,
     NO_KEEP_ALIVE,
@@ -50,7 +50,7 @@ async def service_costs() -> list[Figure]:
                     await _until_served(Caller(address, PORT, network=network))
                 found = await _ratios(client, urls)
                 change = await _endpoint_changes(client, Caller(moving, PORT, network=network), servers)
-                change.notes["agent_mb"] = round(sum(map(resident_mb, own_processes(cluster, "n1"))), 1)
+                change.notes["agent_mb"] = round(sum(map(proportional_mb, own_processes(cluster, "n1"))), 1)
                 for figure in (*found, change):
                     figure.notes["services"] = count
                     figures.append(figure)

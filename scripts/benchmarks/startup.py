@@ -26,7 +26,12 @@ from orchestra.objects.kinds import NODE
 from orchestra.security.auth.model import SUPERUSERS
 from scripts.benchmarks.figures import Figure
 from scripts.benchmarks.pods import sleeper
-from scripts.benchmarks.processes import cpu_seconds, exact_cpu_seconds, resident_mb
+from scripts.benchmarks.processes import (
+    anonymous_mb,
+    cpu_seconds,
+    exact_cpu_seconds,
+    proportional_mb,
+)
 from scripts.benchmarks.reach import run_pod
 from scripts.harness.released_code import code_of, running_code_of
 from scripts.installer.programs import ROOT
@@ -37,7 +42,6 @@ _ROUND_SECONDS = 300
 _POLL_SECONDS = 0.005
 # A process is idle once it uses less than a twentieth of a core for this long.
 _IDLE_SECONDS = 0.5
-# `up` hibernates a second after it is ready.
 _UP_SETTLE_SECONDS = 3.0
 
 # The figures of one round, by name. A name ends with its unit.
@@ -203,8 +207,8 @@ async def _measure_up() -> Readings:
         }
         await asyncio.sleep(_UP_SETTLE_SECONDS)
         return readings | {
-            "up_waiting_mb": resident_mb(up.pid),
-            "up_waiting_own_mb": resident_mb(up.pid, "RssAnon"),
+            "up_waiting_mb": proportional_mb(up.pid),
+            "up_waiting_anonymous_mb": anonymous_mb(up.pid),
         }
     finally:
         if up.returncode is None:

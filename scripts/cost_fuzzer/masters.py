@@ -19,7 +19,7 @@ from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.pb import meta, rbac
 from orchestra.security.auth.model import SUPERUSERS
 from orchestra.security.auth.tokens import JOIN_VARIABLE
-from scripts.benchmarks.processes import exact_cpu_seconds, resident_mb
+from scripts.benchmarks.processes import exact_cpu_seconds, peak_mb
 from scripts.benchmarks.scale.agents import simulated_agents
 from scripts.benchmarks.scale.usage import Turns, turns_of
 from tests.unit.store.samples import deployment, service
@@ -98,7 +98,7 @@ class Masters:
                 text = await response.text()
             [term] = re.findall(r"^orchestra_raft_term\S* (\d+)", text, re.MULTILINE)
             turns = {clock: turns_of(text, metric) for clock, metric in CLOCKS.items()}
-            found[name] = Reading(int(term), turns, resident_mb(self._pids[name], "VmHWM"))
+            found[name] = Reading(int(term), turns, peak_mb(self._pids[name]))
         return found
 
 

@@ -34,9 +34,9 @@ _OTHER_NODES = ("cloud", "desk")
 _MASTER_FLAGS = ("--node-ping-timeout=2m",)
 _SETTLE_SECONDS = 40
 _CONNECT_SECONDS = 5
-# Prints the resident memory in KiB of each Python process in the machine's own network: the agent and its spawner.
+# Prints the PSS in KiB of each Python process in the machine's own network: the agent and its spawner.
 _AGENT_MEMORY = """for process in $(pgrep --ns 1 --nslist net); do
-    case $(readlink /proc/$process/exe) in *python*) awk '/VmRSS/ {print $2}' /proc/$process/status;; esac
+    case $(readlink /proc/$process/exe) in *python*) awk '/^Pss:/ {print $2}' /proc/$process/smaps_rollup;; esac
 done"""
 
 

@@ -26,7 +26,7 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery, meta
 from orchestra_agent.simulation.agents import address_of
 from scripts.benchmarks.figures import Figure
-from scripts.benchmarks.processes import cpu_seconds, resident_mb
+from scripts.benchmarks.processes import anonymous_mb, cpu_seconds, peak_mb, proportional_mb
 from scripts.benchmarks.scale import workload
 from scripts.harness.own_network import may_enter_namespaces
 
@@ -124,10 +124,11 @@ async def _measure(nodes: int) -> Figure:
                 raise RuntimeError(f"the agent has set only {routes} routes for {nodes} nodes")
             notes: dict[str, float | int | str] = {
                 "nodes": nodes,
-                "peak_mb": round(resident_mb(agent.pid, "VmHWM")),
+                "anonymous_mb": round(anonymous_mb(agent.pid)),
+                "peak_mb": round(peak_mb(agent.pid)),
                 "cpu_s": cpu_seconds(agent.pid, children=True),
             }
-            return Figure("large_cluster_agent_mb", resident_mb(agent.pid), "MB", notes=notes)
+            return Figure("large_cluster_agent_mb", proportional_mb(agent.pid), "MB", notes=notes)
         finally:
             if agent.returncode is None:
                 agent.terminate()

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from orchestra.aio.loop_monitor import BUCKET_BOUNDS_SECONDS
 from orchestra.hosts.local.process import descendants
-from scripts.benchmarks.processes import cpu_seconds, resident_mb
+from scripts.benchmarks.processes import cpu_seconds, peak_mb, proportional_mb
 from scripts.benchmarks.scale.api import Api, CallFailed
 from scripts.benchmarks.scale.progress import say
 
@@ -68,7 +68,7 @@ def _used(roots: Sequence[int]) -> Used:
     for pid in (pid for root in roots for pid in (root, *descendants(root))):
         # A process that has just ended has no files, or none about its memory.
         with contextlib.suppress(FileNotFoundError, ProcessLookupError, StopIteration):
-            found.append(Used(cpu_seconds(pid, children=True), resident_mb(pid), resident_mb(pid, "VmHWM")))
+            found.append(Used(cpu_seconds(pid, children=True), proportional_mb(pid), peak_mb(pid)))
     return Used(*map(sum, zip(*found, strict=True)))
 
 
