@@ -68,6 +68,8 @@ def dependencies() -> list[str]:
         "dns-lexicon>=3.25,<4; sys_platform == 'linux'",
         "dnspython>=2.7,<3; sys_platform == 'linux'",
         "aws-request-signer>=1.2,<2; sys_platform == 'linux'",
+        # dns-lexicon uses it. This release has the environment variable that keeps it offline.
+        "tldextract>=5.4,<6; sys_platform == 'linux'",
         # Masters send notifications with it. It and its libraries are pure Python under BSD and ISC licences.
         "apprise>=2.5,<3; sys_platform == 'linux'",
         "dnslib>=0.9.26,<0.10",

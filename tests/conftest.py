@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-import orchestra  # noqa: F401 - before grpc, whose log lines it turns off
 from scripts.installer.programs import search_path
 
 # No test depends on luck or on the machine's speed. For examples of each run's own: --hypothesis-profile explore
@@ -19,6 +18,10 @@ settings.register_profile(
 settings.register_profile("same", settings.get_profile("explore"), derandomize=True, database=None)
 settings.load_profile("same")
 
+# Tests use grpcio as a client. Its log lines are noise, and its fork hooks slow down every subprocess.
+os.environ.setdefault("GRPC_VERBOSITY", "NONE")
+os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "false")
+os.environ.setdefault("GRPC_DNS_RESOLVER", "native")
 # The settings of the user who runs the tests are no part of them.
 os.environ["ORCHESTRA_CONFIG"] = "/nonexistent/orchestra.yaml"
 os.environ.pop("ORCHESTRA_SERVER", None)

@@ -217,6 +217,7 @@ def _configured_threshold() -> float:
 
 def _describe_other_threads() -> str:
     """Returns the stacks of the other threads that are not waiting. One of them has delayed the loop."""
+    # Despite its name, this function is documented. Nothing else returns the frames of other threads.
     frames = sys._current_frames()
     del frames[threading.get_ident()]
     stacks = (_format_stack(frame) for frame in frames.values())

@@ -43,6 +43,7 @@ class _InterruptibleDecoder(json.JSONDecoder):
         # The Python scanner accepts all Unicode digits, but JSON allows only ASCII digits.
         self.parse_int = _ascii_only(self.parse_int)
         self.parse_float = _ascii_only(self.parse_float)
+        # `json` documents no way to choose its Python scanner.
         self.scan_once = json.scanner.py_make_scanner(self)  # type: ignore[attr-defined]
 
 

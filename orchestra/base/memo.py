@@ -3,9 +3,8 @@
 `Memo` is bounded by bytes, and `RecursiveMemo` holds values that refer to each other.
 """
 
-# Importing `threading` instead would slow down the start of CLI commands.
-from _thread import RLock
 from collections.abc import Callable
+from threading import RLock
 from typing import TypeVar
 
 K = TypeVar("K")

@@ -149,6 +149,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Runs one command line. Returns the exit code."""
     arguments = list(sys.argv[1:] if argv is None else argv)
     _open_closed_streams()
+    _configure_grpcio()
     for stream in (sys.stdout, sys.stderr):
         reconfigure = getattr(stream, "reconfigure", None)
         if reconfigure is not None:
@@ -160,6 +161,15 @@ def main(argv: Sequence[str] | None = None) -> int:
         with windows_console.ansi_escapes_enabled():
             return _run_command_line(arguments)
     return _run_command_line(arguments)
+
+
+def _configure_grpcio() -> None:
+    """Sets defaults that grpcio reads once for the whole process, which is why the library must not."""
+    # getaddrinfo(3) also finds mDNS names, such as raspberrypi.local.
+    os.environ.setdefault("GRPC_DNS_RESOLVER", "native")
+    # The log lines of its C core are not meant for users, and its fork hooks slow down every subprocess.
+    os.environ.setdefault("GRPC_VERBOSITY", "NONE")
+    os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "false")
 
 
 def _run_command_line(arguments: Sequence[str]) -> int:

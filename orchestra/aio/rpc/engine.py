@@ -6,6 +6,7 @@ only when it is used, to keep start-up fast.
 
 import os
 from collections.abc import Mapping
+from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.rpc.contract import Channel, EngineServer, Method, Tls
@@ -28,7 +29,7 @@ def new_channel(
     # `server_name` is set for connections within a cluster: the server's certificate must be valid for that
     # name instead of the dialed host. These connections need TLS settings that grpcio does not offer, such as
     # never matching the name against a certificate's Common Name.
-    if _uses_own_engine() or (tls is not None and tls.server_name):
+    if _uses_own_engine() or (tls is not None and tls.server_name) or _needs_system_resolver(target):
         from orchestra.aio.rpc.http2.channel import Http2Channel
 
         return Http2Channel(target, keepalive=keepalive, request_bytes_max=request_bytes_max, tls=tls)
@@ -93,6 +94,20 @@ def new_server(
         request_bytes_max=request_bytes_max,
         response_bytes_max=response_bytes_max,
     )
+
+
+def _needs_system_resolver(target: str) -> bool:
+    """Whether the target has a host name, and the program has not chosen a resolver for grpcio.
+
+    grpcio's default resolver knows no mDNS names, such as raspberrypi.local, and no channel can pick another.
+    """
+    if target.startswith("unix:") or os.environ.get("GRPC_DNS_RESOLVER"):
+        return False
+    try:
+        ip_address(target.rpartition(":")[0].strip("[]"))
+    except ValueError:
+        return True
+    return False
 
 
 def _uses_own_engine() -> bool:

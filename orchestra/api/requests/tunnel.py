@@ -7,6 +7,7 @@ these tunnels.
 """
 
 import ssl
+import sys
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 from functools import cache
@@ -105,7 +106,9 @@ class TlsTunnel:
 
     def certificates(self) -> list[bytes]:
         """Returns the server's certificate chain, leaf first, as PEM."""
-        # The public `SSLObject.get_unverified_chain` needs Python 3.13, so this uses the private one.
+        if sys.version_info >= (3, 13):
+            return [ssl.DER_cert_to_PEM_cert(each).encode() for each in self._tls.get_unverified_chain()]
+        # Before Python 3.13 the method is not public.
         chain = self._tls._sslobj.get_unverified_chain()  # type: ignore[attr-defined]
         return [each.public_bytes().encode() for each in chain or ()]
 

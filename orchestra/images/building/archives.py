@@ -104,7 +104,7 @@ class _SizeLimitedTarInfo(tarfile.TarInfo):
     def _proc_member(self, archive: tarfile.TarFile) -> Any:
         """Refuses an oversized extended header, which tarfile would read into memory whatever its size.
 
-        This method is tarfile's hook for subclasses.
+        tarfile's source names this method as the hook for subclasses. No public method sees such a header.
         """
         if self.size < 0 or (not self.isreg() and self.size > _TAR_HEADER_BYTES_MAX):
             raise FormatError("it has a header that is too large")

@@ -10,10 +10,10 @@ field for each kind. The submodule `resources` has the API versions in which a k
 """
 
 import re
-from _thread import allocate_lock
 from collections.abc import Mapping
 from functools import cached_property, partial
 from importlib import import_module
+from threading import Lock
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Generic, cast
 from weakref import WeakValueDictionary
@@ -212,7 +212,7 @@ class AddedKind(Kind["custom.CustomObject"]):
 _added_kinds: WeakValueDictionary[tuple[str, str, str, bool], AddedKind] = WeakValueDictionary()
 # Large CustomResourceDefinitions are read in a worker thread, so two threads may call `added_kind` at once.
 # The lock prevents a second instance of a kind.
-_added_kinds_lock = allocate_lock()
+_added_kinds_lock = Lock()
 
 
 def added_kind(group: str, kind: str, plural: str, namespaced: bool = True) -> AddedKind:

@@ -13,7 +13,7 @@ import pytest
 import pytest_asyncio
 from aiohttp import web
 
-from orchestra.control.edge.certificates.acme_client import AcmeError, connect
+from orchestra.control.edge.certificates.acme_client import CHILD_VARIABLES, AcmeError, connect
 from orchestra.control.edge.certificates.dns01.contract import DnsError
 from orchestra.control.edge.certificates.dns01.nameservers import NameServers
 from orchestra.security.pki.keys import new_key
@@ -197,7 +197,7 @@ async def test_route_53(call):
 
 async def test_the_library_fits_our_table_and_writes_no_cache(tmp_path):
     program = Path(__file__).with_name("lexicon_checks.py")
-    environment = os.environ | {"HOME": str(tmp_path), "XDG_CACHE_HOME": str(tmp_path)}
+    environment = os.environ | CHILD_VARIABLES | {"HOME": str(tmp_path), "XDG_CACHE_HOME": str(tmp_path)}
     process = await asyncio.create_subprocess_exec(sys.executable, "-P", program, env=environment)
     assert await process.wait() == 0
     assert not any(tmp_path.iterdir())

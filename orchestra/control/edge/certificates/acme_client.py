@@ -14,6 +14,7 @@ authority's ACME server. So "it" in a message is that server, and "its client" i
 import asyncio
 import contextlib
 import json
+import os
 import sys
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AbstractAsyncContextManager
@@ -21,6 +22,9 @@ from typing import Any, Final, Protocol
 
 _CALL_SECONDS: Final = 150
 _LINE_BYTES_MAX: Final = 2 * 1024 * 1024
+# The DNS providers GoDaddy and Namecheap use tldextract. With these values it reads its own copy of the
+# Public Suffix List, instead of downloading the list and caching it in the home directory.
+CHILD_VARIABLES: Final = {"TLDEXTRACT_PUBLIC_SUFFIX_LIST_URLS": "", "TLDEXTRACT_CACHE": ""}
 
 
 class AcmeError(Exception):
@@ -69,6 +73,7 @@ async def connect() -> AsyncIterator[AcmeCall]:
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
             limit=_LINE_BYTES_MAX,
+            env=os.environ | CHILD_VARIABLES,
         )
     except OSError as error:
         raise AcmeError(f"the leading master cannot start its client: {error.strerror}") from None

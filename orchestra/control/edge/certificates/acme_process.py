@@ -10,6 +10,7 @@ the ACME server.
 """
 
 import contextlib
+import io
 import json
 import re
 import signal
@@ -61,26 +62,40 @@ class _NewOrder(messages.NewOrder):
     replaces: str = field("replaces", omitempty=True)
 
 
-class _Network(client.ClientNetwork):
-    """The library's HTTP client. It limits the size of responses, and remembers the last response."""
+class _HttpSession(requests.Session):
+    """Insists on TLS, follows no redirects, limits the size of responses, and remembers the last one."""
 
     last_response = requests.Response()
 
-    def _send_request(self, method: str, url: str, *args: Any, **kwargs: Any) -> requests.Response:
-        if not url.startswith("https://"):
-            raise errors.ClientError(f"it names a URL without TLS: {url}")
+    def send(self, request: requests.PreparedRequest, **options: Any) -> requests.Response:
+        if not str(request.url).startswith("https://"):
+            raise errors.ClientError(f"it names a URL without TLS: {request.url}")
         self.last_response = requests.Response()
-        hooks = {"response": self._read}
-        return super()._send_request(method, url, *args, **kwargs, allow_redirects=False, hooks=hooks)
+        request.register_hook("response", _limit_body)  # type: ignore[no-untyped-call, unused-ignore]
+        self.last_response = super().send(request, **options | {"allow_redirects": False})
+        return self.last_response
 
-    def _read(self, response: requests.Response, **_: object) -> None:
-        body = bytearray()
-        for part in response.iter_content(16384):
-            body += part
-            if len(body) > _ANSWER_BYTES_MAX:
-                raise errors.ClientError(f"its answer has more than {_ANSWER_BYTES_MAX // 1024} KiB")
-        response._content = bytes(body)
-        self.last_response = response
+
+def _limit_body(response: requests.Response, **_: object) -> None:
+    # A response can be read only once, so another one reads and decompresses the body.
+    reader = requests.Response()
+    reader.raw = response.raw
+    body = bytearray()
+    for part in reader.iter_content(16384):
+        body += part
+        if len(body) > _ANSWER_BYTES_MAX:
+            raise errors.ClientError(f"its answer has more than {_ANSWER_BYTES_MAX // 1024} KiB")
+    response.raw = io.BytesIO(body)
+
+
+class _Network(client.ClientNetwork):
+    """The library's HTTP client. It retries a refused nonce, and reads the last response's headers."""
+
+    session: _HttpSession
+
+    def __init__(self) -> None:
+        super().__init__(alg=ES256, user_agent="orchestra", timeout=_REQUEST_SECONDS)
+        self.session = _HttpSession()
 
     def post(self, *args: Any, **kwargs: Any) -> requests.Response:
         for _ in range(_NONCE_TRIES):
@@ -93,11 +108,11 @@ class _Network(client.ClientNetwork):
 
     def date(self) -> int:
         """Returns the authority's Unix time at its last response."""
-        return _unix_time(self.last_response.headers.get("Date", "")) or int(time.time())
+        return _unix_time(self.session.last_response.headers.get("Date", "")) or int(time.time())
 
     def retry_after(self) -> int:
         """Returns the seconds that the last response's Retry-After asks for, or 0."""
-        text = self.last_response.headers.get("Retry-After", "").strip()
+        text = self.session.last_response.headers.get("Retry-After", "").strip()
         return int(text) if re.fullmatch("[0-9]{1,18}", text) else max(_unix_time(text) - self.date(), 0)
 
 
@@ -162,7 +177,7 @@ class AcmeSession:
     """
 
     def __init__(self) -> None:
-        self.net = _Network(alg=ES256, user_agent="orchestra", timeout=_REQUEST_SECONDS)
+        self.net = _Network()
         self._order_url = ""
         # By host: the URLs of the order's authorizations that are not valid yet, and the open challenges.
         self._authorizations: dict[str, str] = {}
@@ -239,7 +254,7 @@ class AcmeSession:
 
     def _is_temporary_failure(self) -> bool:
         """Whether the last request failed for a temporary reason: no response, 429, or a server error."""
-        status = self.net.last_response.status_code or 500
+        status = self.net.session.last_response.status_code or 500
         return status == 429 or status >= 500
 
     def _fetch(self, url: str) -> dict[str, Any]:
@@ -409,7 +424,7 @@ def _run_call(session: AcmeSession, method: str, arguments: dict[str, Any]) -> d
     try:
         return {"result": getattr(session, method)(**arguments)}
     except Exception as error:  # noqa: BLE001 - a wrong answer makes the library raise almost anything
-        status = session.net.last_response.status_code or 0
+        status = session.net.session.last_response.status_code or 0
         # Whether the order has ended without a certificate, and cannot be resumed.
         is_over = isinstance(error, OrderFailed)
         message = str(error) if is_over else _error_text(error)

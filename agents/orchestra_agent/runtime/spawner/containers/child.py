@@ -12,7 +12,6 @@ Unlike in Kubernetes, a container may have no image. It then runs a program that
 
 from __future__ import annotations
 
-import _signal  # type: ignore[import-not-found]
 import contextlib
 import errno
 import json
@@ -42,21 +41,14 @@ if TYPE_CHECKING:
 
 EXIT_NOT_STARTED = 127
 # Signals that Python ignores or the spawner handles.
-_HANDLED = tuple(
-    int(number)
-    for number in (
-        signal.SIGCHLD, signal.SIGPIPE, signal.SIGXFSZ, signal.SIGINT, signal.SIGTERM, signal.SIGHUP
-    )
-)  # fmt: skip
+_HANDLED = (signal.SIGCHLD, signal.SIGPIPE, signal.SIGXFSZ, signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 def _reset_signals() -> None:
-    # This uses the C module `_signal` for speed. The wrappers in `signal` convert each result to an Enum
-    # member, which would cost a tenth of the time that it takes to start a container.
-    _signal.set_wakeup_fd(-1)
+    signal.set_wakeup_fd(-1)
     for number in _HANDLED:
-        _signal.signal(number, _signal.SIG_DFL)
-    _signal.pthread_sigmask(_signal.SIG_SETMASK, ())
+        signal.signal(number, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
 
 def _use_own_null(*, as_pipe: bool) -> None:

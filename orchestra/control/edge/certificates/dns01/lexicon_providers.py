@@ -9,7 +9,6 @@ import argparse
 from collections.abc import Mapping
 from typing import Final
 
-import tldextract
 from lexicon._private.discovery import load_provider_module
 from lexicon.config import ConfigResolver
 from lexicon.interfaces import Provider
@@ -19,11 +18,6 @@ from orchestra.objects.network.dns01.dns_providers import DUCKDNS
 
 # The library defaults to Gandi's XML-RPC API, which does not manage the zones of Gandi's LiveDNS.
 _DEFAULTS: Final = {"gandi": {"api_protocol": "rest"}}
-
-# The providers for GoDaddy and Namecheap call this function. By default it downloads the Public Suffix List
-# and caches it in the home directory. The replacement uses the copy of the list that comes with the package.
-_EXTRACT_OFFLINE: Final = tldextract.TLDExtract(suffix_list_urls=(), cache_dir=None)
-tldextract.extract = _EXTRACT_OFFLINE  # type: ignore[assignment, unused-ignore]
 
 
 class LexiconProvider:
