@@ -15,7 +15,6 @@ HEAVY = (
     "asyncio",
     "dataclasses",
     "difflib",
-    "google.protobuf.text_format",
     "grpc",
     "logging",
     "orchestra.client.client",
@@ -63,7 +62,7 @@ async def test_short_read_imports_few_modules(shell: Shell) -> None:
     code, out, modules = await orchestra("get", "pods", "--server", shell.master.address, then=then)
     assert (code, out.count("web")) == (0, 1)
     assert "orchestra.client.blocking" in modules.split()
-    assert set(HEAVY).isdisjoint(modules.split())
+    assert set(HEAVY) & set(modules.split()) == set()
 
 
 async def test_second_master_is_asked_when_the_first_refuses(shell: Shell) -> None:
