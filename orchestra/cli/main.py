@@ -17,9 +17,6 @@ from typing import TextIO
 
 from orchestra import __version__
 from orchestra.base.errors import UsageError
-from orchestra.base.startup.garbage_collection import pause_collections, resume_collections
-from orchestra.base.startup.lazy_modules import defer_standard_modules
-from orchestra.base.startup.lazy_protobuf import defer_python_messages
 from orchestra.base.system.portability import IS_WINDOWS
 from orchestra.cli.command import Command, global_help
 from orchestra.cli.config import resolve_settings
@@ -152,10 +149,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Runs one command line. Returns the exit code."""
     arguments = list(sys.argv[1:] if argv is None else argv)
     _open_closed_streams()
-    # To start faster, postpone the import of rarely used standard modules, and of protobuf's pure Python
-    # implementation.
-    defer_standard_modules()
-    defer_python_messages()
+    _configure_grpcio()
     for stream in (sys.stdout, sys.stderr):
         reconfigure = getattr(stream, "reconfigure", None)
         if reconfigure is not None:
@@ -167,6 +161,15 @@ def main(argv: Sequence[str] | None = None) -> int:
         with windows_console.ansi_escapes_enabled():
             return _run_command_line(arguments)
     return _run_command_line(arguments)
+
+
+def _configure_grpcio() -> None:
+    """Sets defaults that grpcio reads once for the whole process, which is why the library must not."""
+    # getaddrinfo(3) also finds mDNS names, such as raspberrypi.local.
+    os.environ.setdefault("GRPC_DNS_RESOLVER", "native")
+    # The log lines of its C core are not meant for users, and its fork hooks slow down every subprocess.
+    os.environ.setdefault("GRPC_VERBOSITY", "NONE")
+    os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "false")
 
 
 def _run_command_line(arguments: Sequence[str]) -> int:
@@ -196,8 +199,6 @@ def _run_async_command(invocation: Invocation) -> int:
         return code
     import asyncio
 
-    # Python's garbage collector (`gc`) has been disabled until now, to start faster.
-    resume_collections()
     try:
         return asyncio.run(_run_interruptibly(invocation))
     except asyncio.CancelledError:
@@ -410,13 +411,4 @@ def _help(verb: str, rest: list[str]) -> str:
 
 
 if __name__ == "__main__":
-    from orchestra.base.startup.fast_imports import use_fast_imports
-    from orchestra.base.startup.garbage_collection import skip_last_collections
-
-    # Disables Python's garbage collector (`gc`), to start faster.
-    pause_collections()
-    # Imports Orchestra's own modules by a shortcut, if their .pyc files are up to date.
-    use_fast_imports()
-    # Skips the garbage collection that Python does when it exits.
-    skip_last_collections()
     sys.exit(main())
