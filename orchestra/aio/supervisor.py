@@ -6,9 +6,10 @@ process's root supervisor has all its actors, and stopping or restarting an acto
 
 import asyncio
 import contextlib
+import itertools
 import random
 import weakref
-from collections.abc import Iterator, Sized
+from collections.abc import Callable, Iterator, Mapping, Sized
 from contextvars import ContextVar
 from dataclasses import dataclass
 from types import TracebackType
@@ -72,6 +73,7 @@ class _Child:
         # The event loop's time at which the current run began, or None between two runs.
         self.began: float | None = None
         self.branches: list[Supervisor] = []
+        self.on_crash: Callable[[], None] | None = None
         self.task: asyncio.Task[None] | None = None
 
     async def run(self) -> None:
@@ -90,6 +92,8 @@ class _Child:
         self.began = None
         self.restarts += 1
         self.last_error = f"{type(error).__name__}: {error}"[:_ERROR_CHARACTERS_MAX]
+        if self.on_crash is not None:
+            self.on_crash()
 
     def status(self, name: str, ancestors: tuple[str, ...]) -> ActorStatus:
         actor = self.actor.actor if isinstance(self.actor, OnDemand) else self.actor
@@ -124,12 +128,19 @@ class Supervisor:
     """Runs named actors. One that crashes is restarted with back-off, and the others continue.
 
     `rng` is the source of the back-off's jitter. A supervisor that is one of thousands, such as a session's,
-    names a `parent`: its actors appear among the parent's only once one of them has crashed.
+    names a `parent`: its actors appear among the parent's only once one of them has crashed. `on_crash` is
+    called after each crash of an actor, also in a branch.
     """
 
     def __init__(
-        self, name: str, *, rng: random.Random | None = None, parent: "Supervisor | None" = None
+        self,
+        name: str,
+        *,
+        rng: random.Random | None = None,
+        parent: "Supervisor | None" = None,
+        on_crash: Callable[[], None] | None = None,
     ) -> None:
+        self._on_crash = on_crash
         self._name = name
         self._rng = rng
         self._parent = parent
@@ -145,6 +156,7 @@ class Supervisor:
             self._owner = _CURRENT.get()
             if self._owner is not None and (owner := self._owner()) is not None:
                 owner.branches.append(self)
+                self._on_crash = self._on_crash or owner.on_crash
         return self
 
     async def __aexit__(
@@ -174,6 +186,7 @@ class Supervisor:
         if self.runs(name):
             raise OrchestraError(f"{self._name} already runs {name}")
         child = self._children[name] = _Child(name, actor, restart, mailbox)
+        child.on_crash = self._on_crash
         child.task = asyncio.get_running_loop().create_task(
             self._run_with_restarts(child), name=f"{self._name}/{name}"
         )
@@ -298,3 +311,36 @@ class Supervisor:
                 log.error("crashed while stopping", error, actor=child.name)
         if cancelled is not None:
             raise cancelled
+
+
+class Branch(Actor):
+    """An actor that only supervises others. Those that are added before it runs start with it, in order."""
+
+    def __init__(self, name: str, actors: Mapping[str, Runnable | OnDemand[Runnable]] | None = None) -> None:
+        self._branch_name = name
+        self._waiting = dict(actors or {})
+        self._supervisor: Supervisor | None = None
+        self._serials = itertools.count()
+
+    def start(self, name: str, actor: Runnable | OnDemand[Runnable]) -> None:
+        """Adds an actor, which leaves the branch when it returns."""
+        if self._supervisor is None:
+            self._waiting[name] = actor
+        else:
+            self._supervisor.start(name, actor)
+
+    def start_numbered(self, kind: str, actor: Runnable) -> None:
+        """Adds an actor whose name is `kind` with a serial number."""
+        self.start(f"{kind}/{next(self._serials)}", actor)
+
+    async def run(self) -> None:
+        async with Supervisor(self._branch_name) as supervisor:
+            self._supervisor = supervisor
+            try:
+                while self._waiting:
+                    name = next(iter(self._waiting))
+                    supervisor.start(name, self._waiting.pop(name))
+                await supervisor.wait_for_failure()
+            finally:
+                self._supervisor = None
+                self._waiting = {name: child.actor for name, child in supervisor._children.items()}
