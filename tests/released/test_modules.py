@@ -27,6 +27,15 @@ DELETED = (
     "orchestra.control.controllers.storage.mirrors.loader",
     "orchestra.control.controllers.storage.snapshots.loader",
     "orchestra.master.leader.component_metrics.loader",
+    "orchestra_agent.network.component_metrics.loader",
+    "orchestra_agent.network.ingress.loader",
+    "orchestra_agent.network.published_ports.loader",
+    "orchestra_agent.network.scale_to_zero.loader",
+    "orchestra_agent.network.vpn.loader",
+    "orchestra_agent.proxy_switch",
+    "orchestra_agent.sleep_switch",
+    "orchestra_agent.volumes.csi.loader",
+    "orchestra_agent.volumes.persistent_volumes.mirror_loader",
 )
 
 

@@ -1,24 +1,7 @@
-"""Dispatches each message from the leading master to the component of the agent that handles it.
-
-The agent is the daemon on each node, like the kubelet. The leading master (or "leader") is the control-plane
-process that runs the controllers. The session (`masters/session`, the agent's gRPC stream to that master)
-calls `MasterHandler`. The messages are defined in `agent_v1.proto`, where an `Order` is one changed object
-and `Orders` is a batch of them.
-
-The components are the attributes of `AgentParts`. These are the main ones:
-
-- `registry` has a *worker* for each of the node's pods, which starts and stops that pod's containers.
-- `updates` starts and stops pods, and passes Services on to the node's network.
-- `ingress` configures the node's HTTP proxy for Ingresses and Gateways.
-- `scale_to_zero` handles the Services whose workloads are scaled to zero replicas while they are unused.
-- `status` builds the node's registration message and its heartbeats.
-- `supervisor` runs the agent's background tasks.
-- `context` has the dependencies that all workers share.
-"""
+"""Dispatches each message from the leader to the component of the agent that handles it."""
 
 import asyncio
 from collections.abc import Sequence
-from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
 from orchestra.pb import agent_v1_pb2 as wire
@@ -27,7 +10,6 @@ from orchestra_agent.masters.session.shared_updates import SharedUpdateDecoder
 
 if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
-    from orchestra_agent.server.autoscaling.reporter import LoadReporter
 
 
 class MasterHandler:
@@ -38,17 +20,22 @@ class MasterHandler:
         # Decodes the updates that the master compresses once for all nodes: Services, EndpointSlices, and the
         # nodes' IPs and pod CIDRs.
         self._shared = SharedUpdateDecoder()
+        # Whether a session's snapshot is arriving, and the ingress proxy's manager has not been told so.
+        self._must_start_route_list = False
 
     def register(self) -> wire.Register:
         """Prepares the components for a new session's snapshot of objects, and returns its first message."""
         parts = self._parts
         parts.updates.start_session()
-        parts.ingress.start_session()
-        parts.scale_to_zero.start_session()
+        self._must_start_route_list = parts.ingress.actor is None
+        if parts.ingress.actor is not None:
+            parts.ingress.actor.pieces.start_list()
+        parts.waker.start_session()
         # `instance` identifies this run of the agent, and `reports()` has the current status of each pod.
         register = parts.status.register(parts.instance, parts.registry.reports())
-        register.has_vpn_config = parts.vpn.has_config
-        register.volumes_in_use.CopyFrom(parts.csi.start_session())
+        register.has_vpn_config = parts.vpn.actor is not None and parts.vpn.actor.has_config
+        if parts.csi.actor is not None:
+            register.volumes_in_use.CopyFrom(parts.csi.actor.start_session())
         # Even an empty list tells the master that this agent mounts CSI volumes.
         register.volumes_in_use.SetInParent()
         # A bookmark is an opaque value from the master, like a resourceVersion. Sending back the last one
@@ -92,20 +79,37 @@ class MasterHandler:
                 parts.disks.set_folders(order.object.node_resources.folders)
                 parts.disk_monitor.set_volume_folders(order.object.node_resources.folders)
         services_caught_up = await parts.updates.handle(orders)
-        parts.vpn.handle(orders)
+        for order in orders.orders:
+            if order.object.HasField("vpn"):
+                (await parts.vpn.get()).configure(None if order.removed else order.object.vpn)
         # `synced` marks the last batch of a session's initial snapshot.
         if orders.synced:
             # `store` is the on-disk copy of the node's objects. Delete the pods that have no worker from it.
             parts.store.delete_other_pods(parts.registry.uids())
             await parts.devices.release_others()
-            parts.csi.release_others(parts.registry.uids())
-            if (archiver := parts.context.log_archiver()) is not None:
-                archiver.check_due.set()
-        # The resulting task waits for the `pending` task, and also for the ingress proxy.
-        all_caught_up = parts.ingress.handle(orders, pending=services_caught_up)
+            if parts.csi.actor is not None:
+                parts.csi.actor.release_others(parts.registry.uids())
+            if parts.kept_logs.actor is not None:
+                parts.kept_logs.actor.check_due.set()
+        all_caught_up = await self._apply_routes(orders, services_caught_up)
         # `end` stores the batch's bookmark, now that the whole batch has been applied.
         self._shared.end(received)
         return all_caught_up
+
+    async def _apply_routes(
+        self, orders: wire.Orders, pending: asyncio.Task[None] | None
+    ) -> asyncio.Task[None] | None:
+        """Returns a task that waits for `pending`, and until the ingress proxy has applied the batch."""
+        ingress = self._parts.ingress.actor
+        if ingress is None and any(order.object.HasField("route") for order in orders.orders):
+            ingress = await self._parts.ingress.get()
+        if ingress is None:
+            self._must_start_route_list &= not orders.synced
+            return pending
+        if self._must_start_route_list:
+            self._must_start_route_list = False
+            ingress.pieces.start_list()
+        return ingress.handle(orders, pending)
 
     def handle_drained(self, uid: str) -> None:
         """Lets a deleted pod stop, now that no node routes new connections to it."""
@@ -117,41 +121,27 @@ class MasterHandler:
         """Passes on the master's request to reboot the machine. The agent's settings may forbid it."""
         self._parts.rebooter.take(order)
 
-    def follow_loads(self, uids: Sequence[str]) -> None:
+    async def follow_loads(self, uids: Sequence[str]) -> None:
         """Replaces the set of pods whose CPU and memory usage the node reports for autoscalers."""
-        self._loads.follow(uids)
+        if uids or self._parts.loads.actor is not None:
+            (await self._parts.loads.get()).follow(uids)
 
-    def handle_load_query(self, query: wire.LoadQuery) -> None:
+    async def handle_load_query(self, query: wire.LoadQuery) -> None:
         """Reports the current usage of the pods that were passed to `follow_loads`."""
-        self._loads.answer(query)
-
-    @cached_property
-    def _loads(self) -> "LoadReporter":
-        """The reporter of usage for autoscalers, which is imported and started at its first use."""
-        from orchestra_agent.server.autoscaling.reporter import LoadReporter
-        from orchestra_agent.server.autoscaling.sampler import NodeSampler, running_containers
-
-        parts = self._parts
-        sampler = NodeSampler(
-            parts.runtime, partial(running_containers, parts.registry, parts.clock), parts.clock
-        )
-        send_to_master = parts.session.outbox.report_loads
-        reporter = LoadReporter(sampler, parts.clock, send_to_master)
-        parts.supervisor.start("loads", reporter.run)
-        return reporter
+        (await self._parts.loads.get()).answer(query)
 
     def handle_idle_query(self, query: wire.IdleQuery) -> None:
         """Reports for how long Services have been unused, so that the leader can scale them to zero."""
-        self._parts.scale_to_zero.handle_idle_query(query)
+        self._parts.waker.handle_idle_query(query)
 
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
         """Opens or closes a stream for logs, exec, attach or port forwarding.
 
-        A message with the field `measure` asks instead for the pods' resource usage, which `pod_meter`
+        A message with the field `measure` asks instead for the pods' resource usage, which `usage_reporter`
         measures and sends. `stub` is the gRPC client for calls to the master.
         """
         parts = self._parts
         if order.HasField("measure"):
-            parts.pod_meter.answer(order.measure, stub)
+            parts.usage_reporter.answer(order.measure, stub)
         else:
             parts.streams.handle(order, stub)

@@ -18,7 +18,7 @@ from orchestra.pb import core
 from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.node import facts, limit_support
 from orchestra_agent.node.address import NodeAddress
-from orchestra_agent.plugins.device_loader import NodeDevices
+from orchestra_agent.plugins.node_devices import NodeDevices
 from orchestra_agent.runtime.contract import Runtime
 from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.settings import AgentSettings

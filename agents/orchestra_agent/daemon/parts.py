@@ -1,25 +1,27 @@
-"""Creates the components of the agent (the node daemon, like the kubelet), and connects them to each other.
-
-This module has no logic of its own, and `agent.py` runs the components. A "master" is a control plane
-process, and the leading master is the one that runs the controllers. A "loader" imports and starts its
-feature only when that is first needed.
+"""Creates the agent's components, and connects them to each other.
 
 `reporter.record` sends an Event about its first argument, or about the node if that is None.
 `reporter.node_changed` sends the Node's current status to the master.
 """
 
+import asyncio
 import os
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING
 
+from orchestra.aio.actor import OnDemand
 from orchestra.aio.rpc.services import channel_of
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import Clock
+from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS
-from orchestra.objects.pods.fencing import needs_long_lease
+from orchestra.objects.network.published_ports import publishes_ports
 from orchestra.objects.pods.resources import amount_of
-from orchestra_agent.daemon.local_store import NodeStateStore, boot_id
+from orchestra.pb import core
+from orchestra_agent.daemon import features
+from orchestra_agent.daemon.crash_loops import CrashLoopMonitor
+from orchestra_agent.daemon.local_store import NodeStateStore, StoredState, boot_id
 from orchestra_agent.daemon.node_status import NodeStatus
 from orchestra_agent.daemon.persistence import Persistence
 from orchestra_agent.daemon.reporter import NodeReporter
@@ -29,23 +31,21 @@ from orchestra_agent.masters.identity.node_identity import NodeIdentity
 from orchestra_agent.masters.node_api import NodeApi
 from orchestra_agent.masters.session.handler import SessionHandler
 from orchestra_agent.masters.session.master_session import MasterSession
-from orchestra_agent.network.fallback.loader import Fallback
-from orchestra_agent.network.ingress.loader import IngressLoader
+from orchestra_agent.network.fallback.switch import Fallback
 from orchestra_agent.network.node_network import NetworkListener, NodeNetwork
 from orchestra_agent.network.pod_network.host_ports import HostPortKey, PortReservations
-from orchestra_agent.network.published_ports.loader import PublishedPortsLoader
 from orchestra_agent.network.published_ports.sources import PublisherSources
-from orchestra_agent.network.scale_to_zero.loader import ScaleToZeroLoader
+from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
+from orchestra_agent.network.services.catalog import ServiceKey
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
-from orchestra_agent.network.vpn.loader import VpnLoader
 from orchestra_agent.node import facts, memory
 from orchestra_agent.node.address import LOOPBACK, NodeAddress
 from orchestra_agent.node.disk_health.monitor import DiskMonitor
 from orchestra_agent.node.kubelet_root import KubeletRoot
 from orchestra_agent.node.mirror_support import MirrorSupport
 from orchestra_agent.node.reboots import Rebooter
-from orchestra_agent.plugins.device_loader import NodeDevices
-from orchestra_agent.plugins.loader import NodePlugins
+from orchestra_agent.plugins.discovery import NodePlugins
+from orchestra_agent.plugins.node_devices import NodeDevices
 from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan
 from orchestra_agent.pod_model.spec.environment import NodeFacts
 from orchestra_agent.pods.context import WorkerContext
@@ -57,23 +57,25 @@ from orchestra_agent.pods.managers.static_pods import StaticPodManager
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.runtime.contract import RecoveredState
 from orchestra_agent.runtime.local import LocalRuntime
-from orchestra_agent.server.http.loader import KubeletApi
+from orchestra_agent.server.http.listener import KubeletApi
 from orchestra_agent.server.monitoring.metering import PodMeter
+from orchestra_agent.server.monitoring.usage_reports import UsageReporter
 from orchestra_agent.server.streams.dispatcher import StreamServer
 from orchestra_agent.settings import AgentSettings
-from orchestra_agent.volumes.csi.loader import RECORDS_FOLDER, CsiDependencies, CsiLoader
+from orchestra_agent.volumes.csi.dependencies import RECORDS_FOLDER, CsiDependencies
 from orchestra_agent.volumes.kubelet_views import KubeletViews
+from orchestra_agent.volumes.mirrors.dependencies import MirrorDependencies
 from orchestra_agent.volumes.persistent_volumes.disk_meter import DiskMeter
 from orchestra_agent.volumes.persistent_volumes.folders import DiskFolders
 from orchestra_agent.volumes.persistent_volumes.known_volumes import KnownVolumes
-from orchestra_agent.volumes.persistent_volumes.mirror_loader import MirrorDependencies, MirrorLoader
 from orchestra_agent.volumes.persistent_volumes.provisioner import VolumeProvisioner
 from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
 
 if TYPE_CHECKING:
-    from orchestra_agent.daemon.sites import SiteSupport
-    from orchestra_agent.masters.session.long_lease import LongLeaseHolder
+    from orchestra_agent.plugins.contract import PluginHandler
     from orchestra_agent.pods.kept_logs.archiver import LogArchiver
+
+log = get_logger("agent.network")
 
 
 class AgentParts:
@@ -88,10 +90,13 @@ class AgentParts:
         self.reporter = NodeReporter(self)
         # A random id of this agent process. It lets a master detect two agents with the same node name.
         self.instance = os.urandom(8).hex()
-        # Runs the background tasks, and restarts those that crash.
-        self.supervisor = Supervisor(f"agent/{settings.name}")
+        crashed = asyncio.Event()
+        self.root = Supervisor(f"agent/{settings.name}", on_crash=crashed.set)
+        self.crash_loops = CrashLoopMonitor(self.root.status, crashed, self.reporter.node_changed)
+        # Set once the agent has taken over the running pods and their stored routes.
+        self.has_recovered = asyncio.Event()
         # Holds the pod workers, each of which runs one pod.
-        self.registry = PodRegistry(self.supervisor)
+        self.registry = PodRegistry()
         # The node's ports that are reserved for pods, such as their hostPorts.
         self.ports = PortReservations(settings.port_range)
         # A userspace proxy for Services. Its `catalog` is the node's copy of all Services and EndpointSlices.
@@ -123,15 +128,13 @@ class AgentParts:
             settings.data_dir,
             self.plugins,
             self.api,
-            self.supervisor,
             pods=self.registry.pods,
             is_ending=self.registry.is_ending,
             node_changed=self.reporter.node_changed,
         )
-        # Orchestra can scale an idle workload to zero. `scale_to_zero.waker` is the component that asks the
-        # master to start such a workload again when traffic arrives for it.
-        self.scale_to_zero = ScaleToZeroLoader(self.node_port_proxy.catalog, self.session.outbox)
-        self.node_port_proxy.enable_scale_to_zero(lambda: self.scale_to_zero.waker)
+        # Asks the master to start a workload that is scaled to zero when traffic arrives for it.
+        self.waker = ServiceWaker(self.node_port_proxy.catalog, self.session.outbox)
+        self.node_port_proxy.enable_scale_to_zero(self.waker)
         # The node's image store, which also shares images with other nodes.
         self.images = ClusterImages(settings, self.session, identity, self.reporter.node_changed)
         # Serves the kubelet's API, at the node's own port and through the masters.
@@ -153,13 +156,6 @@ class AgentParts:
             self.reporter.record,
             self.store.save_loopback,
         )
-        # None until the cluster has several sites.
-        self._sites: SiteSupport | None = None
-        self._has_site_tasks = False
-        # None until a pod needs the long lease.
-        self._long_lease: LongLeaseHolder | None = None
-        # None until a pod has been deleted here.
-        self._log_archiver: LogArchiver | None = None
         # Returns this process's free memory to the operating system.
         self.memory_trimmer = memory.MemoryTrimmer()
         # Reports whether the machine has what mirrored volumes need.
@@ -168,9 +164,10 @@ class AgentParts:
         # Reboots the machine on the master's request.
         self.rebooter = Rebooter(settings.reboot_command, boot_id(), self.reporter.node_changed)
 
-    def assemble(self, runtime: LocalRuntime, address: NodeAddress, recovered: RecoveredState) -> None:
+    def assemble(
+        self, runtime: LocalRuntime, address: NodeAddress, recovered: RecoveredState, stored: StoredState
+    ) -> None:
         """Creates the components that need the container runtime and the node's address."""
-        self._saved_long_lease = recovered.long_lease
         settings = self.settings
         self.runtime = runtime
         self.address = address
@@ -190,7 +187,7 @@ class AgentParts:
         )
         listener = NetworkListener(
             conditions_changed=self.reporter.node_changed,
-            save_topology=self._topology_changed,
+            topology_changed=self._topology_changed,
             save_policies=self.store.save_policies,
             record_event=self.reporter.record,
             ranges_changed=self._pod_cidrs_changed,
@@ -201,11 +198,23 @@ class AgentParts:
             settings, runtime, self.address, self.node_port_proxy, self.fallback, listener
         )
         # Makes this node the gateway of the VPN for laptops and phones, if the leading master chooses it.
-        self.vpn = VpnLoader(settings, self.network, self.supervisor, self.session.synced)
+        self.vpn = OnDemand(partial(features.vpn, settings, self.network, self.session.synced))
+        self.sites = OnDemand(partial(features.sites, settings, self.session, self.network))
+        self.component_metrics = OnDemand(
+            partial(features.component_metrics, self.network, address, self.ports)
+        )
+        self.long_lease = OnDemand(
+            partial(
+                features.long_lease,
+                settings.name,
+                self.session,
+                self.registry,
+                runtime,
+                self.network,
+                recovered.long_lease,
+            )
+        )
         self.ports.on_host_ports_changed = self._yield_host_ports
-        # The packet holder delays the packets to a Service that is scaled to zero until it has a pod again.
-        # `network.pods.rules` writes the nftables rules of Services, and triggers the packets' release.
-        self.scale_to_zero.install_packet_holder(self.network.pods.rules, partial(self.reporter.record, None))
         lease = NodeLease(self.session, runtime, self.registry, recovered.lease_ns)
         backoff = BackoffPlan(
             settings.backoff_initial_ms * NS_PER_MS,
@@ -227,7 +236,7 @@ class AgentParts:
             resources_for=self.allocatable.resources_for,
             pod_resized=self.allocatable.retry_resizes,
             wait_for_lease=lease.wait_until_held,
-            wait_for_long_lease=lambda uid: self._start_long_lease().admit(uid),
+            wait_for_long_lease=self._wait_for_long_lease,
             # An asyncio.Event that is set while this machine has the node's IP address.
             address_assigned=self.address.assigned,
             tokens=self.tokens,
@@ -239,27 +248,27 @@ class AgentParts:
             # Returns the loopback address and port at which pods reach each port of a Service.
             loopback_addresses=self.fallback.places,
             write_service_names=self.fallback.write_names,
-            keep_logs=lambda pod, status: self.start_log_archiver().keep(pod, status),
-            log_archiver=lambda: self._log_archiver,
+            keep_logs=self._keep_logs,
+            log_archiver=lambda: self.kept_logs.actor,
         )
-        # Mounts the volumes of CSI drivers.
-        self.csi = self.context.csi = CsiLoader(
-            CsiDependencies(
-                settings.name,
-                self.plugins.root,
-                settings.data_dir / RECORDS_FOLDER,
-                self.context.volumes,
-                self.supervisor,
-                self.clock,
-                self.identity,
-                api=self.api.client,
-                is_connected=lambda: self.session.connected,
-                send_volumes_in_use=self.session.outbox.report_volumes_in_use,
-                record=self.reporter.record_about,
-            )
+        self.kept_logs: OnDemand[LogArchiver] = OnDemand(
+            partial(features.kept_logs, self.context, self.session)
         )
-        self.context.csi_volume_stats = self.csi.volume_stats
-        self.plugins.handlers["CSIPlugin"] = self.csi.plugin_handler
+        self.loads = OnDemand(partial(features.loads, runtime, self.registry, self.clock, self.session))
+        csi = CsiDependencies(
+            settings.name,
+            self.plugins.root,
+            settings.data_dir / RECORDS_FOLDER,
+            self.context.volumes,
+            self.clock,
+            self.identity,
+            api=self.api.client,
+            is_connected=lambda: self.session.connected,
+            send_volumes_in_use=self.session.outbox.report_volumes_in_use,
+            record=self.reporter.record_about,
+        )
+        self.csi = self.context.csi = OnDemand(partial(features.csi, csi))
+        self.plugins.handlers["CSIPlugin"] = self._csi_drivers
         # Restarts containers after the node's IP address has changed.
         self.address_change = AddressChangeHandler(self.address, self.registry, self.reporter.record)
         self.lease = lease
@@ -268,20 +277,19 @@ class AgentParts:
         self.known_volumes = KnownVolumes(
             settings.name, settings.data_dir, self.context.volumes, self.session.outbox.report_volume
         )
-        # Replicates volumes synchronously to other nodes.
-        self.mirrors = self.context.mirrors = MirrorLoader(
-            MirrorDependencies(
-                settings,
-                self.context.volumes,
-                running_pod=self.registry.running_pod,
-                is_fenced=self.registry.is_fenced,
-                kill_pod=self.registry.kill,
-                has_cgroups=lambda: bool(runtime.cgroups.version),
-                save_volume=self.known_volumes.save,
-                send_reports=self.session.outbox.report_mirrors,
-                accept_packets=partial(self.network.firewall.accept, "mirrors"),
-            )
+        mirrors = MirrorDependencies(
+            settings,
+            self.context.volumes,
+            running_pod=self.registry.running_pod,
+            is_fenced=self.registry.is_fenced,
+            kill_pod=self.registry.kill,
+            has_cgroups=lambda: bool(runtime.cgroups.version),
+            save_volume=self.known_volumes.save,
+            send_reports=self.session.outbox.report_mirrors,
+            accept_packets=partial(self.network.firewall.accept, "mirrors"),
         )
+        # Replicates volumes synchronously to other nodes.
+        self.mirrors = self.context.mirrors = OnDemand(partial(features.mirrors, mirrors))
         # `spawner_root` is a path prefix that leads into the mount namespace of the spawner, the parent
         # process of all containers. It is "" if the spawner shares the agent's mount namespace. Otherwise
         # containers get their volumes by bind mounts.
@@ -294,32 +302,36 @@ class AgentParts:
         # Starts and stops pods as the master's updates demand, and passes Services on to the network.
         self.updates = UpdateHandler(self.context, self.registry, self.network, self.session.outbox.report)
         # The node serves Ingresses and Gateways with HAProxy, which runs in a static pod.
-        self.ingress = IngressLoader(
-            self.context,
-            self.registry,
-            self.network,
-            self.store.save_ingress,
-            self.session.outbox,
-            self.scale_to_zero,
-        )
-        # This callback writes HAProxy's configuration before each start of its container.
-        self.context.prepare_proxy = self.ingress.prepare
-        # Serves the ports of Services that ask for their own port numbers on every node.
-        self.published_ports = PublishedPortsLoader(
-            PublisherSources(
-                settings.name,
-                self.address,
+        self.ingress = OnDemand(
+            partial(
+                features.ingress,
+                self.context,
+                self.registry,
                 self.network,
-                self.node_port_proxy,
-                pods=lambda: [
-                    (each.pod, each.network.shares_network) for each in self.registry.active_workers()
-                ],
-                ingress_addresses=self.ingress.addresses,
-                report=self.session.outbox.report_published_ports,
-                save_taken_ports=self.store.save_taken_ports,
+                self.store,
+                self.session,
+                self.waker,
+                self.updates,
+                self.reporter,
             )
         )
-        self.context.free_published_ports = self.published_ports.update
+        self.context.prepare_proxy = self._prepare_proxy
+        publisher_sources = PublisherSources(
+            settings.name,
+            self.address,
+            self.network,
+            self.node_port_proxy,
+            pods=lambda: [(each.pod, each.network.shares_network) for each in self.registry.active_workers()],
+            ingress_addresses=lambda: self.ingress.actor.addresses() if self.ingress.actor else (),
+            report=self.session.outbox.report_published_ports,
+            save_taken_ports=self.store.save_taken_ports,
+        )
+        # Serves the ports of Services that ask for their own port numbers on every node.
+        self.published_ports = OnDemand(
+            partial(features.published_ports, publisher_sources, stored.taken_ports)
+        )
+        self.context.free_published_ports = self.update_published_ports
+        self.network.catalog.subscribe(self._service_changed)
         # `updates.stored(uid)` returns a pod that was loaded from `self.store` and is not started yet.
         self.static_pods = StaticPodManager(
             settings.manifest_dir or settings.data_dir / "manifests",
@@ -331,6 +343,7 @@ class AgentParts:
         )
         # Measures the pods' resource usage.
         self.pod_meter: PodMeter = PodMeter(self)
+        self.usage_reporter: UsageReporter = UsageReporter(self, self.root.status)
         self.evictions = EvictionManager(
             self.context, self.registry, self.allocatable, self.reporter.node_changed
         )
@@ -348,6 +361,7 @@ class AgentParts:
                 self.disk_monitor.condition(self.clock.wall_ns()),
                 *self.rebooter.conditions(self.clock.wall_ns()),
                 self.mirror_support.condition(self.clock.wall_ns()),
+                *self.crash_loops.conditions(self.clock.wall_ns()),
             ],
             self.images.report,
             self.devices,
@@ -364,67 +378,66 @@ class AgentParts:
             settings.master_wait_seconds,
         )
 
-    def _topology_changed(self, dump: Callable[[], bytes]) -> None:
-        self.store.save_network(dump)
-        if self._sites is not None:
-            self._sites.topology_changed()
-        self.start_site_support()
+    def _service_changed(self, key: ServiceKey) -> None:
+        """Starts the features that a Service needs."""
+        catalog = self.network.catalog
+        service = catalog.service(key)
+        if service is None:
+            return
+        if publishes_ports(service):
+            self.published_ports.needed.set()
+        if features.may_ask_for_component_metrics(service):
+            self.component_metrics.needed.set()
+        rules = self.network.pods.rules
+        # The next update of the rules needs the holder, so it cannot be loaded in the background.
+        if rules.holder is None and catalog.scales_to_zero(key):
+            from orchestra_agent.network.scale_to_zero.packet_holder import PacketHolder
 
-    def load_site_support(self) -> "SiteSupport | None":
-        """Returns the component for a cluster of several sites, which it creates once there are several."""
-        if self._sites is None and self.network.topology.has_several_sites:
-            from orchestra_agent.daemon.sites import SiteSupport
+            rules.holder = PacketHolder(self.waker, catalog, rules, partial(self.reporter.record, None))
 
-            folder = self.settings.data_dir / "kept"
-            self._sites = SiteSupport(self.settings.name, self.session, self.network, folder, boot_id())
-        return self._sites
+    async def _topology_changed(self) -> None:
+        self.store.save_network(self.network.topology.dump)
+        if self.sites.actor is not None or self.network.topology.has_several_sites:
+            (await self.sites.get()).topology_changed()
 
-    def start_site_support(self) -> None:
-        """Starts that component's tasks, if it is needed and they do not run yet."""
-        sites = self.load_site_support()
-        if sites is not None and not self._has_site_tasks:
-            self._has_site_tasks = True
-            self.supervisor.start("sites", sites.run)
-            self.supervisor.start("sites-first-probes", sites.probe_until_synced)
-            self.supervisor.start("site-lease", sites.lease.run)
+    async def update_published_ports(self) -> None:
+        """Brings the published ports up to date, such as before a pod starts that needs one of them."""
+        if not self.published_ports.needed.is_set() or not self.has_recovered.is_set():
+            return
+        try:
+            publisher = await self.published_ports.get()
+            if publisher.services:
+                await publisher.update()
+        except OSError as error:
+            # The agent or the pod can start without this update, and the publisher retries it.
+            log.warning("cannot update the published ports", why=error)
 
-    def resume_long_lease(self, sandboxes: Container[str]) -> None:
-        """Covers the adopted pods that need the long lease. `sandboxes` has the uids of the started pods."""
-        for pod in filter(needs_long_lease, self.registry.pods()):
-            if pod.metadata.uid in sandboxes:
-                self._start_long_lease().adopt(pod.metadata.uid)
+    async def _prepare_proxy(self, pod: core.Pod) -> None:
+        await self.has_recovered.wait()
+        await (await self.ingress.get()).prepare(pod)
 
-    async def give_up_long_lease(self) -> None:
-        """Ends the long lease, also for the next agent process."""
-        await self._start_long_lease().give_up()
+    async def _csi_drivers(self) -> "PluginHandler":
+        # For a driver that runs outside of pods, no pod has done this. Done later, the bind mount would cover
+        # the driver's mounts, which then could not be unmounted.
+        await asyncio.to_thread(self.plugins.root.share)
+        return (await self.csi.get()).registry
 
-    def _start_long_lease(self) -> "LongLeaseHolder":
-        if self._long_lease is None:
-            from orchestra_agent.daemon.long_lease import AgentLeaseHost
-            from orchestra_agent.masters.session.long_lease import LongLeaseHolder
+    async def _wait_for_long_lease(self, uid: str) -> None:
+        await (await self.long_lease.get()).admit(uid)
 
-            host = AgentLeaseHost(self.settings.name, self.registry, self.runtime, self.network)
-            self._long_lease = LongLeaseHolder(self.session, host, self._saved_long_lease)
-            self.supervisor.start("long-lease", self._long_lease.run)
-        return self._long_lease
-
-    def start_log_archiver(self) -> "LogArchiver":
-        """Returns the archiver of deleted pods' logs, which it starts at the first call."""
-        if self._log_archiver is None:
-            from orchestra_agent.pods.kept_logs.archiver import LogArchiver
-
-            self._log_archiver = LogArchiver(self.context, lambda: self.session.stub)
-            self.supervisor.start("kept-logs", self._log_archiver.run)
-        return self._log_archiver
+    async def _keep_logs(self, pod: core.Pod, status: core.PodStatus) -> None:
+        await (await self.kept_logs.get()).keep(pod, status)
 
     def _yield_host_ports(self, host_ports: Iterable[HostPortKey]) -> None:
         """Closes a port for health checks, metrics or the kubelet's API if a pod needs it as a hostPort."""
         self.network.health_ports.yield_to(host_ports)
-        self.network.component_metrics.yield_to(host_ports)
+        if self.component_metrics.actor is not None:
+            self.component_metrics.actor.changed.set()
         if self.kubelet_api.yield_to(host_ports):
             self.reporter.node_changed()
 
     async def _pod_cidrs_changed(self) -> None:
         """Fails the pods whose IP addresses are no longer valid after a change of the node's pod CIDRs."""
-        self.vpn.network_changed()
+        if self.vpn.actor is not None:
+            self.vpn.actor.wake()
         await self.updates.fail_unroutable_pods()

@@ -1,15 +1,12 @@
 """Restores the API objects that the node needs from its disk at start, and stores their later changes.
 
-With this copy (`local_store.py`), a node that boots without reaching a master (a server of the control plane)
-still runs its pods and serves its Services. `agent.py` restores the Services itself, and then calls
-`Persistence.start` once.
+With this copy, a node that boots without reaching a master still runs its pods and serves its Services.
 """
 
 import asyncio
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
-from orchestra.aio.supervisor import Supervisor
 from orchestra_agent.daemon.local_store import NodeStateStore, StoredState
 from orchestra_agent.daemon.updates import UpdateHandler
 from orchestra_agent.masters.session.master_session import MasterSession
@@ -44,9 +41,10 @@ class Persistence:
     catalog: ServiceCatalog
     session: MasterSession
     master_wait_seconds: float
+    _services_changed: asyncio.Event = field(default_factory=asyncio.Event)
 
-    def start(self, stored: StoredState, supervisor: Supervisor) -> None:
-        """Restores `stored`, then starts the tasks that store changes. `supervisor` runs these tasks."""
+    def restore(self, stored: StoredState) -> None:
+        """Restores `stored`, except for the Services, and subscribes to the changes that must be stored."""
         # The termination reason to record for the stored pods' containers: either the machine has rebooted,
         # or the spawner, the process that starts containers, has died and taken them with it.
         exit_reason = REBOOTED if stored.rebooted else SPAWNER_LOST
@@ -57,13 +55,11 @@ class Persistence:
         self.configs.subscribe(lambda _: self.store.save_configs(self.configs.dump))
         self.volumes.load(stored.volumes)
         self.volumes.subscribe(lambda: self.store.save_volumes(self.volumes.dump))
-        supervisor.start("store", self.store.run)
-        supervisor.start("store-services", self._store_services)
-        supervisor.start("start-without-master", self._start_without_master)
+        self.catalog.subscribe(lambda _: self._services_changed.set())
 
-    async def _store_services(self) -> None:
-        changed = asyncio.Event()
-        self.catalog.subscribe(lambda _: changed.set())
+    async def store_services(self) -> None:
+        changed = self._services_changed
+        changed.clear()
         # Also write once at start: the stored file may have been damaged, and the Services may not change for
         # months.
         self.store.save_services(self.catalog.dump)
@@ -73,7 +69,7 @@ class Persistence:
             self.store.save_services(self.catalog.dump)
             await asyncio.sleep(_SERVICES_INTERVAL_S)
 
-    async def _start_without_master(self) -> None:
+    async def start_without_master(self) -> None:
         """Starts the stored pods if no master has sent the node's pods within `master_wait_seconds`.
 
         The wait is repeated as long as a master is connected, or the node's name is contested: a master has

@@ -28,7 +28,7 @@ from orchestra_agent.node.data_dir import (
 )
 from orchestra_agent.node.kubelet_root import FOLDER_NAME, KubeletRoot
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
-from orchestra_agent.plugins.device_loader import CLAIMS_FILE, DEVICES_FILE
+from orchestra_agent.plugins.node_devices import CLAIMS_FILE, DEVICES_FILE
 from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.spawner.linux import mountinfo, process_tags, syscalls
 from orchestra_agent.volumes import node_logs

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio import notify
+from orchestra.aio.actor import OnDemand
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.critical import is_critical
 from orchestra.objects.pods.fencing import needs_long_lease
@@ -24,13 +25,13 @@ from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.pods.managers import node_shutdown
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.settings import AgentSettings
-from orchestra_agent.volumes.csi.loader import CsiLoader
 from orchestra_agent.volumes.kubelet_views import kubelet_paths
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
-from orchestra_agent.volumes.persistent_volumes.mirror_loader import MirrorLoader
 
 if TYPE_CHECKING:
     from orchestra_agent.pods.worker import PodWorker
+    from orchestra_agent.volumes.csi.manager import CsiManager
+    from orchestra_agent.volumes.mirrors.manager import MirrorManager
 
 log = get_logger("agent")
 
@@ -67,8 +68,8 @@ class AgentShutdown:
     registry: PodRegistry
     # The node's PersistentVolumes.
     volumes: VolumeCatalog
-    csi: CsiLoader
-    mirrors: MirrorLoader
+    csi: "OnDemand[CsiManager]"
+    mirrors: "OnDemand[MirrorManager]"
     # The files in which the agent keeps its state across restarts.
     store: NodeStateStore
     # Prepares the "death notice": a gRPC request that the spawner sends to a master after the agent has
@@ -150,16 +151,21 @@ class AgentShutdown:
         left_s = max(seconds - (loop.time() - began), critical_s)
         await node_shutdown.stop_pods(self.registry, left_s, critical_s)
         notify.extend_stop_timeout(_MIRRORS_SECONDS)
-        await self.mirrors.shut_down(_MIRRORS_SECONDS)
+        if self.mirrors.actor is not None:
+            await self.mirrors.actor.shut_down(_MIRRORS_SECONDS)
 
     def _may_stop_early(self, worker: "PodWorker") -> bool:
         """Whether a pod is not critical, and neither uses a CSI volume nor can be a CSI driver."""
-        return not (is_critical(worker.pod) or self.csi.has_volumes(worker.uid) or kubelet_paths(worker.pod))
+        return not (is_critical(worker.pod) or self._has_csi_volumes(worker) or kubelet_paths(worker.pod))
 
     async def _stop_csi_users(self, grace_s: float) -> None:
         """Stops the pods that have CSI volumes, while the drivers' pods still run and can unmount them."""
-        await self.registry.stop_all(grace_s, lambda worker: self.csi.has_volumes(worker.uid))
-        await self.csi.finish(_UNSTAGE_SECONDS)
+        await self.registry.stop_all(grace_s, self._has_csi_volumes)
+        if self.csi.actor is not None:
+            await self.csi.actor.finish(_UNSTAGE_SECONDS)
+
+    def _has_csi_volumes(self, worker: "PodWorker") -> bool:
+        return self.csi.actor is not None and self.csi.actor.has_volumes(worker.uid)
 
     async def _flush(self) -> None:
         """Writes the changes that the on-disk store has queued."""

@@ -17,6 +17,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
+from orchestra.aio.supervisor import Branch
 from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.session.master_session import MasterSession
@@ -38,12 +39,13 @@ _RETURN_SECONDS: Final = 30.0
 _PROBED_NODES_MAX: Final = 64
 
 
-class SiteSupport:
-    """The state of one node. Run `run`, `probe_until_synced` and `lease.run` as tasks."""
+class SiteSupport(Branch):
+    """The state of one node."""
 
     def __init__(
         self, node: str, session: MasterSession, network: NodeNetwork, folder: Path, boot_id: str
     ) -> None:
+        super().__init__("sites")
         self._node = node
         self._session = session
         self._network = network
@@ -67,8 +69,11 @@ class SiteSupport:
         self._update_view()
         if not session.connected:
             self._view.keep_ready_endpoints()
+        self.start("view", self._follow)
+        self.start("first-probes", self._probe_until_synced)
+        self.start("site-lease", self.lease.run)
 
-    async def run(self) -> None:
+    async def _follow(self) -> None:
         """Follows the session, the topology and the probes, until it is cancelled."""
         loop = asyncio.get_running_loop()
         registration = self._session.registration
@@ -95,7 +100,7 @@ class SiteSupport:
             await asyncio.sleep(_TICK_SECONDS)
 
     def topology_changed(self) -> None:
-        """Finds the nodes of this site. `run` applies the result."""
+        """Finds the nodes of this site. `_follow` applies the result."""
         topology = self._network.topology
         site = topology.node(self._node).site
         self._site_nodes = None
@@ -126,7 +131,7 @@ class SiteSupport:
         has_new_site_nodes = self._view.set_site_nodes(site_nodes)
         return self._view.set_unreachable_nodes(unreachable) or has_new_site_nodes
 
-    async def probe_until_synced(self) -> None:
+    async def _probe_until_synced(self) -> None:
         """Finds the unreachable nodes for an agent that has started during a cut. Returns when that ends."""
         # The nodes that have not answered yet, in the order of their next probes.
         waiting = sorted(self._network.topology.nodes.keys() - {self._node})

@@ -24,6 +24,7 @@ at once would interrupt the Services. `RestoreGracePeriod` softens this for a sh
 
 import asyncio
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
@@ -40,8 +41,10 @@ from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.messages import PodChanged
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.pods.worker_factory import new_worker
-from orchestra_agent.volumes.csi.loader import CsiLoader
 from orchestra_agent.volumes.directory import PodDirectory, remove_orphaned_directories
+
+if TYPE_CHECKING:
+    from orchestra_agent.volumes.csi.manager import CsiManager
 
 log = get_logger("agent")
 
@@ -322,7 +325,7 @@ class UpdateHandler:
         meta = pod.metadata
         self._report(wire.PodReport(namespace=meta.namespace, name=meta.name, uid=meta.uid, finished=True))
 
-    async def _unpublish_and_report(self, pod: core.Pod, csi: CsiLoader) -> None:
+    async def _unpublish_and_report(self, pod: core.Pod, csi: "CsiManager") -> None:
         """Finishes a pod with CSI volumes that was deleted while the node was down."""
         try:
             csi.release(pod)
@@ -373,12 +376,11 @@ class UpdateHandler:
             await self._registry.tell(worker, PodChanged(pod))
         elif pod.metadata.HasField("deletionTimestamp"):
             # The deleted pod does not run here. An earlier session may have ended before it reported that.
-            if self._context.csi is None or not self._context.csi.has_volumes(uid):
+            csi = self._context.csi and self._context.csi.actor
+            if csi is None or not csi.has_volumes(uid):
                 await self._report_finished(pod)
             elif uid not in self._unpublishing:
-                self._unpublishing[uid] = asyncio.create_task(
-                    self._unpublish_and_report(pod, self._context.csi)
-                )
+                self._unpublishing[uid] = asyncio.create_task(self._unpublish_and_report(pod, csi))
         elif self._initial is not None:
             self._initial.new[uid] = pod
         elif not (was_deferred and self._restore_grace.defer_if_needed(pod)):

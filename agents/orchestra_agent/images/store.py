@@ -120,7 +120,6 @@ class NodeImages:
         self._folders_lock = asyncio.Lock()
         # Wakes the background task that saves records, empties the trash and syncs new folders to disk.
         self._needs_flush = asyncio.Event()
-        self._flush_task: asyncio.Task[None] | None = None
 
     async def open(self, id_maps: str | None = None) -> None:
         """Loads the images that are on disk. Raises: OSError.
@@ -148,11 +147,10 @@ class NodeImages:
         self._sequence_numbers = itertools.count(last + 1)
         if self._layout.unsynced() or list_entries(self._layout.trash):
             self._needs_flush.set()
-        self._flush_task = asyncio.create_task(self._flush_in_background())
 
     async def close(self) -> None:
         """Cancels all pulls. Partial downloads stay on disk, and are resumed after a restart."""
-        tasks = [*(pull.task for pull in self._pulls), *filter(None, [self._flush_task])]
+        tasks = [pull.task for pull in self._pulls]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -507,7 +505,8 @@ class NodeImages:
                     self._unsaved.add(record)
                     log.warning("cannot save the names of an image", image=record.image.id, error=error)
 
-    async def _flush_in_background(self) -> None:
+    async def flush_in_background(self) -> None:
+        """Syncs new images to disk and deletes removed ones, until it is cancelled. Run it after `open`."""
         while await self._needs_flush.wait():
             await asyncio.sleep(_SYNC_DELAY_S)
             self._needs_flush.clear()

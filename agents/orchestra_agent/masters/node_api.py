@@ -31,9 +31,8 @@ class NodeApi:
 
         Its calls raise ApiError, such as Unavailable while no master answers.
         """
-        if self._client is None:
-            await import_in_thread("orchestra.client.client")
-        from orchestra.client import Client
+        await import_in_thread("orchestra.client.client")
+        from orchestra.client.client import Client
         from orchestra.client.credentials import Credentials
 
         tls = self._identity.tls

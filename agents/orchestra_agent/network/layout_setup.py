@@ -16,7 +16,7 @@ from orchestra_agent.network import devices, prerequisites
 from orchestra_agent.network.addressing.layout import FamilyRanges, KernelNames, NetworkLayout
 from orchestra_agent.network.addressing.topology import Topology
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.mesh.loader import MeshLoader
+from orchestra_agent.network.mesh.membership import MeshMembership
 from orchestra_agent.network.netfilter.kernel_services import has_tables
 from orchestra_agent.network.pod_network.links import PodLinks
 from orchestra_agent.network.routing.firewall import FirewallMonitor
@@ -42,7 +42,7 @@ class LayoutSetup:
         pods: PodLinks,
         servers: NetworkServers,
         firewall: FirewallMonitor,
-        mesh: MeshLoader,
+        mesh: MeshMembership,
         why_unsupported: str,
     ) -> None:
         self._node = node

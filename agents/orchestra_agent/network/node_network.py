@@ -22,10 +22,8 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from functools import partial
 from typing import TYPE_CHECKING
 
-from orchestra.aio.supervisor import Supervisor
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.network import HOST, PODS, VXLAN
 from orchestra.pb import agent_v1_pb2 as wire
@@ -33,13 +31,13 @@ from orchestra.pb import core
 from orchestra_agent.network import condition, prerequisites
 from orchestra_agent.network.addressing.layout import KernelNames, NetworkLayout
 from orchestra_agent.network.addressing.topology import Topology
-from orchestra_agent.network.component_metrics.loader import ComponentMetricsLoader
-from orchestra_agent.network.fallback.loader import Fallback
+from orchestra_agent.network.fallback.switch import Fallback
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.layout_setup import LayoutSetup
 from orchestra_agent.network.load_balancer.health_ports import HealthPorts
 from orchestra_agent.network.load_balancer.health_state import ServiceHealth
-from orchestra_agent.network.mesh.loader import MeshContext, MeshLoader
+from orchestra_agent.network.mesh.context import MeshContext
+from orchestra_agent.network.mesh.membership import MeshMembership
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.netfilter.shadowed_ports import ShadowedPortReporter
 from orchestra_agent.network.pod_network.links import PodLinks
@@ -67,9 +65,9 @@ class NetworkListener:
 
     # Called when the Node condition PodNetwork or PoliciesEnforced has changed.
     conditions_changed: Callable[[], None]
-    # Saves the topology to disk. Its argument is the function that encodes the topology.
-    save_topology: Callable[[Callable[[], bytes]], None]
-    # Saves the NetworkPolicies in the same way.
+    # Called before a changed topology is applied.
+    topology_changed: Callable[[], Awaitable[None]]
+    # Saves the NetworkPolicies to disk. Its argument is the function that encodes them.
     save_policies: Callable[[Callable[[], bytes]], None]
     # Records an Event about a pod or a Service, or with None about the node.
     record_event: Callable[[core.Pod | core.Service | None, RecordEvent], None]
@@ -82,7 +80,7 @@ class NetworkListener:
 
 
 class NodeNetwork:
-    """The network of one node. Call `open`, then `start`, and finally `close`."""
+    """The network of one node. Call `open` before its actors start, and `close` after they have stopped."""
 
     def __init__(
         self,
@@ -132,24 +130,24 @@ class NodeNetwork:
         if settings.has_host_namespace and not self._why_unsupported and not netns.pod_network.is_rootless:
             self.pods.enable_host_namespace()
         # Held while the layout changes, and by the background tasks that need it to stay the same.
-        self._layout_lock = asyncio.Lock()
+        self.layout_lock = asyncio.Lock()
         # The WireGuard network between sites. It needs no pod network, because masters may depend on it.
         mesh_context = MeshContext(settings, self._names, self.topology, address, self._on_mesh_change)
-        self.mesh = MeshLoader(mesh_context, self.firewall.accept)
+        self.mesh = MeshMembership(mesh_context, self.firewall.accept)
         # `PeerRoutes` writes the routes to other nodes. `NodeRoutes` keeps them current and checks the paths.
         peers = PeerRoutes(always_vxlan=self.label == VXLAN)
-        self._routes = NodeRoutes(
+        self.routes = NodeRoutes(
             peers,
             self.topology,
             self.pods,
-            self._layout_lock,
+            self.layout_lock,
             listener.is_connected,
             self._report_condition,
             self.mesh.encrypted_nodes,
             listener.answer_as_witness,
         )
         # The DNS server, and the server that answers ARP and NDP for the addresses of LoadBalancer Services.
-        self._servers = NetworkServers(
+        self.servers = NetworkServers(
             self._node,
             runtime,
             address,
@@ -157,16 +155,14 @@ class NodeNetwork:
             self._rules,
             listener.record_event,
             # When another node seems to have become unreachable, the paths are probed at once.
-            on_peer_silent=self._routes.probe_now,
+            on_peer_silent=self.routes.probe_now,
             docker_pods=self.pods.docker_pods,
         )
         # For the gateway of the VPN for laptops and phones.
         self.names = self._names
-        self.serve_vpn_dns = self._servers.serve_vpn_dns
-        # Serves the metrics of the Service rules and the DNS server, once a monitoring stack asks for them.
-        self.component_metrics = ComponentMetricsLoader(self.catalog, self._rules, self._servers)
+        self.serve_vpn_dns = self.servers.serve_vpn_dns
         # Warns when a Service's node port hides a program that listens on the same port of the machine.
-        self._shadowed_ports = ShadowedPortReporter(
+        self.shadowed_ports = ShadowedPortReporter(
             self.catalog, lambda: self.pods.layout, listener.record_event
         )
         # The agent replaces kube-proxy, so it serves kube-proxy's health check endpoints, such as /healthz.
@@ -179,7 +175,7 @@ class NodeNetwork:
             address,
             self.topology,
             self.pods,
-            self._servers,
+            self.servers,
             self.firewall,
             self.mesh,
             self._why_unsupported,
@@ -196,7 +192,7 @@ class NodeNetwork:
     @property
     def prober(self) -> "PathProber | None":
         """Sends probes to other nodes. It is None until the cluster has had a node on another machine."""
-        return self._routes.prober
+        return self.routes.prober
 
     async def ask_witnesses(self, nodes: Sequence[str]) -> bool:
         """Returns whether one of the nodes has confirmed that it reaches no master."""
@@ -212,7 +208,7 @@ class NodeNetwork:
         if self.pods.layout is None:
             return condition.host_network(self._setup.why_no_pod_network)
         layout = self.pods.layout
-        routes = self._routes
+        routes = self.routes
         # `routes.state` is the result of the last update of the routes. `faults` are problems that the probes
         # have found, such as packet loss. `send_only_nodes` are NotReady nodes whose packets arrive here,
         # while this node's probes to them get no reply.
@@ -277,48 +273,8 @@ class NodeNetwork:
             log.debug("cannot look for the tables of network policies", why=error)
             return []
 
-    def start(self, supervisor: Supervisor, synced: asyncio.Event) -> None:
-        """Starts the network's background tasks. `synced` is set once a master has sent all Services.
-
-        The supervisor restarts a task that fails.
-        """
-        self._servers.start(supervisor, synced)
-        supervisor.start("network-fallback", self._fallback.run)
-        supervisor.start("network-health", self.health_ports.run)
-        supervisor.start("network-mesh", self.mesh.run)
-        supervisor.start("network-metrics", self.component_metrics.run)
-        supervisor.start("network-policies", self.policies.run)
-        # These tasks are needed only with a pod network.
-        tasks: dict[str, Callable[[], Awaitable[None]]] = {
-            "rules": self._rules.run,
-            # Repairs the routes whenever the machine's network changes.
-            "peers": self._routes.watch_kernel,
-            "probes": self._routes.check_paths,
-            # Adjusts the routes and the Service rules to what the probes have found.
-            "paths": self._routes.apply_check_results,
-        }
-        if netns.pod_network.is_rootless:
-            from orchestra_agent.network.rootless.setup import supervise_holder
-
-            # The holder is a helper process that keeps a rootless agent's namespaces alive.
-            supervisor.start("network-namespace-holder", supervise_holder)
-        else:
-            tasks |= {
-                # Lets programs outside pods reach cluster IPs. If several nodes share a machine, only the one
-                # that gets a machine-wide lock does this.
-                "host": self._routes.serve_host,
-                "firewall": partial(self.firewall.run, self._layout_lock),
-                "shadowed-ports": self._shadowed_ports.run,
-                # Keeps hostPorts from taking over ports on which a program listens at a loopback address. For
-                # example, a pod with hostPort 53 must not get the queries for a resolver at 127.0.0.53.
-                "loopback": self.pods.loopback.run,
-            }
-        if self.pods.host_namespace is not None:
-            tasks["host-namespace"] = self.pods.host_namespace.run
-        for name, run in tasks.items():
-            supervisor.start(f"network-{name}", partial(self._run_after_first_layout, run))
-
-    async def _run_after_first_layout(self, run: Callable[[], Awaitable[None]]) -> None:
+    async def run_with_layout(self, run: Callable[[], Awaitable[None]]) -> None:
+        """Runs an actor that is needed only once the node has had a pod network."""
         await self._had_layout.wait()
         await run()
 
@@ -329,7 +285,7 @@ class NodeNetwork:
             self.mesh.forget_invitation()
         if not self._has_pending_topology:
             return False
-        self._listener.save_topology(self.topology.dump)
+        await self._listener.topology_changed()
         await self.configure()
         self._has_pending_topology = False
         return True
@@ -366,7 +322,8 @@ class NodeNetwork:
             task.cancel()
         await self._rules.set_layout(None)
         await self.policies.use(layout=None)
-        self.mesh.close()
+        if self.mesh.node.actor is not None:
+            self.mesh.node.actor.close()
         if remove:
             await self._setup.remove(with_mesh=True)
 
@@ -377,10 +334,9 @@ class NodeNetwork:
         await self.mesh.configure()
         # The health check endpoints listen on the node's address, which may have changed.
         self.health_ports.move(self._address.value)
-        self.component_metrics.move(self._address.value)
         if not self.is_mode_known:
             return
-        async with self._layout_lock:
+        async with self.layout_lock:
             before = self.pods.layout
             # The cluster's DNS domain, such as cluster.local.
             self.pods.domain = self.topology.cluster.domain or self.pods.domain
@@ -389,11 +345,11 @@ class NodeNetwork:
             await self.policies.use(layout)
             if layout is None:
                 await self._rules.set_layout(None)
-                await self._servers.configure(None, self.topology.cluster)
-                await self._routes.sync(None)
+                await self.servers.configure(None, self.topology.cluster)
+                await self.routes.sync(None)
                 await self._setup.remove()
             else:
-                await self._routes.sync(layout)
+                await self.routes.sync(layout)
                 self._had_layout.set()
             self._switch_fallback(layout)
             # New pods use the layout from here on, so this comes after the network is ready.
@@ -453,5 +409,5 @@ class NodeNetwork:
             event = RecordEvent("Normal", "PodNetworkWorks", current.message, container="")
             self._listener.record_event(None, event)
         # A node that cannot forward packets to pods leaves the LoadBalancer addresses to other nodes.
-        self._servers.set_can_serve(not self.firewall.problem)
+        self.servers.set_can_serve(not self.firewall.problem)
         self._listener.conditions_changed()

@@ -17,7 +17,6 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from ipaddress import IPv4Network
 from typing import TYPE_CHECKING, Final
 
-from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
 from orchestra.linux.ip import Ip
 from orchestra.objects.network.dns_service import DNS_SERVICE
@@ -200,16 +199,11 @@ class NetworkServers:
         # `error` is why the last update of the nftables rules failed, or "".
         return self._can_serve and not self._rules.error
 
-    def start(self, supervisor: Supervisor, synced: asyncio.Event) -> None:
-        """Starts a task for each server. `synced` is set once the control plane has sent all Services."""
-        # The supervisor restarts a task that crashes.
-        supervisor.start("dns", lambda: self._run_dns(synced))
-        # This deletes outdated conntrack entries after the DNS server's frontends have changed.
-        supervisor.start("dns-flows", self._rules.delete_stale_dns_flows)
-        if not netns.pod_network.is_rootless:
-            supervisor.start("load-balancers", lambda: self._run_with_gateway(self._serve_load_balancers))
+    async def run_announcer(self) -> None:
+        await self._run_with_gateway(self._serve_load_balancers)
 
-    async def _run_dns(self, synced: asyncio.Event) -> None:
+    async def run_dns(self, synced: asyncio.Event) -> None:
+        """Serves DNS. `synced` is set once the control plane has sent all Services."""
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(synced.wait(), _INITIAL_SYNC_WAIT_SECONDS)
         await self._run_with_gateway(self._serve_dns)

@@ -1,6 +1,5 @@
 """The interface through which the managers of device plugins and of DRA drivers use the rest of the agent."""
 
-from collections.abc import Awaitable, Callable
 from typing import Protocol
 
 from orchestra_agent.masters.node_api import NodeApi
@@ -8,17 +7,13 @@ from orchestra_agent.node.kubelet_root import KubeletRoot
 
 
 class DeviceHost(Protocol):
-    """`device_loader.NodeDevices` implements this."""
+    """`NodeDevices` implements this."""
 
     node_name: str
     # The folder that plugins know as /var/lib/kubelet.
     root: KubeletRoot
     # The client of the cluster's API, with the node's credentials.
     api: NodeApi
-
-    def start_task(self, name: str, run: Callable[[], Awaitable[None]]) -> None:
-        """Runs a background task until it returns, or until the agent stops."""
-        ...
 
     def changed(self) -> None:
         """Wakes the pods that wait for devices, because a plugin or a device may have become available."""

@@ -8,6 +8,7 @@ Source: Kubernetes, pkg/kubelet/apis/podresources.
 import socket
 from typing import TYPE_CHECKING, Protocol
 
+from orchestra.aio.actor import OnDemand
 from orchestra.aio.rpc.contract import Code, Context
 from orchestra.pb import core
 from orchestra.pb import pod_resources_pb2 as pb
@@ -22,11 +23,11 @@ if TYPE_CHECKING:
 
 
 class Sources(Protocol):
-    """The pods that have not ended, and the managers of their devices, each None while it is not loaded."""
+    """The pods that have not ended, and the managers of their devices."""
 
     pods: "Callable[[], Iterable[core.Pod]]"
-    devices: "DeviceManager | None"
-    claims: "ClaimManager | None"
+    devices: "OnDemand[DeviceManager]"
+    claims: "OnDemand[ClaimManager]"
 
 
 async def serve(listener: socket.socket, sources: Sources) -> None:
@@ -57,8 +58,8 @@ class _Lister:
         self, request: pb.AllocatableResourcesRequest, context: Context
     ) -> pb.AllocatableResourcesResponse:
         response = pb.AllocatableResourcesResponse()
-        if self._sources.devices is not None:
-            for resource, devices in self._sources.devices.healthy_devices().items():
+        if self._sources.devices.actor is not None:
+            for resource, devices in self._sources.devices.actor.healthy_devices().items():
                 response.devices.extend(_device(resource, key, device) for key, device in devices.items())
         return response
 
@@ -71,17 +72,17 @@ class _Lister:
 
     def _container(self, pod_uid: str, container: core.Container) -> pb.ContainerResources:
         resources = pb.ContainerResources(name=container.name)
-        manager = self._sources.devices
+        manager = self._sources.devices.actor
         if manager is not None:
             for each in manager.allocations_of(pod_uid, container.name):
                 healthy = manager.healthy_devices()[each.resource]
                 resources.devices.extend(
                     _device(each.resource, key, healthy.get(key)) for key in each.device_ids
                 )
-        if self._sources.claims is not None:
+        if self._sources.claims.actor is not None:
             from orchestra_agent.plugins.dra.claims import claims_of_container
 
-            for claim, devices in claims_of_container(self._sources.claims.state, pod_uid, container):
+            for claim, devices in claims_of_container(self._sources.claims.actor.state, pod_uid, container):
                 entry = resources.dynamic_resources.add(
                     claim_name=claim.name, claim_namespace=claim.namespace
                 )

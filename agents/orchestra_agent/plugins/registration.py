@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from orchestra.aio.actor import Actor
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.rpc.contract import CallError
 from orchestra.aio.rpc.services import stub
@@ -76,7 +77,7 @@ def scan(top: Path) -> tuple[dict[Path, _SocketId], list[Path]]:
     return sockets, folders
 
 
-class PluginRegistrar:
+class PluginRegistrar(Actor):
     """Keeps the registered plugins equal to the sockets in plugins_registry.
 
     `handler_for` returns the handler of a type of plugin, and raises PluginRefused for an unknown type.

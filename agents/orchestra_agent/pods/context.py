@@ -5,10 +5,11 @@ The master is the control plane, to which the agent reports.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
+from orchestra.aio.actor import OnDemand
 from orchestra.base.clock import Clock
 from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.pb import agent_v1_pb2 as wire
@@ -16,7 +17,7 @@ from orchestra.pb import core
 from orchestra_agent.images.contract import ONLY_PUSHED_FOLDERS_MESSAGE, Images
 from orchestra_agent.network.pod_network.host_ports import PortReservations
 from orchestra_agent.network.pod_network.links import PodLinks
-from orchestra_agent.plugins.device_loader import NodeDevices
+from orchestra_agent.plugins.node_devices import NodeDevices
 from orchestra_agent.pod_model.lifecycle import instructions
 from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan
 from orchestra_agent.pod_model.lifecycle.resize import NodeResources
@@ -25,15 +26,14 @@ from orchestra_agent.pod_model.spec.environment import NodeFacts
 from orchestra_agent.pod_model.spec.service_variables import LoopbackLookup, no_loopback_addresses
 from orchestra_agent.runtime.contract import Runtime
 from orchestra_agent.settings import AgentSettings
-from orchestra_agent.volumes.csi.loader import CsiLoader
 from orchestra_agent.volumes.kubelet_views import KubeletViews
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
-from orchestra_agent.volumes.persistent_volumes.mirror_loader import MirrorLoader
+from orchestra_agent.volumes.persistent_volumes.mirror_control import MirrorControl
 from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
 
 if TYPE_CHECKING:
     from orchestra_agent.pods.kept_logs.archiver import LogArchiver
-    from orchestra_agent.volumes.stats import VolumeStats
+    from orchestra_agent.volumes.csi.manager import CsiManager
 
 
 class Reporter(Protocol):
@@ -65,10 +65,6 @@ def _already_set_event() -> asyncio.Event:
 
 async def _do_nothing(*_: object) -> None:
     return
-
-
-async def _no_stats(pod: core.Pod) -> "Mapping[str, VolumeStats]":
-    return {}
 
 
 def _unlimited(uid: str) -> NodeResources:
@@ -132,15 +128,13 @@ class WorkerContext:
     # It is "" if that process has no mount namespace of its own.
     mount_namespace: str = ""
     # Mounts the volumes of CSI drivers. With None, a pod with such a volume does not start.
-    csi: CsiLoader | None = None
+    csi: "OnDemand[CsiManager] | None" = None
     # Replicates volumes synchronously. It is None in tests that need no such volume.
-    mirrors: MirrorLoader | None = None
+    mirrors: OnDemand[MirrorControl] | None = None
     # Shows the pods' volumes in the kubelet's folder, for backup tools.
     volume_views: KubeletViews = field(default_factory=KubeletViews)
     # The PersistentVolumes that the node's pods use.
     volumes: VolumeCatalog = field(default_factory=VolumeCatalog)
-    # Returns the stats of a pod's CSI volumes, by their names in its spec. It may be cancelled.
-    csi_volume_stats: "Callable[[core.Pod], Awaitable[Mapping[str, VolumeStats]]]" = _no_stats
     # Saves the logs of a pod, with its final status, before its directory is removed.
     keep_logs: Callable[[core.Pod, core.PodStatus], Awaitable[None]] = _do_nothing
     # Returns the archiver of those logs, or None if this node has never kept any.

@@ -19,8 +19,8 @@ from orchestra_agent.plugins.cdi.folders import read_spec_files
 from orchestra_agent.plugins.cdi.injection import inject
 from orchestra_agent.plugins.cdi.resolution import resolve
 from orchestra_agent.plugins.contract import DeviceFailure, DevicesRefused
-from orchestra_agent.plugins.device_loader import NodeDevices
 from orchestra_agent.plugins.devices import allocation
+from orchestra_agent.plugins.node_devices import NodeDevices
 from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.pod_model.lifecycle.states import PodState, Stage
 from orchestra_agent.pod_model.spec.devices import has_nvidia_runtime
@@ -60,7 +60,7 @@ class PodDevices:
             return False
         if not self._pod.spec.resourceClaims:
             return True
-        claims = await self._node.load_claims()
+        claims = await self._node.claims.get()
         return await self._node.retry(
             partial(claims.prepare, self._pod), self._report_claims, self._is_opening
         )
@@ -74,8 +74,8 @@ class PodDevices:
 
     async def _allocate(self) -> None:
         try:
-            if self._node.devices is not None:
-                await self._node.devices.allocate(self._pod)
+            if self._node.devices.actor is not None:
+                await self._node.devices.actor.allocate(self._pod)
         except DevicesRefused as error:
             self._is_rejected = True
             message = f"{events.REJECTED}Allocate failed due to {error}, which is unexpected"
@@ -92,12 +92,12 @@ class PodDevices:
 
     async def complete(self, spec: ContainerSpec, container: core.Container, run: int) -> ContainerSpec:
         """Returns the runtime's description of a run, with its devices. Raises: DeviceFailure, OSError."""
-        manager = self._node.devices
+        manager = self._node.devices.actor
         responses = [] if manager is None else await manager.before_start(self._uid, container.name)
         edits = sum(map(allocation.edits_of, responses), ContainerEdits())
         names = [name for response in responses for name in allocation.cdi_devices_of(response)]
         if container.resources.claims:
-            claims = await self._node.load_claims()
+            claims = await self._node.claims.get()
             if self._uid not in claims.pod_uids():
                 # An agent of a release without DRA has started the pod.
                 await claims.prepare(self._pod)
@@ -155,10 +155,12 @@ class PodDevices:
     async def release(self) -> None:
         """Frees the devices of a pod whose containers have ended. Waits until its claims are unprepared."""
         await self._run_hooks(partial(bundles.finish_all, self._bundles))
-        if self._node.devices is not None:
-            await self._node.devices.release(self._uid)
-        if self._node.claims is not None:
-            await self._node.retry(partial(self._node.claims.unprepare, self._uid), self._report_unprepare)
+        if self._node.devices.actor is not None:
+            await self._node.devices.actor.release(self._uid)
+        if self._node.claims.actor is not None:
+            await self._node.retry(
+                partial(self._node.claims.actor.unprepare, self._uid), self._report_unprepare
+            )
 
     def _report_unprepare(self, why: str) -> None:
         message = f"Failed to unprepare dynamic resources: {why}"

@@ -17,7 +17,7 @@ from collections.abc import Callable, Container, Iterator
 from typing import TYPE_CHECKING
 
 from orchestra.aio.mailbox import MailboxClosed
-from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.supervisor import Branch
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.fencing import is_fenced
 from orchestra.objects.pods.static_pods import is_static
@@ -39,16 +39,14 @@ ENDED_WORKERS_MAX = 16
 _PACKED_AT_ONCE = 100
 
 
-class PodRegistry:
+class PodRegistry(Branch):
     """The workers of the node's pods, by pod uid.
 
     `len(registry)` counts all pods. Iteration skips packed pods, and `get` unpacks a pod if necessary.
     """
 
-    def __init__(self, supervisor: Supervisor) -> None:
-        # Runs each worker as a named task, and restarts it after a crash. `forget(name)` does not cancel the
-        # task. It only removes it from the supervisor's list once it has ended.
-        self._supervisor = supervisor
+    def __init__(self) -> None:
+        super().__init__("pods")
         # Each pod is either in `_workers` or in `_packed`.
         self._workers: dict[str, PodWorker] = {}
         # The workers whose pods had not ended at the last call of `active_workers`.
@@ -59,7 +57,7 @@ class PodRegistry:
         # The name of the supervisor's task for each pod's latest worker. A rebuilt worker gets a name with a
         # serial number, because the task of the pod's previous worker may still be stopping.
         self._task_names: dict[str, str] = {}
-        self._serials = itertools.count()
+        self._rebuilds = itertools.count()
         # Set when a pod is removed.
         self._pod_removed = asyncio.Event()
         # The uid of each static pod, by the uid of its mirror pod in the API.
@@ -165,9 +163,9 @@ class PodRegistry:
     def add(self, worker: PodWorker) -> PodWorker:
         """Adds a pod and starts its worker."""
         self._workers[worker.uid] = self._active[worker.uid] = worker
-        suffix = f"/{next(self._serials)}" if worker.uid in self._task_names else ""
+        suffix = f"/{next(self._rebuilds)}" if worker.uid in self._task_names else ""
         name = self._task_names[worker.uid] = f"pod/{worker.uid}{suffix}"
-        self._supervisor.start(name, worker)
+        self.start(name, worker)
         return worker
 
     def remove(self, uid: str) -> None:

@@ -278,11 +278,11 @@ class SimulatedAgent:
     def reboot(self, order: wire.Reboot) -> None:
         """Ignores the command to reboot, because a simulated node has no machine."""
 
-    def follow_loads(self, uids: Sequence[str]) -> None:
+    async def follow_loads(self, uids: Sequence[str]) -> None:
         """Starts to report the usage of these pods for autoscalers, with the values from `load`."""
         self._loads.follow(uids)
 
-    def handle_load_query(self, query: wire.LoadQuery) -> None:
+    async def handle_load_query(self, query: wire.LoadQuery) -> None:
         """Reports the current usage of the pods that were passed to `follow_loads`."""
         self._loads.answer(query)
 

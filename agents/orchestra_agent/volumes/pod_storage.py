@@ -7,18 +7,22 @@ of volume that the agent mounts itself, and the package `csi` for the volumes of
 import asyncio
 import contextlib
 from collections.abc import Callable, Container
+from typing import TYPE_CHECKING
 
+from orchestra.aio.actor import OnDemand
 from orchestra.base.log import get_logger
 from orchestra.objects.volumes import claim_name
 from orchestra.pb import core
 from orchestra_agent.node.operations import OPERATIONS
-from orchestra_agent.volumes.csi.loader import CsiLoader
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import VolumeFailure, errors_with_volume_name
 from orchestra_agent.volumes.mounts import is_persistent
 from orchestra_agent.volumes.persistent_volumes.pod_claims import PersistentVolumes, VolumeAccess
 from orchestra_agent.volumes.sources.empty_dir import fs_group
 from orchestra_agent.volumes.stats import plugin_of
+
+if TYPE_CHECKING:
+    from orchestra_agent.volumes.csi.manager import CsiManager
 
 log = get_logger("agent.volumes")
 
@@ -32,7 +36,7 @@ class PodStorage:
         directory: PodDirectory,
         access: VolumeAccess,
         spawner_root: str,
-        csi: CsiLoader | None,
+        csi: "OnDemand[CsiManager] | None",
     ) -> None:
         self._directory = directory
         self._catalog = access.catalog
@@ -76,7 +80,7 @@ class PodStorage:
             return
         if self._csi is None:
             raise VolumeFailure("this node does not support csi")
-        manager = await self._csi.manager()
+        manager = await self._csi.get()
         from orchestra_agent.volumes.csi.pod_links import link_volumes
 
         link_volumes(manager, pod, sources, self._directory, on_change)
@@ -86,12 +90,12 @@ class PodStorage:
         if is_running:
             # This registers the pod in the catalog as a user of its volumes again.
             self._persistent.resume()
-        if self._csi is None:
+        if (csi := self._csi and self._csi.actor) is None:
             return
         if is_running:
-            self._csi.resume(pod)
+            csi.resume(pod)
         else:
-            self._csi.release(pod)
+            csi.release(pod)
 
     async def release(self, pod: core.Pod) -> None:
         """Unmounts and releases the volumes. It does not wait for CSI drivers."""
@@ -99,15 +103,16 @@ class PodStorage:
             await asyncio.to_thread(self._persistent.unmount)
         except OSError as error:
             log.warning("cannot unmount a pod's volume", pod=pod.metadata.name, why=error)
-        if self._csi is not None:
-            self._csi.release(pod)
-        if self._mirrors is not None:
+        if (csi := self._csi and self._csi.actor) is not None:
+            csi.release(pod)
+        if (mirrors := self._mirrors and self._mirrors.actor) is not None:
             # A pod that has ended must lose nothing if its machine is then switched off.
-            await self._mirrors.flush(self._catalog.used_by(pod.metadata.uid))
+            for name in self._catalog.used_by(pod.metadata.uid):
+                await mirrors.flush(name)
         # Records that the pod uses no volumes any more.
         self._catalog.use(pod.metadata.uid, volumes=set())
 
     async def wait_until_unpublished(self, pod: core.Pod) -> None:
         """Waits until the CSI drivers have unpublished the volumes. Call it after `release`."""
-        if self._csi is not None:
-            await self._csi.wait_until_unpublished(pod.metadata.uid)
+        if (csi := self._csi and self._csi.actor) is not None:
+            await csi.wait_until_unpublished(pod.metadata.uid)

@@ -18,8 +18,9 @@ import contextlib
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
-from typing import TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
+from orchestra.aio.actor import OnDemand
 from orchestra.aio.backoff import Backoff
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.references import volume_and_env_references
@@ -28,7 +29,6 @@ from orchestra_agent.node.kubelet_root import KubeletRoot
 from orchestra_agent.node.operations import OPERATIONS
 from orchestra_agent.pod_model.spec.configs import ConfigCache, NotKnownYet
 from orchestra_agent.pod_model.spec.environment import NodeFacts
-from orchestra_agent.volumes.csi.loader import CsiLoader
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import VolumeFailure, errors_with_volume_name
 from orchestra_agent.volumes.kubelet_views import kubelet_paths
@@ -58,6 +58,9 @@ from orchestra_agent.volumes.sources.empty_dir import (
 from orchestra_agent.volumes.sources.host_path import provide_host_path
 from orchestra_agent.volumes.stats import plugin_of
 from orchestra_agent.volumes.view_mounts import View
+
+if TYPE_CHECKING:
+    from orchestra_agent.volumes.csi.manager import CsiManager
 
 log = get_logger("agent.volumes")
 
@@ -100,7 +103,7 @@ class PodVolumes:
         spawner_root: str = "",
         tokens: TokenLookup = no_tokens,
         access: VolumeAccess | None = None,
-        csi: CsiLoader | None = None,
+        csi: "OnDemand[CsiManager] | None" = None,
     ) -> None:
         access = access or VolumeAccess()
         # The node's record of PersistentVolumes, and of the pods that use them.

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 from orchestra.objects.findings.finding import Finding, abbreviate_names
 from orchestra.objects.findings.paths import path_findings, send_only_nodes
 from orchestra.objects.network.sites import SITE_LABEL
+from orchestra.objects.nodes.crashing_actors import ACTORS_CRASHING
 from orchestra.objects.nodes.disk_failure import DISK_FAILURE
 from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT, is_out_of_service
 from orchestra.objects.pods.path_faults import PathFaultType
@@ -45,6 +46,10 @@ _CONDITIONS: Final = {
     ("PodNetwork", "False"): ("the pod network does not work", _RUN_DOCTOR_THERE),
     ("LimitsEnforced", "False"): ("limits do not hold", _RUN_DOCTOR_THERE),
     ("PodsIsolated", "False"): ("pods are not isolated", "run the agent as root"),
+    (ACTORS_CRASHING, "True"): (
+        "an actor of the agent keeps crashing",
+        "see `orchestra actors node/NAME`, and read that agent's log",
+    ),
 }
 
 
@@ -178,7 +183,9 @@ def _condition_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
             # With the agent's flag --network=host, the user has turned off the pod network. That is no fault.
             if (each.type, each.status) in _CONDITIONS and not each.message.endswith("with --network=host"):
                 messages[each.type, each.status][node.metadata.name] = each.message
-                if each.type == "PodNetwork" and each.reason != "HostNetwork":
+                if each.type == ACTORS_CRASHING or (
+                    each.type == "PodNetwork" and each.reason != "HostNetwork"
+                ):
                     broken.add((each.type, each.status))
     for key, by_name in messages.items():
         fault, remedy = _CONDITIONS[key]

@@ -21,7 +21,7 @@ from orchestra_agent.plugins.contract import CSI_PLUGIN, Plugin, PluginRefused
 from orchestra_agent.pod_model.spec.configs import NotKnownYet
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.csi import context, publishing
-from orchestra_agent.volumes.csi.loader import CsiDependencies
+from orchestra_agent.volumes.csi.dependencies import CsiDependencies
 from orchestra_agent.volumes.csi.manager import CsiManager
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
@@ -62,13 +62,12 @@ class Node:
     events: list[str] = field(default_factory=list)
 
     async def start(self, supervisor: Supervisor) -> None:
-        self.manager = CsiManager(
+        self.manager = await CsiManager.restored(
             CsiDependencies(
                 "n1",
                 KubeletRoot.of(self.folder),
                 self.folder / "csi",
                 self.catalog,
-                supervisor,
                 SystemClock(),
                 NodeIdentity(AgentSettings(name="n1", masters=(), data_dir=self.folder)),
                 api=_no_api,
@@ -77,7 +76,7 @@ class Node:
                 record=lambda about, kind, reason, message: self.events.append(f"{reason}: {message}"),
             )
         )
-        await self.manager.start()
+        supervisor.start("csi", self.manager)
         await self.register(_NAME, "1.0.0")
         self.receive(persistent_volume=_VOLUME)
 

@@ -23,8 +23,9 @@ from orchestra_agent.network.netfilter.kernel_services import KernelServices
 from orchestra_agent.network.routing.device_repair import KernelSnapshot
 from orchestra_agent.network.routing.peers import PeerRoutes
 from orchestra_agent.network.scale_to_zero.held_packets import SERVICE_PACKETS_MAX
-from orchestra_agent.network.scale_to_zero.loader import ScaleToZeroLoader
+from orchestra_agent.network.scale_to_zero.packet_holder import PacketHolder
 from orchestra_agent.network.scale_to_zero.packet_queue import PacketQueue
+from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL
 from tests.integration import netns_cluster
@@ -95,8 +96,8 @@ class Node:
 
     def start_agent(self) -> None:
         self.catalog, self.outbox, self.events = ServiceCatalog(), AgentOutbox(asyncio.Event()), []
-        self.kernel, self.switch = KernelServices(self.catalog), ScaleToZeroLoader(self.catalog, self.outbox)
-        self.switch.install_packet_holder(self.kernel, self.events.append)
+        self.kernel, self.waker = KernelServices(self.catalog), ServiceWaker(self.catalog, self.outbox)
+        self.kernel.holder = PacketHolder(self.waker, self.catalog, self.kernel, self.events.append)
         spec = core.ServiceSpec(type="LoadBalancer", externalTrafficPolicy="Local", selector={"app": "web"})
         spec.clusterIPs[:], spec.externalIPs[:] = ("10.96.0.9", "fd02::9"), ("192.168.8.1", "fd08::1")
         web = core.Service(spec=spec)
@@ -160,7 +161,7 @@ class Node:
         return found
 
     async def idle_ms(self) -> int:
-        return (await self.switch.waker.idle_ms([WEB]))[WEB]
+        return (await self.waker.idle_ms([WEB]))[WEB]
 
 
 def held() -> int:

@@ -25,4 +25,4 @@ async def node(tmp_path, registry, monkeypatch):
     made.mirror(f"http://{registry.address}")
     await made.restart()
     yield made
-    await made.images.close()
+    await made.close()

@@ -1,5 +1,6 @@
 """A node's images, with a registry on loopback as the only mirror of every registry."""
 
+import asyncio
 import json
 import os
 import random
@@ -35,9 +36,15 @@ class Node:
 
     async def restart(self):
         if self.images:
-            await self.images.close()
+            await self.close()
         self.images = NodeImages(self.folder, self.registries, lambda: (self.masters, []))
         await self.images.open()
+        self.flushing = asyncio.create_task(self.images.flush_in_background())
+
+    async def close(self):
+        self.flushing.cancel()
+        await asyncio.wait([self.flushing])
+        await self.images.close()
 
     async def ensure(self, name, policy="IfNotPresent", secrets=(), holder="pod"):
         return await self.images.ensure(

@@ -154,7 +154,7 @@ async def test_after_a_reboot_only_synced_layers_count(node, registry):
     registry.push("a:1", [BASE])
     registry.push("b:1", [BASE, layer({"b": "b"})])
     old, new = await node.ensure(NAME), await node.ensure("r.test/b:1")
-    await node.images.close()
+    await node.close()
     node.images = None
     for folder in node.stored("layers", "records"):
         (folder / "boot").write_text("another")

@@ -371,7 +371,7 @@ class Node:
         if pod is not None:
             pod.step(events.TimerFired(events.Timer.DRAIN))
 
-    def follow_loads(self, uids: Sequence[str]) -> None:
+    async def follow_loads(self, uids: Sequence[str]) -> None:
         if self._loads is None and uids and self._session is not None and self.process is not None:
             sampler = SimulatedSampler(self._containers, self._load_now, self.clock)
             reporter = LoadReporter(sampler, self.clock, self._session.outbox.report_loads)
@@ -379,7 +379,7 @@ class Node:
         if self._loads is not None:
             self._loads[0].follow(uids)
 
-    def handle_load_query(self, query: wire.LoadQuery) -> None:
+    async def handle_load_query(self, query: wire.LoadQuery) -> None:
         if self._loads is not None:
             self._loads[0].answer(query)
 

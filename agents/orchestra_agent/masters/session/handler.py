@@ -44,14 +44,14 @@ class SessionHandler(Protocol):
         """Reboots the machine. The leader has already evicted the node's pods."""
         ...
 
-    def follow_loads(self, uids: Sequence[str]) -> None:
+    async def follow_loads(self, uids: Sequence[str]) -> None:
         """Sets the pods whose "load" (CPU and memory usage) HorizontalPodAutoscalers need.
 
         The node reports it when the leader asks, and also unasked, for example after a sharp rise.
         """
         ...
 
-    def handle_load_query(self, query: wire.LoadQuery) -> None:
+    async def handle_load_query(self, query: wire.LoadQuery) -> None:
         """Answers with the most recent usage samples of pods that were passed to `follow_loads`."""
         ...
 

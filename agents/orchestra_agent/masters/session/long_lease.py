@@ -10,6 +10,7 @@ import heapq
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final, Protocol
 
+from orchestra.aio.actor import Actor
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.objects.pods.fencing import LONG_LEASE_GRACE_NS, LONG_LEASE_MS, WITNESS_CANDIDATES_MAX
@@ -51,7 +52,7 @@ def best_candidates(node: str, reachable: Iterable[str], is_remote: Callable[[st
     )
 
 
-class LongLeaseHolder:
+class LongLeaseHolder(Actor):
     """The lease of one agent process. `saved` is the state that the spawner has kept."""
 
     def __init__(self, session: MasterSession, host: LeaseHost, saved: LongLeaseState | None) -> None:

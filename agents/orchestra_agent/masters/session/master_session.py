@@ -244,7 +244,7 @@ class MasterSession:
             # `follow_loads` sets the pods whose CPU and memory usage the node reports for autoscalers. The
             # master's list of them is valid only for this stream, so clear it.
             if stream is not None and stream.was_asked_for_loads:
-                self._handler.follow_loads(())
+                await self._handler.follow_loads(())
             await connection.close()
 
     def _notify_if_unauthorized(self, error: BaseException) -> None:

@@ -251,9 +251,9 @@ class SessionStream:
                 case "follow_loads":
                     # The master names the pods whose CPU and memory usage a later "load_query" asks for.
                     self.was_asked_for_loads = True
-                    handler.follow_loads(message.follow_loads.uids)
+                    await handler.follow_loads(message.follow_loads.uids)
                 case "load_query":
-                    handler.handle_load_query(message.load_query)
+                    await handler.handle_load_query(message.load_query)
                 case "idle_query":
                     # The master asks how long Services have been unused, in order to scale them to zero.
                     handler.handle_idle_query(message.idle_query)

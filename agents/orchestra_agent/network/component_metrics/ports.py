@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from ipaddress import ip_address
 
+from orchestra.aio.actor import Actor
 from orchestra.aio.optional_ports import OpenServer, serve_wanted
 from orchestra.aio.prometheus import Metrics, add_build_info, add_process_metrics, serve_metrics
 from orchestra.base.addresses import LOCAL_API_HOST, host_port
@@ -24,11 +25,11 @@ from orchestra_agent.network.component_metrics.dns_meter import DnsMeter
 from orchestra_agent.network.component_metrics.rules_meter import RulesMeter
 from orchestra_agent.network.netfilter.kernel_services import KernelServices
 from orchestra_agent.network.servers import NetworkServers
-from orchestra_agent.network.services.catalog import ServiceCatalog
+from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.frontends import NatFrontend, NatTarget, Rank
 
 
-class ComponentPorts:
+class ComponentPorts(Actor):
     """Follows the metrics Services in the catalog.
 
     Given a port, `address` returns the IP address at which to listen, or "" if the port must stay closed.
@@ -50,10 +51,16 @@ class ComponentPorts:
         self._dns_meter: DnsMeter | None = None
         # The ports at LOCAL_API_HOST that pods may reach.
         self._local_master_ports: set[int] = set()
+        # Set it when `address` may return something else.
+        self.changed = asyncio.Event()
+        catalog.subscribe(self._service_changed)
 
-    async def run(self, changed: asyncio.Event) -> None:
-        """Serves until it is cancelled. The caller sets `changed` when a Service or the address changes."""
-        await serve_wanted(self._follow_services, changed)
+    def _service_changed(self, key: ServiceKey) -> None:
+        if key[0] == COMPONENTS_NAMESPACE:
+            self.changed.set()
+
+    async def run(self) -> None:
+        await serve_wanted(self._follow_services, self.changed)
 
     def _follow_services(self) -> dict[str, OpenServer]:
         """Starts and stops the meters, and returns the servers that must run."""

@@ -20,6 +20,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from orchestra.aio.actor import Actor
 from orchestra.base.log import get_logger
 from orchestra.base.system.haproxy import HAProxyProgram, NoHAProxy, find_haproxy
 from orchestra.objects.pods.isolation import NAMESPACES
@@ -45,7 +46,7 @@ from orchestra_agent.network.ingress.protected_pods import may_lead_to_other_pod
 from orchestra_agent.network.ingress.route_pieces import RoutePieces
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.node_network import NodeNetwork
-from orchestra_agent.network.scale_to_zero.loader import ScaleToZeroLoader
+from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.network.services.catalog import ServiceKey
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
@@ -62,8 +63,8 @@ _FAST_TICK_S = 0.004
 _REPORT_FAILURE_AFTER_S: Final = 5.0
 
 
-class IngressManager:
-    """Manages the ingress proxy of one node. The caller runs `run` as a task.
+class IngressManager(Actor):
+    """Manages the ingress proxy of one node.
 
     `context` has the agent's settings, the node's address and the container runtime. `registry` has the pods
     on this node, and `network.catalog` has the cluster's Services and their endpoints. `save_routes` stores
@@ -77,7 +78,7 @@ class IngressManager:
         network: NodeNetwork,
         save_routes: SaveRoutes,
         outbox: AgentOutbox,
-        scale_to_zero: ScaleToZeroLoader,
+        waker: ServiceWaker,
         start_pod: Callable[[core.Pod], None],
         record: Callable[[None, RecordEvent], None],
     ) -> None:
@@ -89,7 +90,7 @@ class IngressManager:
         self._network = network
         self._save_routes = save_routes
         self._outbox = outbox
-        self._scale_to_zero = scale_to_zero
+        self._waker = waker
         # Holds requests for Services that are scaled to zero. It is created with the first route to such a
         # Service.
         self._sleeping: SleepingRoutes | None = None
@@ -416,19 +417,16 @@ class IngressManager:
     def _add_scale_to_zero(self) -> None:
         """Extends the desired configuration to hold the requests for Services that are scaled to zero."""
         catalog = self._network.catalog
-        # `is_on` is false until the node has seen a Service that can scale to zero.
         scalable_backends = (
             scale_to_zero_backends(catalog, self.pieces.backends, self._node_facts.domain)
-            if self._scale_to_zero.is_on
+            if self._waker.is_used
             else {}
         )
         if scalable_backends and self._sleeping is None:
             from orchestra_agent.network.ingress.sleeping import SleepingRoutes
 
-            # The waker asks the leader to scale a workload up from zero.
-            waker = self._scale_to_zero.waker
             folder = self._proxy.folder
-            self._sleeping = SleepingRoutes(waker, catalog, folder, self._counters, self._changed)
+            self._sleeping = SleepingRoutes(self._waker, catalog, folder, self._counters, self._changed)
         if self._sleeping is not None:
             self._desired = self._sleeping.extend_config(self._desired, scalable_backends)
 

@@ -11,8 +11,9 @@ import math
 import random
 import time
 from ipaddress import IPv4Address, IPv4Network, ip_interface
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from orchestra.aio.actor import Actor
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
 from orchestra.linux import netlink, rtnetlink
@@ -23,15 +24,13 @@ from orchestra.objects.network.sites import MESH_PORT
 from orchestra.pb import mesh_v1_pb2 as pb
 from orchestra_agent.network import devices
 from orchestra_agent.network.mesh import guard, keys, routes
+from orchestra_agent.network.mesh.context import MeshContext
 from orchestra_agent.network.mesh.device import WireGuardDevice
 from orchestra_agent.network.mesh.members import MeshPlan, nodes_on_mesh_address, plan_mesh
 from orchestra_agent.network.mesh.paths import PathFinder
 from orchestra_agent.network.mesh.probe_socket import ProbeSocket
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.node.address import is_assigned
-
-if TYPE_CHECKING:
-    from orchestra_agent.network.mesh.loader import MeshContext
 
 log = get_logger("agent.mesh")
 
@@ -56,13 +55,13 @@ class _RangeInUse(OSError):
     """Another device of the machine has an address in the mesh's range."""
 
 
-class NodeMesh:
-    """The mesh on one node. Call `configure` after each change, and `run` in the background.
+class NodeMesh(Actor):
+    """The mesh on one node. Call `configure` after each change.
 
     It calls the context's `on_change` when `error` or `public_keys` has changed.
     """
 
-    def __init__(self, context: "MeshContext") -> None:
+    def __init__(self, context: MeshContext) -> None:
         self._context = context
         self._device = WireGuardDevice(context.names.mesh_device, MESH_PORT)
         # The masters' latest message.
@@ -84,6 +83,7 @@ class NodeMesh:
         self.error = ""
         # Held while anything in the kernel is changed.
         self._lock = asyncio.Lock()
+        self._is_configured = asyncio.Event()
         self._step_needed = asyncio.Event()
         self._repair_needed = asyncio.Event()
 
@@ -124,6 +124,7 @@ class NodeMesh:
         try:
             async with self._lock:
                 self._mesh = mesh
+                self._is_configured.set()
                 await self._sync()
         except asyncio.CancelledError:
             # The caller's session with a master has ended. The next one may need the rest of this setup.
@@ -133,6 +134,8 @@ class NodeMesh:
 
     async def run(self) -> None:
         """Probes, follows the results, and repairs what other programs change, until it is cancelled."""
+        # A repair without a list of members would remove the device of the previous agent.
+        await self._is_configured.wait()
         groups = rtnetlink.LINK_CHANGES | rtnetlink.ADDRESS_CHANGES | rtnetlink.ROUTE_CHANGES | RULE_CHANGES
         with netlink.notifications(netlink.ROUTE, groups, self._on_notification):
             async with asyncio.TaskGroup() as tasks:

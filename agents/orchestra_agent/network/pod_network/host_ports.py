@@ -101,6 +101,10 @@ class PortReservations:
         self._host_ports.add(wanted)
         self.on_host_ports_changed(self._host_ports)
 
+    def has_tcp_host_port(self, port: int) -> bool:
+        """Whether a pod has this TCP hostPort, at any address."""
+        return any(protocol == "TCP" and number == port for protocol, _, number in self._host_ports)
+
     def mark_host_port_terminating(self, address: str, port: int, protocol: str) -> None:
         """Records that a hostPort will soon be free, so that a conflict raises HostPortTerminating."""
         self._terminating.add((protocol, address or ANY_ADDRESS, port))

@@ -28,7 +28,7 @@ from orchestra_agent.network.addressing.layout import HOST_NAMESPACE_NUMBER, Net
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter.kernel_services import KernelServices
 from orchestra_agent.network.pod_network.loopback_programs import LoopbackExemptions
-from orchestra_agent.network.policies.loader import PolicyLoader
+from orchestra_agent.network.policies.gate import PolicyGate
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import Address, ProxyPort
 from orchestra_agent.network.services.frontends import (
@@ -80,7 +80,7 @@ class PodLinks:
         # Allocates the pods' addresses.
         self.pool = AddressPool()
         # Enforces NetworkPolicies.
-        self.policies = PolicyLoader()
+        self.policies = PolicyGate()
         # Exempts from hostPort forwarding the loopback addresses on which the machine's own programs listen.
         # For example, a pod with the hostPort 53 must not get the queries for a resolver on 127.0.0.1:53.
         self.loopback = LoopbackExemptions(self.rules)

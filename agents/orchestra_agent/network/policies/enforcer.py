@@ -20,6 +20,7 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
+from orchestra.aio.actor import Actor
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.waiting import first_of, in_thread
 from orchestra.base.log import get_logger
@@ -62,7 +63,7 @@ _INET: Final = 0
 _REPAIR_PAUSE_S = 0.02
 
 
-class Enforcer:
+class Enforcer(Actor):
     """Enforces one node's policies. It runs one nftables transaction at a time, with all pending changes.
 
     `inherited` names the tables from before the agent's restart. They may be newer than the policies on disk,

@@ -13,12 +13,13 @@ process.
 import asyncio
 import contextlib
 import socket
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import ip_address
 from typing import Final
 
+from orchestra.aio.actor import Actor
 from orchestra.linux.rtnetlink import Rtnetlink
-from orchestra.objects.network.published_ports import host_ip_of, ports_id
+from orchestra.objects.network.published_ports import host_ip_of, ports_id, publishes_ports
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.network.kernel import netns
@@ -48,16 +49,17 @@ _HOST_NAME_ADDRESS: Final = ip_address("127.0.1.1")
 _PlanInputs = tuple[list[Request], NodeAddresses, dict[Port, list[Occupant]]]
 
 
-class PortPublisher:
+class PortPublisher(Actor):
     """Reconciles the node's published ports with the Services that ask for them.
 
-    `keys` has the (namespace, name) of those Services, and the caller keeps it up to date. `taken_ports` has
-    the sockets of other programs, as the previous agent process saved them (see `programs.py`).
+    `taken_ports` has the sockets of other programs, as the previous agent process saved them.
     """
 
-    def __init__(self, sources: PublisherSources, keys: Collection[ServiceKey], taken_ports: bytes) -> None:
+    def __init__(self, sources: PublisherSources, taken_ports: bytes) -> None:
         self._sources = sources
-        self._keys = keys
+        # The Services with published ports.
+        self.services: set[ServiceKey] = set()
+        self._changed = asyncio.Event()
         self._proxy = sources.proxy
         self._catalog = sources.proxy.catalog
         self._pod_network = sources.network.pods
@@ -71,16 +73,26 @@ class PortPublisher:
         self._own_sockets: set[ProxyPort] | None = None
         self._last_report: wire.PublishedPortsReport | None = None
         self._updating = asyncio.Lock()
+        self._catalog.subscribe(self._service_changed)
 
-    async def run(self, changed: asyncio.Event) -> None:
-        """Updates the ports whenever `changed` is set, and at intervals, until it is cancelled."""
+    def _service_changed(self, key: ServiceKey) -> None:
+        service = self._catalog.service(key)
+        if service is not None and publishes_ports(service):
+            self.services.add(key)
+            self._changed.set()
+        elif key in self.services:
+            self.services.remove(key)
+            self._changed.set()
+
+    async def run(self) -> None:
+        """Updates the ports whenever their Services change, and at intervals, until it is cancelled."""
         while True:
-            changed.clear()
+            self._changed.clear()
             await self.update()
             has_problem = any(each.problems for each in self._publications.values())
             interval_s = _RETRY_S if has_problem else _POLL_S
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(changed.wait(), interval_s if self._publications else None)
+                await asyncio.wait_for(self._changed.wait(), interval_s if self._publications else None)
 
     def close(self) -> None:
         """Releases the locks."""
@@ -99,7 +111,7 @@ class PortPublisher:
 
     async def _update(self) -> list[core.Service]:
         """Plans and applies the ports if any input has changed. Returns the Services, oldest first."""
-        services = sorted(filter(None, map(self._catalog.service, self._keys)), key=_age_order)
+        services = sorted(filter(None, map(self._catalog.service, self.services)), key=_age_order)
         self._update_locks(services)
         addresses = self._addresses(services)
         requests = [self._request(service, addresses) for service in services]

@@ -17,9 +17,11 @@ session is one stream from the agent to the master, and the outbox queues the me
 """
 
 import asyncio
+from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final
 
+from orchestra.aio.actor import Actor
 from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.session.outbox import AgentOutbox
@@ -36,19 +38,19 @@ _WAKE_INTERVAL_MIN_S: Final = 0.9 * WAKE_REPEAT_S
 # time has passed without a call of `wake`, or once the Service has a ready endpoint.
 _HELD_S: Final = 2 * WAKE_REPEAT_S
 _SOURCES_TIMEOUT_S: Final = 5.0
+_QUERIES_MAX: Final = 16
 
 # Returns for how many milliseconds one component, such as the userspace proxy, has seen no traffic for each
 # Service. It omits the Services for which the component has never seen any.
 IdleSource = Callable[[Sequence[str]], Awaitable[Mapping[str, int]]]
 
 
-class ServiceWaker:
+class ServiceWaker(Actor):
     """Sends the node's Wake messages and IdleReports. Each agent has at most one."""
 
     def __init__(self, catalog: ServiceCatalog, outbox: AgentOutbox) -> None:
         self._catalog = catalog
         self._outbox = outbox
-        self._now = asyncio.get_running_loop().time
         self._sources: list[IdleSource] = []
         # For each Service that can scale to zero: when the agent first saw it, or last held traffic for it.
         # Its idle time is counted from then at the earliest, even if a source reports a longer one.
@@ -56,8 +58,14 @@ class ServiceWaker:
         # When Wake was last sent, for the Services that have had no ready endpoint since. Every key is also
         # in `_unused_since`.
         self._woken: dict[str, float] = {}
-        self._queries: asyncio.Queue[wire.IdleQuery] = asyncio.Queue(maxsize=16)
+        self.mailbox: deque[wire.IdleQuery] = deque()
+        self._has_queries = asyncio.Event()
         catalog.subscribe(self._changed)
+
+    @property
+    def is_used(self) -> bool:
+        """Whether the node knows a Service that can scale to zero."""
+        return bool(self._unused_since)
 
     def wake(self, service: str) -> None:
         """Asks the master to wake a Service. Call it at least every WAKE_REPEAT_S while traffic is held."""
@@ -78,21 +86,24 @@ class ServiceWaker:
         for service in self._woken:
             if self._is_held(service):
                 self._outbox.wake(service)
-        while not self._queries.empty():
-            self._queries.get_nowait()
+        self.mailbox.clear()
 
     def handle_idle_query(self, query: wire.IdleQuery) -> None:
         """Queues a query for `run`. If the queue is full, it reports all the Services as in use."""
-        try:
-            self._queries.put_nowait(query)
-        except asyncio.QueueFull:
+        if self.is_used and len(self.mailbox) < _QUERIES_MAX:
+            self.mailbox.append(query)
+            self._has_queries.set()
+        else:
             self._outbox.report_idle(query.id, dict.fromkeys(query.services, 0))
 
     async def run(self) -> None:
         """Answers queries, one after another, until it is cancelled."""
         while True:
-            query = await self._queries.get()
-            self._outbox.report_idle(query.id, await self.idle_ms(query.services))
+            await self._has_queries.wait()
+            self._has_queries.clear()
+            while self.mailbox:
+                query = self.mailbox.popleft()
+                self._outbox.report_idle(query.id, await self.idle_ms(query.services))
 
     async def idle_ms(self, services: Sequence[str]) -> dict[str, int]:
         """Returns for how long each Service has had no traffic on this node. 0 means in use, or unknown."""
@@ -112,6 +123,9 @@ class ServiceWaker:
                 measured_ms = [answer[service] for answer in answers if service in answer]
                 idle_ms[service] = min([upper_bound_ms, *measured_ms])
         return idle_ms
+
+    def _now(self) -> float:
+        return asyncio.get_running_loop().time()
 
     def _is_held(self, service: str) -> bool:
         return service in self._woken and self._now() - self._unused_since[service] < _HELD_S

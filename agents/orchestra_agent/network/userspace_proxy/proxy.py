@@ -26,6 +26,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, cast
 
 from orchestra.pb import core
+from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.endpoints import (
     Address,
@@ -41,7 +42,6 @@ from orchestra_agent.network.userspace_proxy.unhealthy import UnhealthyEndpoints
 from orchestra_agent.runtime.listening_sockets import SocketProvider
 
 if TYPE_CHECKING:
-    from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
     from orchestra_agent.network.userspace_proxy.connection import ProxiedConnection
     from orchestra_agent.network.userspace_proxy.sleeping import SleepingPorts
 
@@ -97,22 +97,19 @@ class NodePortProxy:
         self.on_port: Callable[[core.Service, int, str], None] = lambda service, port, why: None
         self._serves: Callable[[core.Service], bool] = lambda service: True
         self._router: Callable[[ServiceKey], list[ProxyRoute]] | None = None
-        self._get_waker: Callable[[], ServiceWaker] | None = None
+        self._waker: ServiceWaker | None = None
 
-    def enable_scale_to_zero(self, get_waker: "Callable[[], ServiceWaker]") -> None:
-        """Makes the proxy hold connections to Services that are scaled to zero, and wake those Services.
-
-        `get_waker` is not called until the proxy serves a Service that can scale to zero.
-        """
-        self._get_waker = get_waker
+    def enable_scale_to_zero(self, waker: ServiceWaker) -> None:
+        """Makes the proxy hold connections to Services that are scaled to zero, and wake those Services."""
+        self._waker = waker
 
     @cached_property
     def sleeping(self) -> "SleepingPorts":
         """Creates and removes the gates. Its module is imported only when a Service first needs one."""
         from orchestra_agent.network.userspace_proxy.sleeping import SleepingPorts
 
-        assert self._get_waker is not None
-        return SleepingPorts(self._get_waker(), self._balancers_of)
+        assert self._waker is not None
+        return SleepingPorts(self._waker, self._balancers_of)
 
     def use_sockets(self, provider: SocketProvider) -> None:
         """Makes the proxy get its listening sockets from `provider`. Call it before the first `sync`."""
@@ -277,7 +274,7 @@ class NodePortProxy:
 
     def _set_gates(self, key: ServiceKey) -> None:
         """Updates the gates of a Service's places, or removes them if it can no longer scale to zero."""
-        can_sleep = self._get_waker is not None and self.catalog.scales_to_zero(key)
+        can_sleep = self._waker is not None and self.catalog.scales_to_zero(key)
         for balancer in self._balancers_of(key):
             # An offline catalog may list endpoints of a Service that has since been scaled to zero.
             # `may_be_asleep` extends the time for which a connection waits for a working endpoint.

@@ -14,6 +14,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
+from orchestra.aio.actor import Actor
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
 from orchestra.linux import netlink
@@ -55,7 +56,7 @@ def decode_config(encoded: bytes) -> pb.GatewayConfig:
     return config
 
 
-class VpnGateway:
+class VpnGateway(Actor):
     """Makes the kernel follow the configuration and the Services.
 
     `synced` is set once a master has sent all Services.

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.aio.rpc.contract import CallError, Code, Context
+from orchestra.aio.supervisor import Branch
 from orchestra.base.log import get_logger
 from orchestra.objects.names import qualified_name
 from orchestra.objects.pods.resources import is_extended
@@ -56,26 +57,27 @@ class _Resource:
         self.allocating = asyncio.Lock()
 
 
-class DeviceManager:
+class DeviceManager(Branch):
     """The node's device plugins. The constructor reads the checkpoint at `path`, and blocks.
 
     Plugins register through `Register`, or as with CSI drivers through `register` of the `PluginHandler`.
     """
 
     def __init__(self, host: DeviceHost, path: Path) -> None:
+        super().__init__("device-plugins")
         self._host = host
         self._checkpoint = Checkpoint(path, saved.DeviceCheckpoint())
         self._state = self._checkpoint.state
         # By name. It has the same keys as `_state.capacity`.
         self._resources: dict[str, _Resource] = {}
 
-    def start(self) -> None:
+    def restore(self) -> None:
         """Begins to wait for the plugins that an earlier agent knew. Forgets resources without devices."""
         in_use = {each.resource for each in self._state.allocations}
         for name, count in tuple(self._state.capacity.items()):
             if count or name in in_use:
                 self._resources[name] = _Resource()
-                self._host.start_task(f"device-plugin/{name}", partial(self._expire, name, registrations=0))
+                self.start_numbered(name, partial(self._expire, name, registrations=0))
             else:
                 del self._state.capacity[name]
         self._report()
@@ -142,7 +144,7 @@ class DeviceManager:
         resource.is_expired = False
         resource.registrations += 1
         log.info("registered a device plugin", resource=name)
-        self._host.start_task(f"device-plugin/{name}", partial(self._follow, name, endpoint))
+        self.start_numbered(name, partial(self._follow, name, endpoint))
         self._report()
         if replaced is not None:
             await replaced.close()

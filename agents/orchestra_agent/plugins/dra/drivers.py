@@ -15,6 +15,7 @@ from typing import Final, TypeVar
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.rpc.contract import CallError
+from orchestra.aio.supervisor import Branch
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import RESOURCE_SLICE
@@ -92,7 +93,10 @@ class DriverInstance:
 class Drivers:
     """The `PluginHandler` for the type DRAPlugin."""
 
-    def __init__(self, host: DeviceHost, checkpoint: Checkpoint[saved.ClaimCheckpoint]) -> None:
+    def __init__(
+        self, host: DeviceHost, checkpoint: Checkpoint[saved.ClaimCheckpoint], monitors: Branch
+    ) -> None:
+        self._monitors = monitors
         self._host = host
         self._checkpoint = checkpoint
         # The instances of each driver that has a monitoring task, the oldest first.
@@ -140,7 +144,7 @@ class Drivers:
     def _monitored(self, name: str) -> list[DriverInstance]:
         if name not in self._instances:
             self._instances[name] = []
-            self._host.start_task(f"dra/{name}", partial(self._monitor, name))
+            self._monitors.start_numbered(name, partial(self._monitor, name))
         return self._instances[name]
 
     async def _remember(self, name: str) -> None:

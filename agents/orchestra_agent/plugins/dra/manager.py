@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator, Iterable
 from pathlib import Path
 from typing import Final
 
+from orchestra.aio.supervisor import Branch
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.kinds import POD, RESOURCE_CLAIM
 from orchestra.pb import core, resource
@@ -27,14 +28,15 @@ from orchestra_agent.plugins.dra.drivers import Drivers
 _API_SECONDS: Final = 10.0
 
 
-class ClaimManager:
+class ClaimManager(Branch):
     """The claims of the node's pods. The constructor reads the checkpoint at `path`, and blocks."""
 
     def __init__(self, host: DeviceHost, path: Path) -> None:
+        super().__init__("resource-claims")
         self._host = host
         self._checkpoint = Checkpoint(path, saved.ClaimCheckpoint())
         self.state = self._checkpoint.state
-        self.drivers = Drivers(host, self._checkpoint)
+        self.drivers = Drivers(host, self._checkpoint, self)
         # The keys of the claims that are known to be prepared. This is not saved: after a reboot a driver has
         # to prepare them again, and after a mere restart of the agent that does no harm.
         self._prepared: set[str] = set()

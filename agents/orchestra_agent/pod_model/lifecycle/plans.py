@@ -14,7 +14,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.signals import SIGNALS
 from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import core
-from orchestra_agent.pod_model.spec.docker_loader import docker_options_of
+from orchestra_agent.pod_model.spec.docker_annotation import docker_options_of
 
 if TYPE_CHECKING:
     from orchestra.objects.pods.docker_options import ContainerOptions

@@ -9,7 +9,7 @@ Source: Kubernetes' pkg/kubelet/cm (ResourceConfigForPod) and pkg/kubelet/qos (G
 from orchestra.objects.pods.qos import qos_class
 from orchestra.objects.pods.resources import amounts_of, huge_page_amounts, pod_amounts, pod_limits
 from orchestra.pb import core
-from orchestra_agent.pod_model.spec.docker_loader import docker_options_of
+from orchestra_agent.pod_model.spec.docker_annotation import docker_options_of
 from orchestra_agent.runtime.contract import ResourceLimits
 
 # oom_score_adj ranges from -1000 (never killed) to 1000 (killed first). The agent's own processes have -999.

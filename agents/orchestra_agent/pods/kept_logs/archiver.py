@@ -11,6 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
 
+from orchestra.aio.actor import Actor
 from orchestra.aio.rpc.contract import CallError
 from orchestra.base.clock import Clock
 from orchestra.base.log import get_logger
@@ -47,7 +48,7 @@ class ArchiverContext(Protocol):
     def pressure_conditions(self) -> Callable[[], set[str]]: ...
 
 
-class LogArchiver:
+class LogArchiver(Actor):
     """`stub` returns the client of the session's master, or None without a session."""
 
     def __init__(self, context: ArchiverContext, stub: "Callable[[], AgentsAsyncStub | None]") -> None:

@@ -39,7 +39,7 @@ from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.pod_model.lifecycle.checkpoint import addresses_in
 from orchestra_agent.pod_model.lifecycle.states import PodState, Stage
 from orchestra_agent.pod_model.spec.container_ports import listening_ports, ports_in_manifest, published_ports
-from orchestra_agent.pod_model.spec.docker_loader import docker_options_of
+from orchestra_agent.pod_model.spec.docker_annotation import docker_options_of
 from orchestra_agent.pod_model.spec.environment import HostPort
 from orchestra_agent.pod_model.spec.etc_files import searched_namespaces
 from orchestra_agent.pods.context import WorkerContext

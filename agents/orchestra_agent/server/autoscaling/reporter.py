@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
+from orchestra.aio.actor import Actor
 from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.pb import agent_v1_pb2 as wire
@@ -27,10 +28,10 @@ class LoadSampler(Protocol):
         ...
 
 
-class LoadReporter:
+class LoadReporter(Actor):
     """Handles the master's messages FollowLoads (the followed pods) and LoadQuery (a request for loads).
 
-    The caller runs `run` as a background task, which is idle while there are no pods to sample.
+    It is idle while there are no pods to sample.
     """
 
     def __init__(self, sampler: LoadSampler, clock: Clock, send: Callable[[wire.LoadReport], None]) -> None:

@@ -19,7 +19,7 @@ from orchestra_agent.masters.session.registration import boot_time_ns
 
 if TYPE_CHECKING:
     from orchestra.pb.identity_v1_pb2_grpc import IdentityAsyncStub
-    from orchestra_agent.server.http.loader import NodeParts
+    from orchestra_agent.server.http.node_parts import NodeParts
 
 log = get_logger("agent.kubelet")
 

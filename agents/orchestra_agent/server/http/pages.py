@@ -25,7 +25,7 @@ from orchestra_agent.server.http.messages import Request, Response, text_respons
 from orchestra_agent.server.monitoring.prometheus import agent_metrics
 
 if TYPE_CHECKING:
-    from orchestra_agent.server.http.loader import NodeParts
+    from orchestra_agent.server.http.node_parts import NodeParts
 
 log = get_logger("agent.kubelet")
 

@@ -41,8 +41,8 @@ async def agent_metrics(parts: "MeteredParts", *, with_usage: bool) -> Metrics:
     if with_usage:
         await _add_usage(metrics, parts)
     # This has the counters of the node's ingress proxy, if it runs one.
-    if parts.ingress.monitor is not None:
-        parts.ingress.monitor.add_metrics(metrics)
+    if parts.ingress.actor is not None:
+        parts.ingress.actor.monitor.add_metrics(metrics)
     add_build_info(metrics)
     add_process_metrics(metrics)
     return metrics

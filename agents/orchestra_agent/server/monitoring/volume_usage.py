@@ -137,9 +137,11 @@ class VolumeMeter:
         return Path(f"{self._context.runtime.spawner_root}{volume_root(volume, worker.directory)}")
 
     async def _csi(self, pod: core.Pod) -> Mapping[Hashable, VolumeStats]:
+        if (csi := self._context.csi and self._context.csi.actor) is None:
+            return {}
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(WAIT_SECONDS):
-                found = await self._context.csi_volume_stats(pod)
+                found = await csi.volume_stats(pod)
                 return {(pod.metadata.uid, name): stats for name, stats in found.items()}
         return {}
 

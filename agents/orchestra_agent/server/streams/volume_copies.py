@@ -174,7 +174,7 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
         await _until_stopped(catalog, command.volume)
     await _until_safe(command, catalog, node=settings.name)
     if mirrors.MIRROR_FOLDER in command.folders and context.mirrors is not None:
-        await (await context.mirrors.manager()).take_down(catalog.volumes[command.volume])
+        await (await context.mirrors.get()).take_down(catalog.volumes[command.volume])
     home = settings.data_dir / volumes.home_of(catalog.volumes[command.volume])
     if command.verb == CopyCommand.LOOK and _will_be_mounted(catalog.volumes[command.volume], home):
         # Before the mount, the answer would be that the data is lost.

@@ -7,7 +7,7 @@ from orchestra.base.errors import Conflict
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import Kind, ObjectT
 from orchestra_agent.volumes.csi.credentials import API_SECONDS
-from orchestra_agent.volumes.csi.loader import CsiDependencies
+from orchestra_agent.volumes.csi.dependencies import CsiDependencies
 
 _ATTEMPTS: Final = 5
 

@@ -10,9 +10,9 @@ from orchestra.objects.volumes.csi import PLUGIN
 from orchestra.pb import core
 from orchestra_agent.node.operations import OPERATIONS
 from orchestra_agent.volumes.csi import records
+from orchestra_agent.volumes.csi.dependencies import CsiDependencies
 from orchestra_agent.volumes.csi.driver import Driver, not_registered
 from orchestra_agent.volumes.csi.in_use import VolumesInUse
-from orchestra_agent.volumes.csi.loader import CsiDependencies
 from orchestra_agent.volumes.csi.specs import Target, VolumeSpec, inline_spec, persistent_spec
 from orchestra_agent.volumes.csi.state import NodeVolume
 from orchestra_agent.volumes.failures import VolumeFailure, describe_error

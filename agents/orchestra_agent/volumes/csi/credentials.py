@@ -17,7 +17,7 @@ from orchestra.objects.times import format_seconds
 from orchestra.pb import core, storage
 from orchestra.pb import identity_v1_pb2 as identity
 from orchestra_agent.masters.session.registration import boot_time_ns
-from orchestra_agent.volumes.csi.loader import CsiDependencies
+from orchestra_agent.volumes.csi.dependencies import CsiDependencies
 from orchestra_agent.volumes.csi.specs import SecretName
 from orchestra_agent.volumes.failures import VolumeFailure
 

@@ -5,12 +5,13 @@ A pod's worker reaches the manager through `loader.py`. It calls `provide` until
 """
 
 import asyncio
-import itertools
-from collections.abc import Awaitable, Callable, Container, Iterator
+from collections.abc import Callable, Container, Iterator
 from functools import partial
 from pathlib import Path
+from typing import Self
 
 from orchestra.aio.backoff import Backoff
+from orchestra.aio.supervisor import Branch
 from orchestra.base.log import get_logger
 from orchestra.objects.volumes.csi import unique_name
 from orchestra.pb import agent_v1_pb2 as wire
@@ -18,8 +19,8 @@ from orchestra.pb import core, storage
 from orchestra_agent.pod_model.spec.configs import NotKnownYet
 from orchestra_agent.volumes.csi import records
 from orchestra_agent.volumes.csi.context import RETRY_MS, CsiContext, failure_message
+from orchestra_agent.volumes.csi.dependencies import CsiDependencies
 from orchestra_agent.volumes.csi.expansion import VolumeExpander
-from orchestra_agent.volumes.csi.loader import CsiDependencies
 from orchestra_agent.volumes.csi.publishing import Publisher
 from orchestra_agent.volumes.csi.registration import DriverRegistry
 from orchestra_agent.volumes.csi.specs import inline_spec, persistent_spec
@@ -32,10 +33,11 @@ from orchestra_agent.volumes.stats import VolumeStats
 log = get_logger("agent.csi")
 
 
-class CsiManager:
-    """The CSI volumes of the node. Create it in the event loop, and call `start`."""
+class CsiManager(Branch):
+    """The CSI volumes of the node. Create it with `restored`."""
 
     def __init__(self, agent: CsiDependencies) -> None:
+        super().__init__("csi")
         self._agent = agent
         self._context = CsiContext(agent)
         self.registry = DriverRegistry(self._context)
@@ -43,13 +45,17 @@ class CsiManager:
         # Both are keyed by the volume's unique name.
         self._volumes: dict[str, NodeVolume] = {}
         self._expanders: dict[str, VolumeExpander] = {}
-        # Makes the names of tasks unique.
-        self._serials = itertools.count()
         # Whether the agent is about to stop the drivers' pods, so that waiting for a driver is futile.
         self._is_stopping = False
 
-    async def start(self) -> None:
-        """Takes over the volumes of the previous agent, and starts the tasks."""
+    @classmethod
+    async def restored(cls, agent: CsiDependencies) -> Self:
+        """Returns a manager that has taken over the volumes of the previous agent."""
+        manager = cls(agent)
+        await manager._restore()
+        return manager
+
+    async def _restore(self) -> None:
         for volume, is_in_use in await asyncio.to_thread(records.read_all, self._agent.records_folder):
             if is_in_use:
                 self._context.in_use.restore(volume.name)
@@ -57,8 +63,8 @@ class CsiManager:
             for publication in volume.publications.values():
                 self._start_publisher(volume, publication)
         self._agent.catalog.subscribe(self._context.notify)
-        self._agent.supervisor.start("csi/node-objects", self.registry.run)
-        self._agent.supervisor.start("csi/volume-limits", self.registry.follow_limits)
+        self.start("node-objects", self.registry.run)
+        self.start("volume-limits", self.registry.follow_limits)
 
     def start_session(self) -> wire.VolumesInUse:
         """Prepares for a new session with the leading master. Returns the volumes in use."""
@@ -168,16 +174,12 @@ class CsiManager:
     def _add_volume(self, volume: NodeVolume) -> NodeVolume:
         self._volumes[volume.name] = volume
         self._expanders[volume.name] = VolumeExpander(self._context, volume)
-        self._start_task("volume", partial(self._run_volume, volume))
+        self.start_numbered("volume", partial(self._run_volume, volume))
         return volume
 
     def _start_publisher(self, volume: NodeVolume, publication: Publication) -> None:
         publisher = Publisher(self._context, volume, publication, self._expanders[volume.name])
-        self._start_task("publication", publisher.run)
-
-    def _start_task(self, kind: str, run: Callable[[], Awaitable[None]]) -> None:
-        name = f"csi/{kind}/{next(self._serials)}"
-        self._agent.supervisor.start(name, run)
+        self.start_numbered("publication", publisher.run)
 
     async def _run_volume(self, volume: NodeVolume) -> None:
         """Expands a volume while pods use it, then unstages it. A new pod may claim it until the very end."""

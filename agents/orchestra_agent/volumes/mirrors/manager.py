@@ -17,12 +17,13 @@ from orchestra.pb import storage
 from orchestra.pb.mirrors_v1_pb2 import MirrorReports
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.mirrors import file_system
+from orchestra_agent.volumes.mirrors.dependencies import MirrorDependencies
 from orchestra_agent.volumes.mirrors.drbd import read_devices
 from orchestra_agent.volumes.mirrors.firewall import Link, LinkFirewall
 from orchestra_agent.volumes.mirrors.pod_guard import kill_processes
 from orchestra_agent.volumes.mirrors.services import WorkerServices
 from orchestra_agent.volumes.mirrors.worker import MirrorWorker
-from orchestra_agent.volumes.persistent_volumes.mirror_loader import MirrorDependencies
+from orchestra_agent.volumes.persistent_volumes.mirror_control import MirrorControl
 
 log = get_logger("agent.mirrors")
 
@@ -34,8 +35,8 @@ _FIREWALL_SECONDS: Final = 15.0
 _FLUSH_SECONDS: Final = 30.0
 
 
-class MirrorManager:
-    """The mirrored volumes of one node. The caller runs `run` as a background task."""
+class MirrorManager(MirrorControl):
+    """The mirrored volumes of one node."""
 
     def __init__(self, agent: MirrorDependencies) -> None:
         self._agent = agent

@@ -14,6 +14,7 @@ import os
 from functools import partial
 from pathlib import Path
 
+from orchestra.aio.actor import OnDemand
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.log import get_logger
 from orchestra.objects import volumes
@@ -23,7 +24,7 @@ from orchestra_agent.node.data_dir import DATA_DIR_MODE
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
 from orchestra_agent.runtime.spawner.linux import mountinfo
 from orchestra_agent.volumes.failures import VolumeFailure
-from orchestra_agent.volumes.persistent_volumes.mirror_loader import MirrorLoader
+from orchestra_agent.volumes.persistent_volumes.mirror_control import MirrorControl
 
 log = get_logger("agent.volumes")
 
@@ -67,7 +68,9 @@ class DiskFolders:
     open `data` by its path on the node, so every user must be able to pass through the home.
     """
 
-    def __init__(self, data_dir: Path, *, are_mounted: bool, mirrors: MirrorLoader | None = None) -> None:
+    def __init__(
+        self, data_dir: Path, *, are_mounted: bool, mirrors: OnDemand[MirrorControl] | None = None
+    ) -> None:
         self._mirrors = mirrors
         self._data_dir = data_dir.absolute()
         # DATA_DIR_MODE is 0o711: any user may pass through the directory, but may not list it.
@@ -91,7 +94,7 @@ class DiskFolders:
     async def erase(self, volume: storage.PersistentVolume) -> None:
         """Removes a volume's directory with all that is in it, unless something is mounted there."""
         if self._mirrors is not None and volumes.is_mirrored(volume):
-            await (await self._mirrors.manager()).take_down(volume)
+            await (await self._mirrors.get()).take_down(volume)
         async with self._erasing:
             await asyncio.to_thread(_erase, self._data_dir / volumes.home_of(volume))
 

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from orchestra.aio.actor import OnDemand
 from orchestra.base.errors import BadRequest
 from orchestra.objects import volumes
 from orchestra.objects.volumes.csi import is_csi
@@ -25,7 +26,7 @@ from orchestra_agent.volumes.failures import SINGLE_POD_MESSAGE, VolumeFailure
 from orchestra_agent.volumes.kubelet_views import KubeletViews
 from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED_MESSAGE, VolumeCatalog
 from orchestra_agent.volumes.persistent_volumes.folders import existing_data
-from orchestra_agent.volumes.persistent_volumes.mirror_loader import MirrorLoader
+from orchestra_agent.volumes.persistent_volumes.mirror_control import MirrorControl
 from orchestra_agent.volumes.sources.host_path import check_visible, provide_host_path
 
 
@@ -40,7 +41,7 @@ class VolumeAccess:
     record: Callable[[str, str], None] = lambda reason, message: None
     # Shows the pods' volumes in the kubelet's folder.
     views: KubeletViews = field(default_factory=KubeletViews)
-    mirrors: MirrorLoader | None = None
+    mirrors: OnDemand[MirrorControl] | None = None
 
 
 def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) -> storage.PersistentVolume:

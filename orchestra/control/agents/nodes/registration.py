@@ -23,6 +23,7 @@ from orchestra.objects.names import (
     self_assigned_node_label,
 )
 from orchestra.objects.nodes import AGENT_LABELS, LEASE_NAMESPACE
+from orchestra.objects.nodes.crashing_actors import ACTORS_CRASHING
 from orchestra.objects.nodes.disk_failure import DISK_FAILURE
 from orchestra.objects.nodes.images import largest_images
 from orchestra.objects.nodes.reboot_conditions import REBOOT_CONDITIONS
@@ -50,7 +51,7 @@ ANNOTATION_RESOURCES: Final = "orchestra.dev/agent-resources"
 # REBOOT_CONDITIONS (whether the node can be rebooted, and whether it needs a reboot).
 AGENT_CONDITIONS: Final = (
     "MemoryPressure", "DiskPressure", "PIDPressure", "PodsIsolated", "LimitsEnforced", "NetworkUnavailable",
-    POD_NETWORK, POLICIES_ENFORCED, MIRRORS_SUPPORTED, DISK_FAILURE, *REBOOT_CONDITIONS,
+    POD_NETWORK, POLICIES_ENFORCED, MIRRORS_SUPPORTED, DISK_FAILURE, ACTORS_CRASHING, *REBOOT_CONDITIONS,
 )  # fmt: skip
 _INSTANCE_CHARS_MAX: Final = 128
 # How long admission webhooks may take each time that `write_node` writes the Node. It is short, because a
@@ -238,10 +239,8 @@ def update_node_status(node: core.Node, register: agent.Register) -> bool:
         update_volumes_in_use(node, register.volumes_in_use)
     update_conditions(node, register.conditions)
     # These conditions are removed from the Node when the agent no longer reports them.
-    optional = {POLICIES_ENFORCED, MIRRORS_SUPPORTED, DISK_FAILURE, *REBOOT_CONDITIONS}
-    withdrawn = optional - {each.type for each in register.conditions}
-    for condition in [each for each in status.conditions if each.type in withdrawn]:
-        status.conditions.remove(condition)
+    optional = {POLICIES_ENFORCED, MIRRORS_SUPPORTED, DISK_FAILURE, ACTORS_CRASHING, *REBOOT_CONDITIONS}
+    _remove_unreported(node, optional, register.conditions)
     _update_images(node, register.images)
     _update_kubelet_port(node, register.kubelet_port)
     return bool(status != before)
@@ -295,9 +294,19 @@ def update_conditions(node: core.Node, reported: Iterable[core.NodeCondition]) -
     return changed
 
 
+def _remove_unreported(node: core.Node, types: set[str], reported: Iterable[core.NodeCondition]) -> bool:
+    """Removes the conditions of these types unless the agent reports them. Returns whether any went."""
+    withdrawn = types - {each.type for each in reported}
+    removed = [each for each in node.status.conditions if each.type in withdrawn]
+    for condition in removed:
+        node.status.conditions.remove(condition)
+    return bool(removed)
+
+
 def update_report(node: core.Node, report: agent.NodeReport) -> bool:
     """Merges a NodeReport into the Node's status. Returns whether anything changed."""
     changed = update_conditions(node, report.conditions)
+    changed |= _remove_unreported(node, {ACTORS_CRASHING}, report.conditions)
     changed |= _update_devices(node, report)
     if report.HasField("images"):
         changed |= _update_images(node, report.images)

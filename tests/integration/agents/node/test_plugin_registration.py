@@ -10,7 +10,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.pb import plugin_registration_pb2 as pb
 from orchestra_agent.node.kubelet_root import KubeletRoot
 from orchestra_agent.plugins.contract import PluginRefused
-from orchestra_agent.plugins.loader import NodePlugins
+from orchestra_agent.plugins.discovery import NodePlugins
 from orchestra_agent.plugins.sockets import PluginConnection, new_server
 from tests.waiting import until
 
@@ -69,7 +69,7 @@ async def handler(root):
     plugins = NodePlugins(root)
     plugins.handlers["CSIPlugin"] = made.load
     async with Supervisor("test") as supervisor:
-        plugins.start(supervisor)
+        supervisor.start("plugins", plugins)
         yield made
 
 
@@ -141,10 +141,10 @@ async def test_a_service_for_plugins_starts_at_its_first_call(root):
         await servers[0].serve_on(listener)
 
     plugins = NodePlugins(root)
-    plugins.servers["device-plugins/kubelet.sock"] = serve
+    plugins.add_socket("device-plugins/kubelet.sock", serve)
     path = root.path / "device-plugins/kubelet.sock"
     async with Supervisor("test") as supervisor:
-        plugins.start(supervisor)
+        supervisor.start("plugins", plugins)
         await until(path.is_socket)
         assert not servers
         async with PluginConnection(path) as connection:

@@ -64,9 +64,7 @@ class Agent:
             if connects_first:
                 await self.connect()
             sites = SiteSupport("n1", self.session, self.network, self.folder, boot_id)
-            tasks += [
-                group.create_task(run()) for run in (sites.run, sites.probe_until_synced, sites.lease.run)
-            ]
+            tasks.append(group.create_task(sites.run()))
             yield sites
             for task in tasks:
                 task.cancel()

@@ -11,9 +11,9 @@ from orchestra.hosts.local.addresses import free_port
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
 from orchestra_agent.network.fallback.addresses import PORTS_MAX
-from orchestra_agent.network.fallback.loader import Fallback
 from orchestra_agent.network.fallback.loopback_block import ask_agents_to_free_port
 from orchestra_agent.network.fallback.services import LoopbackServices
+from orchestra_agent.network.fallback.switch import Fallback
 from orchestra_agent.network.kernel.sockets import datagram_socket
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, ProxyPort
 from orchestra_agent.network.userspace_proxy.datagrams import FLOWS_MAX

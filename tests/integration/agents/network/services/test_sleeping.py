@@ -30,7 +30,7 @@ class SleepyNode(Node):
         super().__init__()
         self.outbox, self.port, self.node_port = AgentOutbox(asyncio.Event()), free_port(), free_port()
         self.sleepers = ServiceWaker(self.proxy.catalog, self.outbox)
-        self.proxy.enable_scale_to_zero(lambda: self.sleepers)
+        self.proxy.enable_scale_to_zero(self.sleepers)
         self.room = self.proxy.sleeping.held_connections
 
     async def web(self, endpoint=None, *, protocol="TCP", wakes=True, **spec) -> tuple[str, int]:

@@ -12,8 +12,9 @@ from orchestra.pb import mesh_v1_pb2 as pb
 from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.addressing.topology import Topology
 from orchestra_agent.network.mesh import files, keys
-from orchestra_agent.network.mesh.loader import MeshContext, MeshLoader
+from orchestra_agent.network.mesh.context import MeshContext
 from orchestra_agent.network.mesh.members import MeshPlan, plan_mesh
+from orchestra_agent.network.mesh.membership import MeshMembership
 from orchestra_agent.network.mesh.paths import PathFinder
 from orchestra_agent.node.address import NodeAddress
 from orchestra_agent.node.data_dir import MESH_INVITATION_FILE
@@ -47,9 +48,9 @@ def plan_of(*others: tuple[str, str, str], encryption=SITES, revoked: str = "") 
     return plan_mesh(mesh, "pi", topology_of(machines, encryption), ip_interface("192.168.1.10/24"))
 
 
-def loader_of(data_dir: Path, topology: Topology) -> MeshLoader:
+def membership_of(data_dir: Path, topology: Topology) -> MeshMembership:
     settings = AgentSettings("pi", [], data_dir)
-    return MeshLoader(MeshContext(settings, KernelNames(1), topology, NodeAddress("", []), print), print)
+    return MeshMembership(MeshContext(settings, KernelNames(1), topology, NodeAddress("", []), print), print)
 
 
 def routed(plan: MeshPlan) -> list[set[str]]:
@@ -93,7 +94,7 @@ def test_a_private_address_at_another_site_is_tried_if_no_other_endpoint_is_know
 @pytest.mark.parametrize(("address", "encrypted"), [("127.0.0.2", set()), ("192.168.1.11", {"pi2"})])
 def test_a_node_on_loopback_routes_in_plaintext_only_within_its_machine(tmp_path, address, encrypted):
     topology = topology_of([("pi", "home", "127.0.0.1"), ("pi2", "home", address)], ALL)
-    assert loader_of(tmp_path, topology).encrypted_nodes() == encrypted
+    assert membership_of(tmp_path, topology).encrypted_nodes() == encrypted
 
 
 def invitation(name: str = "pi", cidr: str = "10.95.0.0/16") -> bytes:
@@ -114,7 +115,7 @@ async def test_only_a_usable_invitation_replaces_the_saved_members(tmp_path, cap
     topology = Topology()
     topology.mesh = saved = invitation(cidr="10.95.0.0/20")
     files.write(tmp_path, MESH_INVITATION_FILE, content)
-    await loader_of(tmp_path, topology).open()
+    await membership_of(tmp_path, topology).open()
     assert topology.mesh == (content if is_used else saved)
     assert ("ignoring the invitation" not in caplog.text) == is_used
 

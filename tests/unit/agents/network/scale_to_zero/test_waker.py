@@ -7,7 +7,7 @@ from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
 from orchestra_agent.masters.session.outbox import AgentOutbox
-from orchestra_agent.network.scale_to_zero.loader import ScaleToZeroLoader
+from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL
 
@@ -17,7 +17,7 @@ WEB = "default/web"
 class _Node:
     def __init__(self) -> None:
         self.catalog, self.outbox = ServiceCatalog(), AgentOutbox(asyncio.Event())
-        self.switch = ScaleToZeroLoader(self.catalog, self.outbox)
+        self.waker = ServiceWaker(self.catalog, self.outbox)
         service = core.Service()
         service.metadata.namespace, service.metadata.name = "default", "web"
         self.catalog.set_service(service)
@@ -41,13 +41,13 @@ class _Node:
         return [service for each in await self.sent() for service in each.wake.services]
 
     async def idle_ms(self) -> int:
-        return (await self.switch.waker.idle_ms([WEB]))[WEB]
+        return (await self.waker.idle_ms([WEB]))[WEB]
 
 
 async def test_wake_is_sent_once_a_second_and_at_once_for_a_new_sleep_or_session() -> None:
     node = _Node()
     node.set_slice()
-    wake = node.switch.waker.wake
+    wake = node.waker.wake
     wake(WEB)
     assert await node.woken() == [WEB]
     wake(WEB)
@@ -60,7 +60,7 @@ async def test_wake_is_sent_once_a_second_and_at_once_for_a_new_sleep_or_session
     wake(WEB)
     assert await node.woken() == [WEB]
     node.outbox.start_stream()
-    node.switch.start_session()
+    node.waker.start_session()
     assert await node.woken() == [WEB]
 
 
@@ -75,7 +75,7 @@ async def test_the_idle_time_is_the_least_of_all_ways_and_no_longer_than_the_wat
     async def source(_: Sequence[str]) -> Mapping[str, int]:
         return answer
 
-    node.switch.waker.add_source(source)
+    node.waker.add_source(source)
     answer[WEB] = 500
     assert await node.idle_ms() == 500
     node.set_slice("10.0.0.1", wakes="")
@@ -85,7 +85,7 @@ async def test_the_idle_time_is_the_least_of_all_ways_and_no_longer_than_the_wat
 async def test_a_held_connection_and_a_way_that_cannot_be_measured_are_use() -> None:
     node = _Node()
     node.set_slice()
-    node.switch.waker.wake(WEB)
+    node.waker.wake(WEB)
     await asyncio.sleep(0.5)
     assert await node.idle_ms() == 0
     await asyncio.sleep(5)
@@ -95,13 +95,13 @@ async def test_a_held_connection_and_a_way_that_cannot_be_measured_are_use() -> 
         await asyncio.sleep(3600)
         return {}
 
-    node.switch.waker.add_source(silent)
+    node.waker.add_source(silent)
     assert await node.idle_ms() == 0
 
 
 async def test_a_node_that_knows_no_such_service_answers_that_it_is_in_use() -> None:
     node = _Node()
-    node.switch.handle_idle_query(wire.IdleQuery(id=7, services=[WEB]))
+    node.waker.handle_idle_query(wire.IdleQuery(id=7, services=[WEB]))
     assert [each.idle_report for each in await node.sent()] == [wire.IdleReport(id=7, idle_ms={WEB: 0})]
 
 

@@ -1,18 +1,12 @@
-"""The node agent's interface to NetworkPolicy enforcement.
+"""Tracks the node's pods for the `Enforcer`, and holds a pod back until its NetworkPolicies are in force.
 
-The `Enforcer` installs the policies as nftables rules. It is imported and created only when the node has a
-policy; until then, this module only tracks the pods. The rest of the agent reports pods here, passes on the
-updates from the master (the control plane server), and calls `enforce` before a pod's first process starts.
-The *layout* has the address ranges of the node's pod network. It is None on a node without a pod network.
-
-A `wire.Order` is one update: an object that was added, changed or `removed`. `wire.Orders` is a message with
-several. Its `synced` is set if it completes the initial list of all objects.
+The enforcer starts with the node's first policy.
 """
 
-import asyncio
 from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING
 
+from orchestra.aio.actor import Factory, OnDemand
 from orchestra.objects.pods.static_pods import is_static
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
@@ -24,7 +18,7 @@ if TYPE_CHECKING:
     from orchestra_agent.network.policies.enforcer import Enforcer
 
 
-class PolicyLoader:
+class PolicyGate:
     """Tracks the node's pods, and passes them and the master's updates to the Enforcer once there is one."""
 
     def __init__(self) -> None:
@@ -39,8 +33,8 @@ class PolicyLoader:
         # its own, for example on a node without a pod network.
         self._pods: dict[str, tuple[core.Pod, str | None]] = {}
         self._layout: NetworkLayout | None = None
-        self._enforcer: Enforcer | None = None
-        self._enforcer_created = asyncio.Event()
+        self.enforcer = OnDemand(self._load)
+        self._inherited: Collection[str] = ()
         # A session with a master begins with a *snapshot* of all objects, which may span several messages.
         # This collects its updates until it is complete, and is None otherwise.
         self._snapshot: list[wire.Order] | None = None
@@ -52,7 +46,7 @@ class PolicyLoader:
     @property
     def error(self) -> str:
         """Why the kernel's rules do not follow the policies, or ""."""
-        return self._enforcer.error if self._enforcer is not None else ""
+        return self.enforcer.actor.error if self.enforcer.actor is not None else ""
 
     async def open(self, stored: bytes | None, inherited: Collection[str]) -> None:
         """Restores the state from before the agent's restart.
@@ -61,21 +55,16 @@ class PolicyLoader:
         tables that are still in the kernel.
         """
         self._was_disk_copy_unreadable = stored is None
+        self._inherited = inherited
         if stored or inherited:
-            (await self._load(inherited)).restore(stored or b"")
-
-    async def run(self) -> None:
-        """Runs the Enforcer, until it is cancelled."""
-        await self._enforcer_created.wait()
-        if self._enforcer is not None:
-            await self._enforcer.run()
+            (await self.enforcer.get()).restore(stored or b"")
 
     async def use(self, layout: NetworkLayout | None) -> None:
         """Sets the node's layout."""
         before, self._layout = self._layout, layout
-        if self._enforcer is not None and layout != before:
-            self._set_all()
-            await self._enforcer.use(layout)
+        if self.enforcer.actor is not None and layout != before:
+            self._set_all(self.enforcer.actor)
+            await self.enforcer.actor.use(layout)
 
     def start_list(self) -> None:
         """Prepares for the snapshot with which a new session begins."""
@@ -93,9 +82,9 @@ class PolicyLoader:
             updates = self._snapshot
             self._snapshot = None
         policy_updates = [each for each in updates if each.object.HasField("policy")]
-        enforcer = self._enforcer
+        enforcer = self.enforcer.actor
         if enforcer is None and policy_updates:
-            enforcer = await self._load(())
+            enforcer = await self.enforcer.get()
         pods = {each.object.pod.metadata.uid: each for each in updates if each.object.HasField("pod")}
         if enforcer is not None:
             # When a pod is deleted, the master withdraws its policies, although its processes may still run.
@@ -128,12 +117,12 @@ class PolicyLoader:
     def remove_pod(self, uid: str) -> None:
         """Forgets a pod whose processes have ended."""
         self._pods.pop(uid, None)
-        if self._enforcer is not None:
-            self._enforcer.remove_pod(uid)
+        if self.enforcer.actor is not None:
+            self.enforcer.actor.remove_pod(uid)
 
     def selects(self, uid: str) -> bool:
         """Whether a policy selects a pod."""
-        return self._enforcer is not None and self._enforcer.pods.selected(uid) is not None
+        return self.enforcer.actor is not None and self.enforcer.actor.pods.selected(uid) is not None
 
     async def enforce(self, uid: str, *, was_selected: bool) -> None:
         """Returns once a pod's policies are in force. Raises: OSError, with the reason.
@@ -147,26 +136,29 @@ class PolicyLoader:
             self._was_disk_copy_unreadable or (was_selected and not self.selects(uid))
         ):
             raise OSError("the pod waits for a master, because the node has lost its network policies")
-        if self._enforcer is not None:
-            await self._enforcer.enforce(uid)
+        # While the enforcer loads, its first policies may select this pod.
+        if self.enforcer.needed.is_set():
+            await (await self.enforcer.get()).enforce(uid)
 
-    async def _load(self, inherited: Collection[str]) -> "Enforcer":
+    def _load(self) -> "Factory[Enforcer]":
         from orchestra_agent.network.policies.enforcer import Enforcer
 
-        enforcer = self._enforcer = Enforcer(inherited, self.save, self.record, self.changed)
-        self._set_all()
-        await enforcer.use(self._layout)
-        self._enforcer_created.set()
-        return enforcer
+        async def create() -> Enforcer:
+            enforcer = Enforcer(self._inherited, self.save, self.record, self.changed)
+            await enforcer.use(self._layout)
+            self._set_all(enforcer)
+            return enforcer
 
-    def _set_all(self) -> None:
+        return create
+
+    def _set_all(self, enforcer: "Enforcer") -> None:
         for pod, address in self._pods.values():
-            self._set(pod, address)
+            enforcer.set_pod(pod, self._number_of(address))
 
     def _set(self, pod: core.Pod, address: str | None) -> None:
         self._pods[pod.metadata.uid] = pod, address
-        if self._enforcer is not None:
-            self._enforcer.set_pod(pod, self._number_of(address))
+        if self.enforcer.actor is not None:
+            self.enforcer.actor.set_pod(pod, self._number_of(address))
 
     def _number_of(self, address: str | None) -> int | None:
         """Returns an address's offset in the node's pod CIDR.

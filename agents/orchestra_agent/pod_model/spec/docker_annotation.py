@@ -1,7 +1,4 @@
-"""Reads a pod's Docker options, and imports the code for them only if the pod has any.
-
-The modules that every pod needs call this. `docker_containers.py` interprets the options.
-"""
+"""Reads a pod's Docker options, which most pods do not have."""
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING

@@ -1,7 +1,6 @@
-"""Waits for the node's first plugin, and only then imports the code for it.
+"""Waits for the node's first plugin.
 
 Until then the agent only watches the folder plugins_registry, and listens on sockets without serving them.
-`daemon/parts.py` says which code handles each type of plugin, and which code serves each socket.
 """
 
 import asyncio
@@ -13,8 +12,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from orchestra.aio.loading import import_in_thread
-from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.actor import Actor, Factory, OnDemand
+from orchestra.aio.supervisor import Branch
 from orchestra.base.log import get_logger
 from orchestra_agent.node.folder_watch import FolderWatch
 from orchestra_agent.node.kubelet_root import KubeletRoot
@@ -29,30 +28,34 @@ _POLL_SECONDS: Final = 2.0
 _SOCKET_MODE: Final = 0o600
 
 
-class NodePlugins:
-    """The node's plugins. Fill `handlers` and `servers` before calling `start`."""
+class NodePlugins(Branch):
+    """The node's plugins. Fill `handlers` before it runs."""
 
     def __init__(self, root: KubeletRoot) -> None:
+        super().__init__("plugins")
         self.root = root
         # By the type of plugin, such as "CSIPlugin": a function that loads and returns its handler. It is
         # called at each registration.
         self.handlers: dict[str, Callable[[], Awaitable[PluginHandler]]] = {}
-        # By a socket's path in the kubelet's folder: a function that serves it until it is cancelled. It is
-        # called with the listening socket when the first client connects, and has to close that socket.
-        self.servers: dict[str, Callable[[socket.socket], Awaitable[None]]] = {}
+        self._registrar = OnDemand(self._load_registrar)
+        self.start("registration", self._registrar)
+        self.start("first-plugin", self._wait_for_first_plugin)
 
-    def start(self, supervisor: Supervisor) -> None:
-        """Starts the tasks that wait for plugins."""
-        supervisor.start("plugin-registration", self._register_plugins)
-        for name, serve in self.servers.items():
-            supervisor.start(f"socket/{name}", partial(self._serve_on_demand, self.root.path / name, serve))
+    def add_socket(self, name: str, serve: Callable[[socket.socket], Awaitable[None]]) -> None:
+        """Listens at a path in the kubelet's folder.
 
-    async def _register_plugins(self) -> None:
+        `serve` gets the listening socket when the first client connects, and has to close it.
+        """
+        self.start(f"socket/{name}", partial(self._serve_on_demand, self.root.path / name, serve))
+
+    async def _wait_for_first_plugin(self) -> None:
         await _wait_for_entry(self.root.path / "plugins_registry")
-        await import_in_thread("orchestra_agent.plugins.registration")
+        self._registrar.needed.set()
+
+    def _load_registrar(self) -> Factory[Actor]:
         from orchestra_agent.plugins.registration import PluginRegistrar
 
-        await PluginRegistrar(self.root, self._handler_for).run()
+        return partial(PluginRegistrar, self.root, self._handler_for)
 
     async def _handler_for(self, plugin_type: str) -> "PluginHandler":
         from orchestra_agent.plugins.contract import PluginRefused

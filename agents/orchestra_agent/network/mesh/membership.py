@@ -1,23 +1,17 @@
-"""Starts the mesh when the cluster has one. Until then the agent imports no other module of this package.
+"""The node's membership in the mesh: its invitation, and the nodes whose traffic it must encrypt."""
 
-`NodeNetwork` calls `configure` after each change of the topology or of the node's address.
-"""
-
-import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
+from orchestra.aio.actor import Factory, OnDemand
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.network import devices
-from orchestra_agent.network.addressing.layout import KernelNames
-from orchestra_agent.network.addressing.topology import Topology
+from orchestra_agent.network.mesh.context import MeshContext
 from orchestra_agent.network.services.frontends import parse_ip
-from orchestra_agent.node.address import NodeAddress
 from orchestra_agent.node.data_dir import MESH_FOLDER, MESH_INVITATION_FILE
 from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
-from orchestra_agent.settings import AgentSettings
 
 if TYPE_CHECKING:
     from orchestra_agent.network.mesh.node_mesh import NodeMesh
@@ -28,38 +22,31 @@ log = get_logger("agent.mesh")
 AcceptInFirewall = Callable[[str, dict[str, list[str]]], None]
 
 
-class MeshContext(NamedTuple):
-    """The parts of the agent that the mesh works with."""
-
-    settings: AgentSettings
-    names: KernelNames
-    topology: Topology
-    address: NodeAddress
-    # Is called when the mesh's error or the node's public keys have changed.
-    on_change: Callable[[], None]
-
-
-class MeshLoader:
+class MeshMembership:
     """The mesh of one node, if there is one."""
 
     def __init__(self, context: MeshContext, accept_in_firewall: AcceptInFirewall) -> None:
         self._context = context
         self._accept_in_firewall = accept_in_firewall
         self._invitation = context.settings.data_dir / MESH_FOLDER / MESH_INVITATION_FILE
-        self._mesh: NodeMesh | None = None
-        self._loaded = asyncio.Event()
+        self.node = OnDemand(self._load)
+
+    def _load(self) -> "Factory[NodeMesh]":
+        from orchestra_agent.network.mesh.node_mesh import NodeMesh
+
+        return lambda: NodeMesh(self._context)
 
     @property
     def error(self) -> str:
         """Why this node cannot encrypt the traffic that needs it, or ""."""
         if not is_host_root() and self.encrypted_nodes():
             return "the agent does not run as root"
-        return self._mesh.error if self._mesh is not None else ""
+        return self.node.actor.error if self.node.actor is not None else ""
 
     def encrypted_nodes(self) -> set[str]:
         """Returns the names of the nodes whose pods this node may reach only through the mesh."""
         topology = self._context.topology
-        on_mesh_address = self._mesh.nodes_on_mesh_address if self._mesh is not None else ()
+        on_mesh_address = self.node.actor.nodes_on_mesh_address if self.node.actor is not None else ()
         encrypted = topology.encrypted_nodes(self._context.settings.name, on_mesh_address)
         if not self._context.address.is_on_loopback:
             return encrypted
@@ -72,12 +59,8 @@ class MeshLoader:
         """Returns what the node reports about its connection."""
         uplink = wire.Uplink(public_address=self._context.settings.public_address)
         uplink.MergeFrom(self._context.address.uplink)
-        uplink.mesh_keys = self._mesh.public_keys if self._mesh is not None else b""
+        uplink.mesh_keys = self.node.actor.public_keys if self.node.actor is not None else b""
         return uplink
-
-    def state(self) -> bytes:
-        """Returns the value for `UsageReport.mesh`."""
-        return self._mesh.state() if self._mesh is not None else b""
 
     async def open(self) -> None:
         """Reads the node's invitation, which is newer than its saved topology. Call it before `configure`."""
@@ -107,33 +90,22 @@ class MeshLoader:
 
     async def configure(self) -> None:
         """Brings the mesh in line with the topology and the machine's address."""
-        encoded = self._context.topology.mesh
-        if self._mesh is None and (not encoded or not is_host_root() or self._context.address.is_on_loopback):
+        context = self._context
+        if self.node.actor is None and (
+            not context.topology.mesh or not is_host_root() or context.address.is_on_loopback
+        ):
             return
+        node = await self.node.get()
+        encoded = context.topology.mesh
         from google.protobuf.message import DecodeError
 
         from orchestra.pb import mesh_v1_pb2 as pb
         from orchestra_agent.network.mesh.guard import firewall_matches
-        from orchestra_agent.network.mesh.node_mesh import NodeMesh
 
         try:
             mesh = pb.Mesh.FromString(encoded)
         except DecodeError as error:
             log.warning("the list of the mesh's members is damaged: waiting for a master's", why=error)
             return
-        if self._mesh is None:
-            self._mesh = NodeMesh(self._context)
-            self._loaded.set()
         self._accept_in_firewall("mesh", firewall_matches(self._context.names) if encoded else {})
-        await self._mesh.configure(mesh)
-
-    async def run(self) -> None:
-        """Runs the mesh's background work once there is a mesh, until it is cancelled."""
-        await self._loaded.wait()
-        assert self._mesh is not None
-        await self._mesh.run()
-
-    def close(self) -> None:
-        """Stops managing the mesh, which keeps working."""
-        if self._mesh is not None:
-            self._mesh.close()
+        await node.configure(mesh)

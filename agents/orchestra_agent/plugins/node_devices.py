@@ -1,27 +1,24 @@
-"""Loads the code for device plugins, DRA drivers and the pod resources API when the node first needs it.
+"""The node's devices: those of device plugins and of DRA drivers, and the pod resources API.
 
-That is when a plugin registers, when a pod has a ResourceClaim, or at the agent's start if a checkpoint
-exists. `daemon/parts.py` creates the one `NodeDevices`, and `pods/devices.py` uses it for each pod with
-devices.
+A manager starts when a plugin registers, when a pod has a ResourceClaim, or if it has left a checkpoint.
 """
 
 import asyncio
 import contextlib
-import itertools
 import socket
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from orchestra.aio.actor import Factory, OnDemand
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.loading import import_in_thread
-from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.pb import core
 from orchestra_agent.masters.node_api import NodeApi
-from orchestra_agent.plugins.loader import NodePlugins
+from orchestra_agent.plugins.discovery import NodePlugins
 
 if TYPE_CHECKING:
     from orchestra_agent.plugins.contract import PluginHandler
@@ -50,7 +47,6 @@ class NodeDevices:
         data_dir: Path,
         plugins: NodePlugins,
         api: NodeApi,
-        supervisor: Supervisor,
         *,
         pods: Callable[[], Iterable[core.Pod]],
         is_ending: Callable[[str], bool],
@@ -61,70 +57,65 @@ class NodeDevices:
         self.api = api
         self.pods = pods
         self._data_dir = data_dir
-        self._supervisor = supervisor
         self._is_ending = is_ending
         self._node_changed = node_changed
-        # The managers, each None until it is loaded.
-        self.devices: DeviceManager | None = None
-        self.claims: ClaimManager | None = None
+        self.devices = OnDemand(self._load_devices)
+        self.claims = OnDemand(self._load_claims)
         # The number of all devices, and of the healthy ones, for each resource of a device plugin.
         self.capacity: dict[str, int] = {}
         self.allocatable: dict[str, int] = {}
-        self._loading = asyncio.Lock()
         # Set, and then replaced, at each call of `changed`.
         self._change = asyncio.Event()
-        self._task_numbers = itertools.count()
         # The pods whose claims `release_others` is unpreparing.
         self._orphans: set[str] = set()
-        plugins.handlers["DevicePlugin"] = self._load_devices
-        plugins.handlers["DRAPlugin"] = self._load_drivers
-        plugins.servers["device-plugins/kubelet.sock"] = self._serve_registration
-        plugins.servers["pod-resources/kubelet.sock"] = self._serve_pod_resources
+        plugins.handlers["DevicePlugin"] = self.devices.get
+        plugins.handlers["DRAPlugin"] = self._drivers
+        plugins.add_socket("device-plugins/kubelet.sock", self._serve_registration)
+        plugins.add_socket("pod-resources/kubelet.sock", self._serve_pod_resources)
 
-    async def start(self) -> None:
-        """Loads the checkpoints. Call it before any pod starts, and before `NodePlugins.start`."""
+    async def restore(self) -> None:
+        """Loads the checkpoints. Call it before any pod starts, and before `NodePlugins` runs."""
         # As with a kubelet, a device plugin registers again when its own socket disappears.
         with contextlib.suppress(OSError):
             for path in (self.root.path / "device-plugins").iterdir():
                 if path.is_socket():
                     path.unlink()
         if (self._data_dir / DEVICES_FILE).exists():
-            await self._load_devices()
+            await self.devices.get()
         if (self._data_dir / CLAIMS_FILE).exists():
-            await self.load_claims()
+            await self.claims.get()
 
     async def close(self) -> None:
         """Closes the connections to DRA drivers, because the agent stops."""
-        if self.claims is not None:
-            await self.claims.drivers.close()
+        if self.claims.actor is not None:
+            await self.claims.actor.drivers.close()
 
-    async def load_claims(self) -> "ClaimManager":
-        """Returns `claims`, which it loads if necessary."""
-        async with self._loading:
-            if self.claims is None:
-                await import_in_thread("orchestra_agent.plugins.dra.manager")
-                from orchestra_agent.plugins.dra.manager import ClaimManager
+    def _load_claims(self) -> "Factory[ClaimManager]":
+        from orchestra_agent.plugins.dra.manager import ClaimManager
 
-                self.claims = await asyncio.to_thread(ClaimManager, self, self._data_dir / CLAIMS_FILE)
-                self.claims.drivers.start()
-            return self.claims
+        async def create() -> ClaimManager:
+            manager = await asyncio.to_thread(ClaimManager, self, self._data_dir / CLAIMS_FILE)
+            manager.drivers.start()
+            return manager
 
-    async def _load_drivers(self) -> "PluginHandler":
-        return (await self.load_claims()).drivers
+        return create
 
-    async def _load_devices(self) -> "DeviceManager":
-        async with self._loading:
-            if self.devices is None:
-                await import_in_thread("orchestra_agent.plugins.devices.manager")
-                from orchestra_agent.plugins.devices.manager import DeviceManager
+    def _load_devices(self) -> "Factory[DeviceManager]":
+        from orchestra_agent.plugins.devices.manager import DeviceManager
 
-                self.devices = await asyncio.to_thread(DeviceManager, self, self._data_dir / DEVICES_FILE)
-                self.devices.start()
-            return self.devices
+        async def create() -> DeviceManager:
+            manager = await asyncio.to_thread(DeviceManager, self, self._data_dir / DEVICES_FILE)
+            manager.restore()
+            return manager
+
+        return create
+
+    async def _drivers(self) -> "PluginHandler":
+        return (await self.claims.get()).drivers
 
     async def _serve_registration(self, listener: socket.socket) -> None:
         with listener:
-            await (await self._load_devices()).serve(listener)
+            await (await self.devices.get()).serve(listener)
 
     async def _serve_pod_resources(self, listener: socket.socket) -> None:
         with listener:
@@ -162,15 +153,13 @@ class NodeDevices:
 
     async def release_others(self) -> None:
         """Frees the devices of the pods that ended while no agent ran. Call it once all pods are known."""
-        if self.devices is None and self.claims is None:
-            return
-        if self.devices is not None:
-            for uid in self.devices.pod_uids() - {pod.metadata.uid for pod in self.pods()}:
-                await self.devices.release(uid)
-        if self.claims is not None:
-            for uid in self.claims.pod_uids() - {pod.metadata.uid for pod in self.pods()} - self._orphans:
+        if (devices := self.devices.actor) is not None:
+            for uid in devices.pod_uids() - {pod.metadata.uid for pod in self.pods()}:
+                await devices.release(uid)
+        if (claims := self.claims.actor) is not None:
+            for uid in claims.pod_uids() - {pod.metadata.uid for pod in self.pods()} - self._orphans:
                 self._orphans.add(uid)
-                self.start_task("unprepare", partial(self._unprepare_orphan, self.claims, uid))
+                claims.start_numbered("unprepare", partial(self._unprepare_orphan, claims, uid))
 
     async def _unprepare_orphan(self, claims: "ClaimManager", uid: str) -> None:
         await self.retry(
@@ -180,10 +169,6 @@ class NodeDevices:
             lambda: all(pod.metadata.uid != uid for pod in self.pods()),
         )
         self._orphans.discard(uid)
-
-    def start_task(self, name: str, run: Callable[[], Awaitable[None]]) -> None:
-        name = f"{name}/{next(self._task_numbers)}"
-        self._supervisor.start(name, run)
 
     def changed(self) -> None:
         self._change.set()

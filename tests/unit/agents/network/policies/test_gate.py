@@ -5,7 +5,7 @@ import pytest
 from orchestra.objects.traffic.compiling import compile_policy
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import policies_v1_pb2 as wire
-from orchestra_agent.network.policies.loader import PolicyLoader
+from orchestra_agent.network.policies.gate import PolicyGate
 from tests.unit.agents.network.samples import LAYOUT
 from tests.unit.objects.traffic.making import pod, policy
 
@@ -25,7 +25,7 @@ def selecting(app):
     ("stored", "was_selected"), [(None, False), (b"", True)], ids=["damaged", "not saved"]
 )
 async def test_a_pod_waits_for_a_master_if_its_policies_are_lost(stored, was_selected):
-    gate = PolicyLoader()
+    gate = PolicyGate()
     await gate.open(stored, [])
     gate.add_pod(labelled(""))
     with pytest.raises(OSError, match="waits for a master"):
@@ -36,7 +36,7 @@ async def test_a_pod_waits_for_a_master_if_its_policies_are_lost(stored, was_sel
 
 
 async def test_labels_and_policies_that_changed_while_the_agent_was_away_take_effect_together():
-    gate = PolicyLoader()
+    gate = PolicyGate()
     await gate.open(agent.Orders(orders=[selecting("old")]).SerializeToString(), [])
     gate.add_pod(labelled("app=old"))
     gate.start_list()
@@ -51,7 +51,7 @@ async def test_labels_and_policies_that_changed_while_the_agent_was_away_take_ef
 
 
 async def test_a_deleted_pod_that_still_runs_keeps_its_policies_when_the_layout_changes():
-    gate = PolicyLoader()
+    gate = PolicyGate()
     web = labelled("app=web")
     gate.add_pod(web)
     await gate.handle(agent.Orders(orders=[selecting("web")]))

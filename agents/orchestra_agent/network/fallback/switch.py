@@ -1,11 +1,7 @@
-"""Starts and stops the fallback, through which host network pods reach Services if cluster IPs do not work.
+"""Turns the fallback on and off, through which host network pods reach Services if cluster IPs do not work.
 
-The fallback is part of the node agent (Orchestra's kubelet), and Kubernetes has nothing like it. It gives
-each Service a loopback address (`services.py`), and writes the Services' names into the pods' /etc/hosts
-(`hosts_files.py`). `node_network.py` turns it on if no nftables rules translate cluster IPs in the host
-network.
-
-The host network is used by pods with hostNetwork, and by all pods of a node that has no pod network.
+It gives each Service a loopback address, and writes the Services' names into the pods' /etc/hosts. The host
+network is used by pods with hostNetwork, and by all pods of a node that has no pod network.
 """
 
 import asyncio
@@ -13,6 +9,7 @@ import os
 from collections.abc import Callable, Collection, Iterable
 from typing import TYPE_CHECKING
 
+from orchestra.aio.actor import Actor
 from orchestra.aio.waiting import first_of
 from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
@@ -30,7 +27,7 @@ if TYPE_CHECKING:
 log = get_logger("agent.proxy")
 
 
-class Fallback:
+class Fallback(Actor):
     """Starts and stops the two parts of the fallback: the loopback addresses and the pods' hosts files.
 
     `proxy` is the agent's userspace proxy, which listens on the node ports and the loopback addresses. It
@@ -81,7 +78,6 @@ class Fallback:
         `runtime` is the container runtime, which opens a pod's /etc/hosts for rewriting. `nodes` has the name
         and the addresses of the cluster's nodes.
         """
-        # Imported late, so that an agent that never needs the fallback does not load them.
         from orchestra_agent.network.fallback.hosts_files import HostsFiles
         from orchestra_agent.network.fallback.services import LoopbackServices
 

@@ -1,7 +1,4 @@
-"""Listens on the kubelet's port, and loads the code of the kubelet's API when that is first used.
-
-`daemon/parts.py` creates the one `KubeletApi`. Until its first connection, the port costs only its sockets.
-"""
+"""Listens on the kubelet's port. Until its first connection, the port costs only its sockets."""
 
 import asyncio
 import contextlib
@@ -9,22 +6,19 @@ import errno
 import socket
 from collections.abc import Iterable
 from functools import cached_property
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
 
 from orchestra.base.addresses import host_port, is_loopback
 from orchestra.base.log import get_logger
-from orchestra_agent.server.monitoring.metering import MeteredParts
+from orchestra_agent.server.http.node_parts import NodeParts
 
 if TYPE_CHECKING:
     from orchestra.pb.streams_v1_pb2 import KubeletRequest
-    from orchestra_agent.masters.session.master_session import MasterSession
     from orchestra_agent.network.pod_network.host_ports import HostPortKey
-    from orchestra_agent.node.address import NodeAddress
     from orchestra_agent.server.http.certificate import ServingCertificate
     from orchestra_agent.server.http.pages import Pages
     from orchestra_agent.server.http.server import HttpsServer
     from orchestra_agent.server.streams.call import StreamCall
-    from orchestra_agent.settings import AgentSettings
 
 log = get_logger("agent.kubelet")
 
@@ -32,14 +26,6 @@ log = get_logger("agent.kubelet")
 SUBSTITUTE_PORTS: Final = range(10270, 10300)
 # How long the agent accepts no connection after it has run out of file descriptors or memory.
 _ACCEPT_PAUSE_SECONDS: Final = 1.0
-
-
-class NodeParts(MeteredParts, Protocol):
-    """The agent's components that the kubelet's API uses. `daemon/parts.py` explains them."""
-
-    address: "NodeAddress"
-    session: "MasterSession"
-    settings: "AgentSettings"
 
 
 class KubeletApi:

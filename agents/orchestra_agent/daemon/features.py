@@ -1,0 +1,142 @@
+"""The load functions of the agent's `OnDemand` actors. Each imports a feature, and returns its factory."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from orchestra_agent.daemon.local_store import NodeStateStore, boot_id
+
+if TYPE_CHECKING:
+    from orchestra.aio.actor import Factory
+    from orchestra.base.clock import Clock
+    from orchestra.pb import core
+    from orchestra_agent.daemon.reporter import NodeReporter
+    from orchestra_agent.daemon.sites import SiteSupport
+    from orchestra_agent.daemon.updates import UpdateHandler
+    from orchestra_agent.masters.session.long_lease import LongLeaseHolder
+    from orchestra_agent.masters.session.master_session import MasterSession
+    from orchestra_agent.network.component_metrics.ports import ComponentPorts
+    from orchestra_agent.network.ingress.manager import IngressManager
+    from orchestra_agent.network.node_network import NodeNetwork
+    from orchestra_agent.network.pod_network.host_ports import PortReservations
+    from orchestra_agent.network.published_ports.publisher import PortPublisher
+    from orchestra_agent.network.published_ports.sources import PublisherSources
+    from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
+    from orchestra_agent.network.vpn.gateway import VpnGateway
+    from orchestra_agent.node.address import NodeAddress
+    from orchestra_agent.pods.context import WorkerContext
+    from orchestra_agent.pods.kept_logs.archiver import LogArchiver
+    from orchestra_agent.pods.registry import PodRegistry
+    from orchestra_agent.runtime.contract import LongLeaseState
+    from orchestra_agent.runtime.local import LocalRuntime
+    from orchestra_agent.server.autoscaling.reporter import LoadReporter
+    from orchestra_agent.settings import AgentSettings
+    from orchestra_agent.volumes.csi.dependencies import CsiDependencies
+    from orchestra_agent.volumes.csi.manager import CsiManager
+    from orchestra_agent.volumes.mirrors.dependencies import MirrorDependencies
+    from orchestra_agent.volumes.mirrors.manager import MirrorManager
+
+# The values of the labels `component` and `k8s-app` by which monitoring stacks select these components.
+_MONITORED: Final = ("kube-scheduler", "kube-controller-manager", "etcd", "kube-proxy", "kube-dns")
+
+
+def may_ask_for_component_metrics(service: core.Service) -> bool:
+    is_system = service.metadata.namespace == "kube-system"
+    return is_system and any(value in _MONITORED for value in service.spec.selector.values())
+
+
+def component_metrics(
+    network: NodeNetwork, address: NodeAddress, ports: PortReservations
+) -> Factory[ComponentPorts]:
+    from orchestra_agent.network.component_metrics.ports import ComponentPorts
+
+    def listening_address(port: int) -> str:
+        return "" if ports.has_tcp_host_port(port) else address.value
+
+    return partial(ComponentPorts, network.catalog, network.pods.rules, network.servers, listening_address)
+
+
+def csi(dependencies: CsiDependencies) -> Factory[CsiManager]:
+    from orchestra_agent.volumes.csi.manager import CsiManager
+
+    return lambda: CsiManager.restored(dependencies)
+
+
+def ingress(
+    context: WorkerContext,
+    registry: PodRegistry,
+    network: NodeNetwork,
+    store: NodeStateStore,
+    session: MasterSession,
+    waker: ServiceWaker,
+    updates: UpdateHandler,
+    reporter: NodeReporter,
+) -> Factory[IngressManager]:
+    from orchestra_agent.network.ingress.manager import IngressManager
+
+    return lambda: IngressManager(
+        context,
+        registry,
+        network,
+        store.save_ingress,
+        session.outbox,
+        waker,
+        updates.start_static,
+        reporter.record,
+    )
+
+
+def kept_logs(context: WorkerContext, session: MasterSession) -> Factory[LogArchiver]:
+    from orchestra_agent.pods.kept_logs.archiver import LogArchiver
+
+    return partial(LogArchiver, context, lambda: session.stub)
+
+
+def loads(
+    runtime: LocalRuntime, registry: PodRegistry, clock: Clock, session: MasterSession
+) -> Factory[LoadReporter]:
+    from orchestra_agent.server.autoscaling.reporter import LoadReporter
+    from orchestra_agent.server.autoscaling.sampler import NodeSampler, running_containers
+
+    containers = partial(running_containers, registry, clock)
+    return lambda: LoadReporter(NodeSampler(runtime, containers, clock), clock, session.outbox.report_loads)
+
+
+def long_lease(
+    node: str,
+    session: MasterSession,
+    registry: PodRegistry,
+    runtime: LocalRuntime,
+    network: NodeNetwork,
+    saved: LongLeaseState | None,
+) -> Factory[LongLeaseHolder]:
+    from orchestra_agent.daemon.long_lease import AgentLeaseHost
+    from orchestra_agent.masters.session.long_lease import LongLeaseHolder
+
+    return lambda: LongLeaseHolder(session, AgentLeaseHost(node, registry, runtime, network), saved)
+
+
+def mirrors(dependencies: MirrorDependencies) -> Factory[MirrorManager]:
+    from orchestra_agent.volumes.mirrors.manager import MirrorManager
+
+    return partial(MirrorManager, dependencies)
+
+
+def published_ports(sources: PublisherSources, taken_ports: bytes) -> Factory[PortPublisher]:
+    from orchestra_agent.network.published_ports.publisher import PortPublisher
+
+    return partial(PortPublisher, sources, taken_ports)
+
+
+def sites(settings: AgentSettings, session: MasterSession, network: NodeNetwork) -> Factory[SiteSupport]:
+    from orchestra_agent.daemon.sites import SiteSupport
+
+    return lambda: SiteSupport(settings.name, session, network, settings.data_dir / "kept", boot_id())
+
+
+def vpn(settings: AgentSettings, network: NodeNetwork, synced: asyncio.Event) -> Factory[VpnGateway]:
+    from orchestra_agent.network.vpn.gateway import VpnGateway
+
+    return partial(VpnGateway, settings, network, synced)

@@ -1,0 +1,43 @@
+"""Takes over the pods of the previous agent, and wakes the features that it has left in use."""
+
+import os
+
+from orchestra.objects.pods.fencing import needs_long_lease
+from orchestra.objects.pods.static_pods import is_ingress_proxy
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra_agent.daemon.local_store import StoredState
+from orchestra_agent.daemon.parts import AgentParts
+from orchestra_agent.node.data_dir import DELETED_PODS_FOLDER, VPN_CONFIG_FILE, VPN_FOLDER
+from orchestra_agent.runtime.contract import RecoveredState
+from orchestra_agent.volumes.csi.dependencies import RECORDS_FOLDER
+
+
+async def take_over_pods(parts: AgentParts, recovered: RecoveredState) -> None:
+    """Restores the pods' devices and CSI volumes, and then gives each running pod a worker."""
+    await parts.devices.restore()
+    csi_records = parts.settings.data_dir / RECORDS_FOLDER
+    if csi_records.is_dir() and os.listdir(csi_records):
+        await parts.csi.get()
+    if recovered.checkpoints or recovered.sandboxes:
+        from orchestra_agent.pods.managers.recovery import recover_pods
+
+        await recover_pods(recovered, parts.context, parts.registry)
+        for pod in filter(needs_long_lease, parts.registry.pods()):
+            if pod.metadata.uid in recovered.sandboxes:
+                (await parts.long_lease.get()).adopt(pod.metadata.uid)
+    # Pods whose IP addresses are no longer routable fail, so that controllers replace them.
+    await parts.updates.fail_unroutable_pods()
+
+
+async def take_over_features(parts: AgentParts, stored: StoredState) -> None:
+    """Resumes the features that have saved state. Call it after `take_over_pods`, and before the session."""
+    data_dir = parts.settings.data_dir
+    if (data_dir / VPN_FOLDER / VPN_CONFIG_FILE).exists():
+        (await parts.vpn.get()).restore()
+    if (data_dir / DELETED_PODS_FOLDER).exists():
+        await parts.kept_logs.get()
+    if stored.ingress or any(is_ingress_proxy(each.pod) for each in parts.registry):
+        (await parts.ingress.get()).pieces.handle(wire.Orders.FromString(stored.ingress))
+    parts.has_recovered.set()
+    # The first update from a master rewrites the nftables rules, which must then have the published ports.
+    await parts.update_published_ports()

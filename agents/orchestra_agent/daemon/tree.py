@@ -1,0 +1,128 @@
+"""The agent's supervision tree. Actors start in the order of this file, and stop in the opposite order.
+
+An `OnDemand` entry stays dormant until its feature is first used.
+"""
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from orchestra.aio.supervisor import Branch
+from orchestra.objects import volumes
+from orchestra_agent.daemon import reactions
+from orchestra_agent.daemon.local_store import StoredState
+from orchestra_agent.daemon.parts import AgentParts
+from orchestra_agent.daemon.takeover import take_over_features, take_over_pods
+from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
+from orchestra_agent.network.kernel import netns
+from orchestra_agent.runtime.contract import RecoveredState
+
+
+async def start_tree(
+    parts: AgentParts, recovered: RecoveredState, stored: StoredState, death_notice: DeathNoticeUpdater
+) -> None:
+    """Starts all actors under `parts.root`, and takes over what the previous agent has left."""
+    start = parts.root.start
+    start("crash-loops", parts.crash_loops)
+
+    # The pods' workers use these, also while they stop.
+    start("images", parts.images.flush_in_background)
+    start("device-plugins", parts.devices.devices)
+    start("resource-claims", parts.devices.claims)
+    start("csi", parts.csi)
+    start("long-lease", parts.long_lease)
+    start("kept-logs", parts.kept_logs)
+    start("pods", parts.registry)
+    await take_over_pods(parts, recovered)
+
+    # The remaining actors rely on knowing the pods that run.
+    start("network", _network(parts))
+    start("sites", parts.sites)
+    parts.persistence.restore(stored)
+    start("store", parts.store.run)
+    start("store-services", parts.persistence.store_services)
+    start("start-without-master", parts.persistence.start_without_master)
+    await take_over_features(parts, stored)
+    start("proxy", parts.ingress)
+    start("vpn", parts.vpn)
+    start("published-ports", parts.published_ports)
+    start("address", reactions.AddressFollower(parts, stored.address))
+    start("address-change", parts.address_change.run)
+    # It fails when the spawner has died, and the agent then exits too.
+    start("exits", partial(reactions.pass_on_exits, parts), restart=False)
+    start("lease", parts.lease.run)
+    start("death-notice", death_notice.run)
+    start("name", partial(reactions.stop_if_displaced, parts))
+
+    # Without the static pods, the agent would remove their mirror pods when the master sends them.
+    await parts.static_pods.sync()
+    start("static", parts.static_pods.run)
+    start("session", parts.session.run)
+    start("masters", partial(parts.identity.remember_masters, parts.session.registration))
+    start("identity", partial(parts.identity.run, parts.session, renew_tokens=parts.tokens.renew))
+    start("plugins", parts.plugins)
+    start("volumes", parts.provisioner.run)
+    start("disks", parts.disks.run)
+    start("disk-health", parts.disk_monitor.run)
+    start("known-volumes", parts.known_volumes.run)
+    start("mirrors", parts.mirrors)
+    start("first-mirror", partial(_wait_for_first_mirror, parts))
+    start("mirror-support", parts.mirror_support.run)
+    start("restore-grace", parts.updates.run)
+    start("scale-to-zero", parts.waker)
+    start("loads", parts.loads)
+    start("pressure", parts.evictions.run)
+    if parts.settings.reboot_command:
+        start("reboots", parts.rebooter.run)
+    if parts.settings.metrics_listen:
+        start("metrics", partial(_serve_metrics, parts), restart=False)
+
+
+def _network(parts: AgentParts) -> Branch:
+    network = parts.network
+    is_rootless = netns.pod_network.is_rootless
+    branch = Branch("network")
+    start = branch.start
+
+    def start_with_layout(name: str, run: Callable[[], Awaitable[None]]) -> None:
+        start(name, partial(network.run_with_layout, run))
+
+    start("dns", partial(network.servers.run_dns, parts.session.synced))
+    start("dns-flows", network.pods.rules.delete_stale_dns_flows)
+    if not is_rootless:
+        start("load-balancers", network.servers.run_announcer)
+    start("fallback", parts.fallback)
+    start("health", network.health_ports.run)
+    start("mesh", network.mesh.node)
+    start("component-metrics", parts.component_metrics)
+    start("policies", network.policies.enforcer)
+    if is_rootless:
+        from orchestra_agent.network.rootless.setup import supervise_holder
+
+        start("namespace-holder", supervise_holder)
+    start_with_layout("rules", network.pods.rules.run)
+    start_with_layout("peers", network.routes.watch_kernel)
+    start_with_layout("probes", network.routes.check_paths)
+    start_with_layout("paths", network.routes.apply_check_results)
+    if not is_rootless:
+        # Lets programs outside pods reach cluster IPs. Of a machine's nodes, only one does this.
+        start_with_layout("host", network.routes.serve_host)
+        start_with_layout("firewall", partial(network.firewall.run, network.layout_lock))
+        start_with_layout("shadowed-ports", network.shadowed_ports.run)
+        # Keeps hostPorts from taking over ports on which a program listens at a loopback address. For
+        # example, a pod with hostPort 53 must not get the queries for a resolver at 127.0.0.53.
+        start_with_layout("loopback", network.pods.loopback.run)
+    if network.pods.host_namespace is not None:
+        start_with_layout("host-namespace", network.pods.host_namespace.run)
+    return branch
+
+
+async def _wait_for_first_mirror(parts: AgentParts) -> None:
+    catalog = parts.context.volumes
+    await catalog.wait_for(lambda: any(map(volumes.is_mirrored, catalog.volumes.values())))
+    parts.mirrors.needed.set()
+
+
+async def _serve_metrics(parts: AgentParts) -> None:
+    from orchestra_agent.server.monitoring.prometheus import serve
+
+    await serve(parts, parts.settings.metrics_listen)

@@ -1,0 +1,20 @@
+"""What the mesh needs from the rest of the agent."""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from orchestra_agent.network.addressing.layout import KernelNames
+from orchestra_agent.network.addressing.topology import Topology
+from orchestra_agent.node.address import NodeAddress
+from orchestra_agent.settings import AgentSettings
+
+
+class MeshContext(NamedTuple):
+    """The parts of the agent that the mesh works with."""
+
+    settings: AgentSettings
+    names: KernelNames
+    topology: Topology
+    address: NodeAddress
+    # Is called when the mesh's error or the node's public keys have changed.
+    on_change: Callable[[], None]

@@ -1,0 +1,16 @@
+"""The interface through which pods' claims and the provisioner reach the manager of mirrored volumes."""
+
+from abc import abstractmethod
+
+from orchestra.aio.actor import Actor
+from orchestra.pb import storage
+
+
+class MirrorControl(Actor):
+    @abstractmethod
+    async def flush(self, name: str) -> None:
+        """Writes the cached data of a volume to disk, if it is mirrored."""
+
+    @abstractmethod
+    async def take_down(self, volume: storage.PersistentVolume) -> None:
+        """Takes a volume's copy from DRBD, so that its files can be erased."""
