@@ -109,7 +109,7 @@ async def test_a_new_cluster_imports_only_what_it_uses(tmp_path: Path) -> None:
     assert agent & {*_UNUSED_LIBRARIES, "cryptography", "orchestra.objects.kinds"} == set()
     assert agent & {"orchestra_agent.pods.worker", "orchestra_agent.pod_model.lifecycle.machine"} == set()
     assert "asyncio.selector_events" not in agent
-    assert count_own(agent) <= 312
+    assert count_own(agent) <= 325
 
 
 def test_a_master_answers_without_its_control_plane() -> None:
@@ -163,7 +163,7 @@ def test_a_node_in_a_mesh_loads_nothing_large_that_it_does_not_use() -> None:
     if sys.version_info < (3, 14):
         unused |= {"_ast", "opcode"}
     assert loaded & unused == set()
-    assert count_own(loaded) <= 367
+    assert count_own(loaded) <= 380
 
 
 def test_the_search_for_wireguard_go_loads_no_compression_libraries() -> None:

@@ -35,7 +35,7 @@ _RETRY_MS: Final = (250, 30_000)
 
 
 class NodeDevices:
-    """The devices of this node. It is the managers' `DeviceHost`, which documents those methods.
+    """The devices of this node. It is the managers' `DeviceHost`.
 
     pods: returns the pods that have not ended.
     node_changed: sends the node's status to the master.

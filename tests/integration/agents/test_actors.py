@@ -9,22 +9,19 @@ import pytest
 
 from orchestra.aio import supervisor
 from orchestra.aio.supervisor import ActorStatus
+from orchestra.client import Client
 from orchestra.objects.nodes.crashing_actors import ACTORS_CRASHING
 from orchestra.pb import core
 from orchestra_agent.agent import Agent
 from orchestra_agent.settings import AgentSettings
 from tests.crashing_actors import crash
-from tests.integration.api_master import Master, serving
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of
 from tests.integration.test_agent import (
     ISOLATIONS,
-    deleted,
     is_running,
     main_of,
     pod,
     running,
-    seen,
-    settings,
 )
 from tests.waiting import until
 
@@ -71,16 +68,27 @@ async def wake_all(agent: Agent) -> None:
     await until(lambda: {"csi/node-objects", "sites/view"} <= actors_of(agent).keys())
 
 
-async def run_new_pod(master: Master, name: str) -> core.Pod:
-    await master.client.create(pod(name, SLEEP))
-    return await seen(master, name, is_running)
+def settings_for(server: str, folder: Path, isolation: str = "host") -> AgentSettings:
+    return AgentSettings(
+        "n1", [server], folder, address="127.0.0.1", runtime=isolation, stop_pods_on_exit=True
+    )
+
+
+async def run_new_pod(client: Client, name: str) -> core.Pod:
+    await client.create(pod(name, SLEEP))
+    return await until(lambda: client.get("pods", "default", name), is_running)
 
 
 @pytest.mark.parametrize("isolation", ISOLATIONS)
 async def test_the_node_converges_after_a_crash_of_each_actor(tmp_path: Path, isolation: str) -> None:
-    async with serving() as master, running(settings(master, tmp_path, runtime=isolation)) as agent:
-        first = await run_new_pod(master, "stays")
-        await run_new_pod(master, "old")
+    async with (
+        cluster_of(0) as (cluster, client),
+        running(settings_for(cluster.server, tmp_path, isolation)) as agent,
+    ):
+        await until(agent.parts.session.synced.is_set)
+        first = await run_new_pod(client, "stays")
+        await run_new_pod(client, "old")
+        assert (agent.parts.network.pods.layout is not None) == (isolation == "namespaces")
         assert actors_of(agent)["csi"].dormant
         await wake_all(agent)
         paths = [path for path in actors_of(agent) if path != ESSENTIAL and path not in TRANSIENT]
@@ -91,10 +99,11 @@ async def test_the_node_converges_after_a_crash_of_each_actor(tmp_path: Path, is
             await crash_and_wait(agent, path)
             assert {each.last_error for each in actors_of(agent).values()} <= {"", "CancelledError: "}, path
 
-        await run_new_pod(master, "new")
-        await deleted(master, "old")
-        await until(lambda: sorted(agent.pods()) == ["default/new", "default/stays"])
-        stays = await master.client.get("pods", "default", "stays")
+        await run_new_pod(client, "new")
+        await client.delete("pods", "default", "old")
+        await until(lambda: client.list("pods", "default"), lambda found: len(found.items) == 2)
+        assert sorted(agent.pods()) == ["default/new", "default/stays"]
+        stays = await client.get("pods", "default", "stays")
         assert is_running(stays)
         assert (main_of(stays).containerID, main_of(stays).restartCount) == (main_of(first).containerID, 0)
         actors = actors_of(agent)
@@ -112,7 +121,7 @@ async def output_of(server: str, *words: str) -> str:
 async def test_an_actor_that_keeps_crashing_is_a_problem_until_it_recovers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    problem = "an actor of the agent keeps crashing on n1 (n1 says: network/health: CancelledError"
+    problem = "An actor of the agent keeps crashing on n1 (n1 says: network/health: CancelledError"
     monkeypatch.setattr(supervisor, "HEALTHY_SECONDS", 3600.0)
     async with cluster_of(0) as (cluster, client):
 
@@ -122,10 +131,7 @@ async def test_an_actor_that_keeps_crashing_is_a_problem_until_it_recovers(
                 each.type == ACTORS_CRASHING for node in nodes.items for each in node.status.conditions
             )
 
-        given = AgentSettings(
-            "n1", [cluster.server], tmp_path, address="127.0.0.1", runtime="host", stop_pods_on_exit=True
-        )
-        async with running(given) as agent:
+        async with running(settings_for(cluster.server, tmp_path)) as agent:
             await until(agent.parts.session.synced.is_set)
             assert not await has_condition()
             for _ in range(supervisor.CRASH_LOOP_COUNT):

@@ -30,12 +30,8 @@ log = get_logger("agent.proxy")
 class Fallback(Actor):
     """Starts and stops the two parts of the fallback: the loopback addresses and the pods' hosts files.
 
-    `proxy` is the agent's userspace proxy, which listens on the node ports and the loopback addresses. It
-    opens and closes these sockets when its `sync` method is called. `pods` returns the pods on the host
-    network, and `record` records an Event about a Service.
-
-    `save` persists each Service's loopback address and ports. It is called with a function that returns that
-    state as bytes. After a restart, the agent passes these bytes to `restore`.
+    `pods` returns the pods on the host network. `save` takes a function that encodes each Service's loopback
+    address and ports, for `restore`.
     """
 
     def __init__(

@@ -35,8 +35,7 @@ class PolicyGate:
         self._layout: NetworkLayout | None = None
         self.enforcer = OnDemand(self._load)
         self._inherited: Collection[str] = ()
-        # A session with a master begins with a *snapshot* of all objects, which may span several messages.
-        # This collects its updates until it is complete, and is None otherwise.
+        # Collects the updates of a session's snapshot until it is complete, and is None otherwise.
         self._snapshot: list[wire.Order] | None = None
         # Whether a complete snapshot has been applied since the agent started.
         self._is_synced = False
