@@ -1,7 +1,5 @@
 """Serves the kubelet's pod resources API, from which an exporter learns which pod has a GPU.
 
-`device_loader.py` calls `serve` when the first client connects to pod-resources/kubelet.sock.
-
 Source: Kubernetes, pkg/kubelet/apis/podresources.
 """
 

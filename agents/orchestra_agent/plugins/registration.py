@@ -1,6 +1,6 @@
 """Registers the plugins that have a socket in the kubelet's folder plugins_registry.
 
-`loader.py` runs a `PluginRegistrar` once that folder has an entry. Each socket gets a task, which asks the
+Each socket gets a task, which asks the
 plugin for its type and name, gives it to the handler of that type, and tells the plugin the result. The task
 unregisters the plugin when its socket is removed or replaced.
 

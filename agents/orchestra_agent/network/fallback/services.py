@@ -1,6 +1,6 @@
 """Serves each Service at a loopback address through the userspace proxy, where cluster IPs do not work.
 
-The node agent (Orchestra's kubelet and kube-proxy) starts this from `loader.py` in two cases:
+The node agent (Orchestra's kubelet and kube-proxy) starts this in two cases:
 
 - The node has no pod network: its pods share the machine's network, and have no IP addresses of their own.
 - The agent does not run as root. Its pod network is then *hidden* in a separate network namespace, so that

@@ -2,8 +2,7 @@
 
 The leader (the control plane server, or "master", that runs the controllers) translates Ingresses and Gateway
 API objects into routes (`routes_v1.proto`). It sends them to the node agent in "pieces": a piece is a "front"
-(a listening port), a host with its rules, or a certificate. `loader.py` creates the `IngressManager` once the
-node has routes.
+(a listening port), a host with its rules, or a certificate.
 
 On a rootless node, whose agent is not root, the pod network is in a separate network namespace, with the
 proxy inside. A second HAProxy, the relay, then listens on the machine's ports and forwards connections to the

@@ -1,6 +1,6 @@
 """Enforces NetworkPolicies on a node, in nftables. See docs/how-to/network-policies.md.
 
-`loader.py` imports the other modules when the node gets its first NetworkPolicy, and `enforcer.py` then keeps
+`gate.py` holds pods back until their policies are in force, and `enforcer.py` keeps
 the kernel up to date. Read `table.py` first: it explains the nftables table. A change of pods or policies
 never changes that table's rules, only the elements of its sets.
 

@@ -1,6 +1,6 @@
 """Enforces NetworkPolicies on a node: updates an nftables table as the node's policies and pods change.
 
-The enforcer is part of the node agent (the kubelet). `loader.py` creates it, and passes it the pods and the
+The enforcer is part of the node agent (the kubelet). `gate.py` creates it, and passes it the pods and the
 updates from the master (a control plane server). The enforcer also repairs the table after another program
 has changed it, ends the connections that a change forbids, and reports dropped packets in Events.
 

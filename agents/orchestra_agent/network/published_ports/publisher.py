@@ -1,6 +1,6 @@
 """Serves the published ports of Services on this node, and reports to the leader which ones are unavailable.
 
-`loader.py` creates the `PortPublisher`. It decides only *where* ports are served. The userspace proxy and the
+The publisher decides only *where* ports are served. The userspace proxy and the
 nftables rules then follow the Services' endpoints by themselves, as they do for node ports.
 
 The kernel sends no notification when a program opens or closes a socket, so the publisher polls.

@@ -1,4 +1,4 @@
-"""The parts of the agent that published ports depend on. `daemon/parts.py` fills them in for `loader.py`."""
+"""The parts of the agent that published ports depend on."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass

@@ -8,7 +8,7 @@ queue, and `PacketHolder` asks the control plane to *wake* the Service, that is,
 rules forward to a pod and that pod listens, the packet traverses the rules again. So the node agent never
 proxies a connection. If the agent dies, a held packet is lost and the client retransmits it.
 
-`loader.py` creates the holder. `KernelServices` is the agent's object that writes the rules, and it calls
+`KernelServices` is the agent's object that writes the rules, and it calls
 `attach`, `release` and `detach`. Its `is_current` is true if it has written its nftables tables, and no other
 program has changed them since.
 

@@ -1,6 +1,6 @@
 """Runs the VPN's gateway on this node: a WireGuard device, and the nftables table that filters its packets.
 
-`loader.py` passes the leading master's configuration to `VpnGateway`. The device and the table keep working
+The device and the table keep working
 while the agent restarts. The gateway fails closed: the table is written before the device is created, and the
 device is deleted if the table cannot be written. `routes.py` covers a table that another program deletes.
 """

@@ -1,6 +1,6 @@
 """Serves the connections of the kubelet's port: TLS, HTTP/1.1, and the limits on both.
 
-`loader.py` accepts the connections. A connection is *unproven* until it has carried an allowed request.
+A connection is *unproven* until it has carried an allowed request.
 Anybody can open such connections, so they have a short deadline and a low limit. At that limit a new one
 replaces the oldest of the client that has the most, so that one client cannot lock out the others.
 """

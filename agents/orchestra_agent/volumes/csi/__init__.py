@@ -9,5 +9,5 @@ these steps on its way to a pod, and the same steps backwards when the pod has e
 3. *Publish*: the driver mounts the volume at a path of one pod (`publishing.py`).
 
 An *inline* volume is defined in the pod's spec, and is only published. A *publication* is the use of one
-volume by one pod. Start reading at `manager.py`. The agent imports only `loader.py` until it needs a driver.
+volume by one pod. Start reading at `manager.py`.
 """

@@ -1,6 +1,6 @@
 """Tracks the node's CSI volumes and the pods that use them, and runs a task for each volume and publication.
 
-A pod's worker reaches the manager through `loader.py`. It calls `provide` until that returns a path, and
+A pod's worker calls `provide` until that returns a path, and
 `release` when the pod has ended. The tasks do the rest, and outlive the worker if a driver is slow.
 """
 

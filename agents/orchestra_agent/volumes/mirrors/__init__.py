@@ -13,6 +13,4 @@ Read `orchestra/objects/volumes/mirrors.py` first, which defines the protocol an
 - `firewall` closes the replication ports to everything but the other node.
 - `leftovers` takes the copies from DRBD when the node is reset.
 - `programs` runs the system's programs for these modules.
-
-`persistent_volumes/mirror_loader.py` imports this package when the node gets its first such volume.
 """

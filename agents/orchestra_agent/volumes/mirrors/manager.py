@@ -1,7 +1,4 @@
-"""Runs a worker for each mirrored volume with a copy on this node, and sends their reports to the master.
-
-`persistent_volumes/mirror_loader.py` creates the manager, and is its only caller.
-"""
+"""Runs a worker for each mirrored volume with a copy on this node, and sends their reports to the master."""
 
 import asyncio
 import contextlib
