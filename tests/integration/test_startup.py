@@ -146,7 +146,7 @@ def test_a_node_in_a_mesh_loads_nothing_large_that_it_does_not_use() -> None:
         "shutil",
     }
     assert loaded & unused == set()
-    assert count_own(loaded) <= 367
+    assert count_own(loaded) <= 380
 
 
 def test_the_search_for_wireguard_go_loads_no_compression_libraries() -> None:

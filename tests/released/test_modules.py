@@ -35,6 +35,15 @@ DELETED = (
     "orchestra.master.splitting",
     "orchestra_agent.runtime.spawner.code_pages",
     "orchestra_agent.runtime.spawner.linux.code_pages",
+    "orchestra_agent.network.component_metrics.loader",
+    "orchestra_agent.network.ingress.loader",
+    "orchestra_agent.network.published_ports.loader",
+    "orchestra_agent.network.scale_to_zero.loader",
+    "orchestra_agent.network.vpn.loader",
+    "orchestra_agent.proxy_switch",
+    "orchestra_agent.sleep_switch",
+    "orchestra_agent.volumes.csi.loader",
+    "orchestra_agent.volumes.persistent_volumes.mirror_loader",
 )
 
 

@@ -1,6 +1,6 @@
 """Registers the plugins that have a socket in the kubelet's folder plugins_registry.
 
-`loader.py` runs a `PluginRegistrar` once that folder has an entry. Each socket gets a task, which asks the
+Each socket gets a task, which asks the
 plugin for its type and name, gives it to the handler of that type, and tells the plugin the result. The task
 unregisters the plugin when its socket is removed or replaced.
 
@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from orchestra.aio.actor import Actor
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.rpc.contract import CallError
 from orchestra.aio.rpc.services import stub
@@ -76,7 +77,7 @@ def scan(top: Path) -> tuple[dict[Path, _SocketId], list[Path]]:
     return sockets, folders
 
 
-class PluginRegistrar:
+class PluginRegistrar(Actor):
     """Keeps the registered plugins equal to the sockets in plugins_registry.
 
     `handler_for` returns the handler of a type of plugin, and raises PluginRefused for an unknown type.

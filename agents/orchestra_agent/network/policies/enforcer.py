@@ -1,6 +1,6 @@
 """Enforces NetworkPolicies on a node: updates an nftables table as the node's policies and pods change.
 
-The enforcer is part of the node agent (the kubelet). `loader.py` creates it, and passes it the pods and the
+The enforcer is part of the node agent (the kubelet). `gate.py` creates it, and passes it the pods and the
 updates from the master (a control plane server). The enforcer also repairs the table after another program
 has changed it, ends the connections that a change forbids, and reports dropped packets in Events.
 
@@ -20,6 +20,7 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
+from orchestra.aio.actor import Actor
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.waiting import first_of, in_thread
 from orchestra.base.log import get_logger
@@ -62,7 +63,7 @@ _INET: Final = 0
 _REPAIR_PAUSE_S = 0.02
 
 
-class Enforcer:
+class Enforcer(Actor):
     """Enforces one node's policies. It runs one nftables transaction at a time, with all pending changes.
 
     `inherited` names the tables from before the agent's restart. They may be newer than the policies on disk,

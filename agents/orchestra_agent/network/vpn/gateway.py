@@ -1,6 +1,6 @@
 """Runs the VPN's gateway on this node: a WireGuard device, and the nftables table that filters its packets.
 
-`loader.py` passes the leading master's configuration to `VpnGateway`. The device and the table keep working
+The device and the table keep working
 while the agent restarts. The gateway fails closed: the table is written before the device is created, and the
 device is deleted if the table cannot be written. `routes.py` covers a table that another program deletes.
 """
@@ -14,6 +14,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
+from orchestra.aio.actor import Actor
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
 from orchestra.linux import netlink
@@ -55,7 +56,7 @@ def decode_config(encoded: bytes) -> pb.GatewayConfig:
     return config
 
 
-class VpnGateway:
+class VpnGateway(Actor):
     """Makes the kernel follow the configuration and the Services.
 
     `synced` is set once a master has sent all Services.
