@@ -61,10 +61,11 @@ class HttpDispatcher:
         return await rest.answer(request)
 
     async def _open_dashboard(self) -> HttpHandler:
-        module = await import_in_thread("orchestra.api.rest.dashboard.handler")
-        answer: HttpHandler = module.Dashboard(self._answer_rest, self._backend.gate, self._objects).answer
-        self._dashboard = answer
-        return answer
+        await import_in_thread("orchestra.api.rest.dashboard.handler")
+        from orchestra.api.rest.dashboard.handler import Dashboard
+
+        self._dashboard = Dashboard(self._answer_rest, self._backend.gate, self._objects).answer
+        return self._dashboard
 
     def stop(self) -> None:
         """Ends the REST API's streaming responses, such as watches, which would delay the shutdown."""
@@ -72,16 +73,16 @@ class HttpDispatcher:
             self._rest.stop()
 
     async def _open_rest(self) -> "RestApi":
-        assembly = await import_in_thread("orchestra.api.rest.assembly")
+        await import_in_thread("orchestra.api.rest.assembly")
+        from orchestra.api.rest.assembly import rest_api
+
         # `contact` tracks whether this master is cut off from the Raft leader. Its `problem` is an error
         # message while this master cannot reach a majority of the masters, or its copy of the store does not
         # keep up with the leader's. Otherwise it is "".
         contact = self._backend.contact
         # A concurrent request may have set `_rest` during the import.
         if self._rest is None:
-            self._rest = assembly.rest_api(
-                self._objects, self._server(), self._backend.gate, lambda: contact.problem
-            )
+            self._rest = rest_api(self._objects, self._server(), self._backend.gate, lambda: contact.problem)
             # End the watches when this master is cut off, so that their clients reconnect to another master.
             contact.on_loss.append(self._rest.end_watches)
         return self._rest

@@ -22,6 +22,7 @@ from orchestra.api.rest.pods.assembly import add_pod_streams
 from orchestra.api.rest.reviews import add_reviews
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.server import RestApi
+from orchestra.api.rest.sign_in import public_settings
 from orchestra.api.rest.tokens import add_tokens
 from orchestra.security.access.filters.gate import Gate
 from orchestra.store.objects import ObjectStore
@@ -74,12 +75,10 @@ def rest_api(
 
 
 def _add_sign_in(routes: Routes, gate: Gate) -> None:
-    """Adds the public settings of the OpenID Connect provider. Their code is loaded at first use."""
+    """Adds the public settings of the OpenID Connect provider."""
 
     async def answer(call: RestCall) -> HttpResponse:
-        module = await import_in_thread("orchestra.api.rest.sign_in")
-        response: HttpResponse = await module.public_settings(gate)
-        return response
+        return await public_settings(gate)
 
     routes.add_non_resource("/openid/v1/sign-in", answer, is_public=True)
 
@@ -91,16 +90,20 @@ def _add_compose(routes: Routes, objects: ObjectStore, server: ApiServer) -> Non
 
     async def plan(call: RestCall) -> HttpResponse:
         nonlocal planner
-        module = await import_in_thread("orchestra.api.rest.compose.handler")
+        await import_in_thread("orchestra.api.rest.compose.handler")
+        from orchestra.api.rest.compose.handler import ComposePlanner
+
         if planner is None:
-            planner = module.ComposePlanner(objects)
+            planner = ComposePlanner(objects)
         return await planner.answer(call)
 
     async def image(call: RestCall) -> HttpResponse:
         nonlocal reader
-        module = await import_in_thread("orchestra.api.rest.compose.images")
+        await import_in_thread("orchestra.api.rest.compose.images")
+        from orchestra.api.rest.compose.images import ImageReader
+
         if reader is None:
-            reader = module.ImageReader(objects, server.images)
+            reader = ImageReader(objects, server.images)
         return await reader.answer(call)
 
     routes.add_non_resource("/compose/v1/plan", plan, checks_rights=True, is_posted=True)

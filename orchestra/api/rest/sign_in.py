@@ -1,7 +1,6 @@
 """The public part of the cluster's sign-in settings, from which clients such as kubelogin are configured.
 
-`assembly.py` serves it at `/openid/v1/sign-in`, without credentials, and imports this module at the first
-request.
+It is served at `/openid/v1/sign-in`, without credentials.
 """
 
 import asyncio

@@ -185,8 +185,10 @@ class OverviewPublisher:
 
     async def _follow_gateways(self, tasks: Supervisor) -> None:
         """Lets the index look up the URLs of Gateways and HTTPRoutes, and tells it when they change."""
-        module = await import_in_thread("orchestra.control.insight.gateway_routes")
-        routes = module.GatewayRoutes(self._objects, self.index.invalidate_addresses)
+        await import_in_thread("orchestra.control.insight.gateway_routes")
+        from orchestra.control.insight.gateway_routes import GatewayRoutes
+
+        routes = GatewayRoutes(self._objects, self.index.invalidate_addresses)
         self.index.gateway_urls = routes.urls
         tasks.start("gateways", routes.run)
         await routes.synced.wait()
@@ -196,9 +198,11 @@ class OverviewPublisher:
 
     async def _site_monitor(self) -> "SiteMonitor":
         """Returns the monitor that checks the sites for problems, and creates it at first use."""
-        module = await import_in_thread("orchestra.control.insight.route_checks.monitor")
+        await import_in_thread("orchestra.control.insight.route_checks.monitor")
+        from orchestra.control.insight.route_checks.monitor import SiteMonitor
+
         if self._sites is None:
-            self._sites = module.SiteMonitor(self._sources, self._clock)
+            self._sites = SiteMonitor(self._sources, self._clock)
         return self._sites
 
     @property
@@ -311,8 +315,10 @@ class OverviewPublisher:
             rates = None
             # A node's report is empty while the node has no routes.
             if any(self._hub.routes.reports.values()):
-                module = await import_in_thread("orchestra.control.insight.route_monitoring")
-                rates, _ = await module.current_rates(self._hub)
+                await import_in_thread("orchestra.control.insight.route_monitoring")
+                from orchestra.control.insight.route_monitoring import current_rates
+
+                rates, _ = await current_rates(self._hub)
             if rates or self.route_rates:
                 self.route_rates = rates or None
                 self.index.changed.set()
@@ -324,8 +330,10 @@ class OverviewPublisher:
         while True:
             findings: Sequence[Finding] = ()
             if assigner.mesh is not None or len(assigner.index.sizes) > 1:
-                module = await import_in_thread("orchestra.control.agents.mesh.administration")
-                findings = await module.problems(assigner, self._hub.usage_queries)
+                await import_in_thread("orchestra.control.agents.mesh.administration")
+                from orchestra.control.agents.mesh.administration import problems
+
+                findings = await problems(assigner, self._hub.usage_queries)
             if list(findings) != list(self.mesh_findings):
                 self.mesh_findings = findings
                 self.index.changed.set()

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import BadRequest
+from orchestra.control.insight.claim_usage import claim_usage
 from orchestra.control.insight.history.marker import MarkRecorder
 from orchestra.control.insight.history.queries import query_history
 from orchestra.control.insight.history.sampler import UsageSampler
@@ -149,21 +150,21 @@ class InsightLeader:
 
     async def claims(self, request: pb.ClaimsRequest) -> pb.ClaimsResponse:
         """Returns the disk usage of PersistentVolumeClaims to the current caller. Raises: ApiError."""
-        module = await import_in_thread("orchestra.control.insight.claim_usage")
-        response: pb.ClaimsResponse = await module.claim_usage(self._hub, request)
-        return response
+        return await claim_usage(self._hub, request)
 
     async def traffic(self, ref: pb.Ref) -> pb.TrafficResponse:
         """Returns the rates of routes' requests to the current caller. Raises: ApiError."""
-        module = await import_in_thread("orchestra.control.insight.route_monitoring")
-        response: pb.TrafficResponse = await module.route_traffic(self._hub, self._objects, ref)
-        return response
+        await import_in_thread("orchestra.control.insight.route_monitoring")
+        from orchestra.control.insight.route_monitoring import route_traffic
+
+        return await route_traffic(self._hub, self._objects, ref)
 
     async def access_log(self, request: pb.AccessLogRequest) -> pb.AccessLogResponse:
         """Returns a route's latest log lines to the current caller. Raises: ApiError."""
-        module = await import_in_thread("orchestra.control.insight.route_monitoring")
-        response: pb.AccessLogResponse = await module.access_log(self._hub, self._objects, request)
-        return response
+        await import_in_thread("orchestra.control.insight.route_monitoring")
+        from orchestra.control.insight.route_monitoring import access_log
+
+        return await access_log(self._hub, self._objects, request)
 
     async def why(self, ref: pb.Ref) -> pb.Explanation:
         """Explains an object to the current caller. Raises: ApiError."""
@@ -190,26 +191,30 @@ class InsightLeader:
 
     async def _new_explainer(self) -> "RouteChain":
         """Returns a RouteChain, which follows the chain of causes from a URL or an object down to pods."""
-        # These modules are loaded on first use, in a thread so that the import does not block the event loop.
-        module = await import_in_thread("orchestra.control.insight.why.route_chain")
-        checks = await import_in_thread("orchestra.control.insight.route_checks.services")
+        await import_in_thread("orchestra.control.insight.why.route_chain")
+        from orchestra.control.insight.why.route_chain import RouteChain
+
+        await import_in_thread("orchestra.control.insight.route_checks.services")
+        from orchestra.control.insight.route_checks.services import wait_for_caches
+
         # Start the informers that the explanation reads, and wait until they are synced.
-        await checks.wait_for_caches(self._hub.informers)
+        await wait_for_caches(self._hub.informers)
         permissions = CallerPermissions()
-        chain: RouteChain = module.RouteChain(
+        return RouteChain(
             self._objects, self._sources, permissions, lambda pod: self._advise(pod, permissions)
         )
-        return chain
 
     async def _advise(self, pod: core.Pod, permissions: CallerPermissions) -> pb.Step | None:
         key = (CALLER.get().user, pod.metadata.uid, unscheduled_message(pod))
         now = asyncio.get_running_loop().time()
         cached = self._advice.get(key)
         if cached is None or cached[0] < now:
-            placement = await import_in_thread("orchestra.control.insight.why.placement")
+            await import_in_thread("orchestra.control.insight.why.placement")
+            from orchestra.control.insight.why.placement import advise
+
             cached = (
                 now + _ADVICE_SECONDS,
-                await placement.advise(self._objects, self._usage, permissions, pod),
+                await advise(self._objects, self._usage, permissions, pod),
             )
             self._advice[key] = cached
             if len(self._advice) > _ADVICE_CACHE_ENTRIES_MAX:

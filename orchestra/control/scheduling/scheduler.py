@@ -355,8 +355,10 @@ class Scheduler(Actor):
         return is_due
 
     async def _load_devices(self) -> None:
-        module = await import_in_thread("orchestra.control.scheduling.device_claims")
-        devices = module.DeviceClaims(
+        await import_in_thread("orchestra.control.scheduling.device_claims")
+        from orchestra.control.scheduling.device_claims import DeviceClaims
+
+        devices = DeviceClaims(
             self._objects, self._informers, self._recorder, self._clock, lambda: self._cache, self._wake.set
         )
         await devices.load()

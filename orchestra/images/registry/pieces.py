@@ -49,9 +49,10 @@ class ReplicatedPieces:
         self._fetch_slots = asyncio.Semaphore(_FETCHES_MAX)
 
     async def _peers(self) -> "PeerTransfer":
-        # Imported on first use, because it needs aiohttp.
-        peers_class: type[PeerTransfer] = (await import_in_thread(f"{__package__}.peers")).PeerTransfer
-        return peers_class(self.disk, self.master, self._masters.addresses(), self._keys.dial_tls)
+        await import_in_thread("orchestra.images.registry.peers")
+        from orchestra.images.registry.peers import PeerTransfer
+
+        return PeerTransfer(self.disk, self.master, self._masters.addresses(), self._keys.dial_tls)
 
     async def replicate(self, record: ImageRecord) -> None:
         """Copies a piece from this disk to other masters, until a majority has it."""

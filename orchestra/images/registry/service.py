@@ -69,9 +69,11 @@ class RegistryService:
     async def answer(self, request: HttpRequest) -> HttpResponse | None:
         """Answers a request for a path below /v2. Returns None if the response has already been streamed."""
         if self._server is None:
-            module = await import_in_thread(f"{__package__}.server")
+            await import_in_thread("orchestra.images.registry.server")
+            from orchestra.images.registry.server import RegistryServer
+
             # A concurrent request may have created the server during the import.
-            self._server = self._server or module.RegistryServer(self)
+            self._server = self._server or RegistryServer(self)
         return await self._server.answer(request)
 
     async def close(self) -> None:

@@ -47,17 +47,19 @@ class Http1Handover(asyncio.Protocol):
         try:
             # Keeps the import below from loading aiohttp's client, which would only make it slower.
             defer_aiohttp_client()
-            module = await import_in_thread(f"{__package__}.http1")
+            await import_in_thread("orchestra.aio.rpc.http2.http1")
         except (ImportError, OSError) as error:
             log.error("cannot serve HTTP/1", error)
             self._transport.abort()
             return
+        from orchestra.aio.rpc.http2.http1 import Http1Server
+
         if self._transport.is_closing():
             return
         server = self._server
         # All HTTP/1 connections share one Http1Server. `server.web` handles the requests that are not gRPC.
-        server.http1 = server.http1 or module.Http1Server(server, server.web)
-        self._inner = inner = server.http1.protocol(self.origin)
+        server.make_http1 = server.make_http1 or Http1Server(server, server.web).protocol
+        self._inner = inner = server.make_http1(self.origin)
         inner.connection_made(self._transport)
         self._transport.resume_reading()
         early, self._early_data = self._early_data, b""

@@ -1,8 +1,8 @@
 """The state that all connections of Orchestra's own gRPC server share, and the server's graceful shutdown."""
 
 import asyncio
-from collections.abc import Mapping, Set
-from typing import Any, Final, Protocol
+from collections.abc import Callable, Mapping, Set
+from typing import Final, Protocol
 
 from orchestra.aio.http2.connection import Http2Connection
 from orchestra.aio.http2.grpc.status import Code
@@ -56,8 +56,8 @@ class ServerState:
         self.methods = methods
         # The handler for requests that are not gRPC calls, if the server has one.
         self.web = web
-        # The Http1Server, which is created for the first HTTP/1 connection.
-        self.http1: Any = None
+        # Creates the protocol of an HTTP/1 connection. The first such connection sets it.
+        self.make_http1: Callable[[RequestOrigin], asyncio.Protocol] | None = None
         # The HTTP/2 limits of each connection, such as its number of open streams.
         self.limits = limits
         # The settings of the HTTP/2 pings that detect a dead client.

@@ -1,33 +1,49 @@
-"""Stands in for the gRPC service SignIn, and imports its code (`sign_in.py`) at the first call.
+"""Serves the gRPC service SignIn, whose JOSE and CEL code is imported only at the first call."""
 
-`master/run.py` adds it to the server. A cluster without sign-in then does not load the OpenID Connect
-package.
-"""
-
-from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
-
-from google.protobuf.message import Message
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.contract import Context
+from orchestra.pb import access_v1_pb2 as pb
 from orchestra.security.access.filters.gate import Gate
+
+if TYPE_CHECKING:
+    from orchestra.api.grpc.security.sign_in import SignInService
 
 
 class SignInLoader:
-    """Has a handler for each method of the service. The arguments are those of `SignInService`."""
+    """Passes each call to a `SignInService` with the same arguments."""
 
     def __init__(self, gate: Gate, addresses: Callable[[], Sequence[str]]) -> None:
         self._addresses = addresses
         self._gate = gate
-        self._service: object = None
+        self._service: SignInService | None = None
 
-    def __getattr__(self, method: str) -> Callable[[Message, Context], Awaitable[Message]]:
-        return partial(self._call, method)
+    async def _load(self) -> "SignInService":
+        await import_in_thread("orchestra.api.grpc.security.sign_in")
+        from orchestra.api.grpc.security.sign_in import SignInService
 
-    async def _call(self, method: str, request: Message, context: Context) -> Message:
-        module = await import_in_thread("orchestra.api.grpc.security.sign_in")
-        if self._service is None:
-            self._service = module.SignInService(self._gate, self._addresses)
-        response: Message = await getattr(self._service, method)(request)
-        return response
+        self._service = self._service or SignInService(self._gate, self._addresses)
+        return self._service
+
+    async def Enable(self, request: pb.EnableSignInRequest, context: Context) -> pb.SignInStatus:
+        return await (await self._load()).Enable(request)
+
+    async def Disable(self, request: pb.SignInStatusRequest, context: Context) -> pb.SignInStatus:
+        return await (await self._load()).Disable(request)
+
+    async def Status(self, request: pb.SignInStatusRequest, context: Context) -> pb.SignInStatus:
+        return await (await self._load()).Status(request)
+
+    async def BeginLogin(self, request: pb.BeginLoginRequest, context: Context) -> pb.LoginAttempt:
+        return await (await self._load()).BeginLogin(request)
+
+    async def FinishLogin(self, request: pb.FinishLoginRequest, context: Context) -> pb.LoginTokens:
+        return await (await self._load()).FinishLogin(request)
+
+    async def Refresh(self, request: pb.RefreshRequest, context: Context) -> pb.LoginTokens:
+        return await (await self._load()).Refresh(request)
+
+    async def Logout(self, request: pb.RefreshRequest, context: Context) -> pb.LogoutResponse:
+        return await (await self._load()).Logout(request)

@@ -44,8 +44,10 @@ class Outbound:
     async def pools(self) -> "ConnectionPools":
         """Returns the connection pools, and creates them at the first call."""
         if self._pools is None:
-            module = await import_in_thread("orchestra.api.requests.outbound.pools")
-            self._pools = self._pools or module.ConnectionPools(*self._pool_arguments, self.front_proxy)
+            await import_in_thread("orchestra.api.requests.outbound.pools")
+            from orchestra.api.requests.outbound.pools import ConnectionPools
+
+            self._pools = self._pools or ConnectionPools(*self._pool_arguments, self.front_proxy)
         return self._pools
 
     async def send(

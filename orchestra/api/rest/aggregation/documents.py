@@ -174,8 +174,10 @@ class ApiServiceDocuments:
             if digest == self.v2_digest:
                 return
             spec = self.service.spec
-            aggregated = await import_in_thread("orchestra.api.rest.openapi.aggregated")
-            self.v2 = await asyncio.to_thread(aggregated.extract_api, response.body, spec.group, spec.version)
+            await import_in_thread("orchestra.api.rest.openapi.aggregated")
+            from orchestra.api.rest.openapi.aggregated import extract_api
+
+            self.v2 = await asyncio.to_thread(extract_api, response.body, spec.group, spec.version)
             self.v2_digest = digest
             self._v2_etag = dict(response.headers).get("etag", "")
 

@@ -134,8 +134,9 @@ class Aggregator:
         """
         if not is_available(service):
             raise Unavailable(f"service unavailable: {why_unavailable(service)}")
-        # The module is imported in a thread, so that loading it does not block the event loop.
-        proxy = await import_in_thread("orchestra.api.rest.aggregation.proxy")
+        await import_in_thread("orchestra.api.rest.aggregation.proxy")
+        from orchestra.api.rest.aggregation import proxy
+
         try:
             await proxy.forward(call, await self._outbound.pools(), service, is_stream=is_stream)
         except Unavailable:

@@ -72,10 +72,11 @@ class Dashboard:
                 return json_reply({})
             raise NotFound("this cluster has no sign-in provider")
         if self._sign_in is None:
-            module = await import_in_thread("orchestra.api.rest.dashboard.sign_in.endpoints")
+            await import_in_thread("orchestra.api.rest.dashboard.sign_in.endpoints")
+            from orchestra.api.rest.dashboard.sign_in.endpoints import SignInEndpoints
+
             # A concurrent request may have set it during the import.
-            self._sign_in = self._sign_in or module.SignInEndpoints(self._gate, self._objects)
-        assert self._sign_in is not None
+            self._sign_in = self._sign_in or SignInEndpoints(self._gate, self._objects)
         return await self._sign_in.answer(request, path)
 
     async def _session(self, request: HttpRequest) -> HttpResponse:

@@ -109,10 +109,10 @@ class NodeProxy:
         encoded = (await self._objects.list_encoded(POD, "", fields=on_node)).items
         if page == "pods":
             return await _send_pods(call, encoded)
-        usage_pages = await import_in_thread("orchestra.kubelet.usage_pages")
-        pages = usage_pages.KubeletPages(
-            node, map(core.Pod.FromString, encoded), stats, self._objects.clock.wall_ns()
-        )
+        await import_in_thread("orchestra.kubelet.usage_pages")
+        from orchestra.kubelet.usage_pages import KubeletPages
+
+        pages = KubeletPages(node, map(core.Pod.FromString, encoded), stats, self._objects.clock.wall_ns())
         if page == "runningpods":
             return await _send_pods(call, [pod.SerializeToString() for pod in pages.running_pods()])
         if page == "stats/summary":

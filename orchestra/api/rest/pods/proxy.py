@@ -156,6 +156,8 @@ class ProxyHandlers:
         stream_request.port.proxy.CopyFrom(
             streams.ProxyRight(verb=url.verb, resource=url.plural, name=url.name)
         )
-        reverse_proxy = await import_in_thread("orchestra.api.rest.pods.reverse_proxy")
-        await reverse_proxy.proxy_request(call, self._pod_streams, stream_request, scheme, prefix, address)
+        await import_in_thread("orchestra.api.rest.pods.reverse_proxy")
+        from orchestra.api.rest.pods.reverse_proxy import proxy_request
+
+        await proxy_request(call, self._pod_streams, stream_request, scheme, prefix, address)
         return None

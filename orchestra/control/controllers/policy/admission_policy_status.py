@@ -50,16 +50,17 @@ class PolicyStatusReconciler:
         policy = self._policies.get(namespace="", name=key)
         if policy is None or policy.status.observedGeneration >= policy.metadata.generation:
             return DONE
-        # The type checker is imported late, so that a cluster without policies never loads it.
-        checking = await import_in_thread("orchestra.objects.expressions.type_checking")
+        await import_in_thread("orchestra.objects.expressions.type_checking")
+        from orchestra.objects.expressions.type_checking import forms_to_check, type_check
+
         # `forms_to_check` looks up the API resources that the policy's rules name, and that of its paramKind.
         # The expressions are checked against the schemas of these resources.
-        matched_resources, param_resource = checking.forms_to_check(policy.spec, self._kinds)
+        matched_resources, param_resource = forms_to_check(policy.spec, self._kinds)
         status = copy.deepcopy(policy.status)
         status.observedGeneration = policy.metadata.generation
         # Calls with the same `queue_name` run one at a time, so type checks cannot fill the thread pool.
         checked = await compute_in_thread(
-            partial(checking.type_check, policy.spec, matched_resources, param_resource),
+            partial(type_check, policy.spec, matched_resources, param_resource),
             queue_name="type-checking",
         )
         status.typeChecking.CopyFrom(checked)

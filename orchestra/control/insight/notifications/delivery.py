@@ -44,15 +44,17 @@ async def send_message(url: str, message: Message) -> Failure | None:
 
 
 async def send_heartbeat(url: str) -> Failure | None:
-    client = await import_in_thread("aiohttp.client")
+    await import_in_thread("aiohttp.client")
+    from aiohttp.client import ClientError, ClientSession, InvalidUrlClientError
+
     try:
         async with (
             asyncio.timeout(_HEARTBEAT_SECONDS),
-            client.ClientSession(trust_env=True) as session,
+            ClientSession(trust_env=True) as session,
             session.get(url) as response,
         ):
             return None if response.ok else Failure(f"it answers with the HTTP status {response.status}")
-    except (client.ClientError, OSError, ValueError) as error:
-        if type(error) is client.InvalidUrlClientError:
+    except (ClientError, OSError, ValueError) as error:
+        if type(error) is InvalidUrlClientError:
             return Failure("the URL is malformed", is_invalid=True)
         return Failure(describe_error(error))

@@ -108,8 +108,7 @@ class SignIn:
 
     async def _build(self) -> None:
         """Brings `_providers` up to date. One with unchanged settings is kept, with its cached keys."""
-        await import_in_thread("orchestra.security.access.oidc.stored")
-        wanted = self._wanted_settings()
+        wanted = await self._wanted_settings()
         existing = {each.settings: each for each in self._providers}
         providers = [existing.get(settings) or await self.new_provider(settings) for settings in wanted]
         for provider in self._providers:
@@ -117,9 +116,10 @@ class SignIn:
                 provider.close()
         self._providers = tuple(providers)
         # The settings may have changed again meanwhile.
-        self._is_current = wanted == self._wanted_settings()
+        self._is_current = wanted == await self._wanted_settings()
 
-    def _wanted_settings(self) -> "list[ProviderSettings]":
+    async def _wanted_settings(self) -> "list[ProviderSettings]":
+        await import_in_thread("orchestra.security.access.oidc.stored")
         from orchestra.security.access.oidc import stored
 
         own = list(self._own.providers) if self._own else []

@@ -46,8 +46,10 @@ class PolicyReviewer(Reviewer):
         )
 
     async def validate(self, attributes: Attributes) -> None:
-        evaluation = await import_in_thread("orchestra.store.objects.admission.policy.evaluation")
-        review = evaluation.PolicyReview(attributes, self._objects)
+        await import_in_thread("orchestra.store.objects.admission.policy.evaluation")
+        from orchestra.store.objects.admission.policy.evaluation import PolicyReview
+
+        review = PolicyReview(attributes, self._objects)
         for policy in attributes.snapshot.memoized(bound_policies):
             matched_resource = policy.match.matching_form(attributes)
             # `selectors` has the policy's namespaceSelector and objectSelector.
@@ -70,8 +72,10 @@ class CompiledExpressions(Plugin[Any]):
         """Changes nothing. It is a mutating admission step only because those run before the validation."""
         obj = request.obj
         if request.kind is VALIDATING_ADMISSION_POLICY or any(each.matchConditions for each in obj.webhooks):
-            compiling = await import_in_thread("orchestra.objects.expressions.compiling")
+            await import_in_thread("orchestra.objects.expressions.compiling")
+            from orchestra.objects.expressions.compiling import ExpressionsTooLarge, compile_all
+
             # If the expressions exceed the compiler's limits, the validation reports that to the user.
-            with suppress(compiling.ExpressionsTooLarge):
+            with suppress(ExpressionsTooLarge):
                 # Calls with the same `queue_name` run one at a time.
-                await compute_in_thread(partial(compiling.compile_all, obj), queue_name="compiling")
+                await compute_in_thread(partial(compile_all, obj), queue_name="compiling")

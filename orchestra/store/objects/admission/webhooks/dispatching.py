@@ -200,9 +200,11 @@ async def _form_if_matching(hook: Hook, attributes: Attributes) -> Resource | No
         return None
     if not hook.spec.matchConditions:
         return form
-    expressions = await import_in_thread("orchestra.store.objects.admission.expressions")
+    await import_in_thread("orchestra.store.objects.admission.expressions")
+    from orchestra.store.objects.admission.expressions import conditions_hold
+
     with attributes.author.waiting():
-        outcome = await expressions.conditions_hold(hook.spec.matchConditions, attributes, form)
+        outcome = await conditions_hold(hook.spec.matchConditions, attributes, form)
     # Unlike in Kubernetes, a write that registers a node ignores a webhook's failure whatever its
     # failurePolicy, since the webhook's pod may be on that node. Only such a write has a total time limit
     # for its webhooks, `webhook_budget_seconds`.
