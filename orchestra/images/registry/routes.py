@@ -3,7 +3,7 @@
 Every master (control plane server) serves the registry. `server.py` creates a `RegistryRequest` for each HTTP
 request, checks that the caller has the request's `rights`, and then calls `answer`.
 
-A "piece" is the file of one blob or manifest on a master's disk. `service.pieces` reads these files, and
+A "piece" is the file of one blob or manifest on a master's disk. `storage.pieces` reads these files, and
 copies them between masters through the path /v2/_pieces/, which is not in the specification. A "draft" is the
 temporary file of an upload: `disk.draft` creates one, and `disk.commit` verifies its digest and stores it
 durably. `disk.run` calls a blocking function in a thread. `uploads.use` locks an upload session and yields
@@ -33,7 +33,7 @@ from orchestra.images.registry.disk import PartialFile
 from orchestra.images.registry.errors import RegistryApiError
 from orchestra.images.registry.headers import MASTER_NAME_HEADER
 from orchestra.images.registry.records import parts_of
-from orchestra.images.registry.service import RegistryService
+from orchestra.images.registry.storage import RegistryStorage
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.node_authorizer import CONNECT_PEER, image_right
 from orchestra.store.image_records import BLOBS, MANIFESTS, TAGS, ImageRecord, key_of, record_of
@@ -50,15 +50,15 @@ class RegistryRequest:
     The constructor raises RegistryApiError for an unknown path or method.
     """
 
-    def __init__(self, service: RegistryService, request: HttpRequest) -> None:
+    def __init__(self, storage: RegistryStorage, request: HttpRequest) -> None:
         self._request = request
         self._path, _, query = request.target.partition("?")
         # Reversed, so that the first value of a repeated parameter counts.
         self._query = dict(reversed(parse_qsl(query, keep_blank_values=True)))
-        self._disk = service.disk
-        self._pieces = service.pieces
-        self._records = service.records
-        self._uploads = service.uploads
+        self._disk = storage.disk
+        self._pieces = storage.pieces
+        self._records = storage.records
+        self._uploads = storage.uploads
         # `section` is the section of the API, such as "blobs". `_item` is the last path segment: a tag, a
         # digest or an upload id.
         self._repository, section, self._item = _split(unquote(self._path))

@@ -7,6 +7,7 @@ OCI distribution specification.
 
 import errno
 import os
+from collections.abc import Callable, Sequence
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -27,9 +28,10 @@ from orchestra.images.oci.errors import FormatError
 from orchestra.images.registry.bodies import API_VERSION
 from orchestra.images.registry.errors import RegistryApiError
 from orchestra.images.registry.routes import RegistryRequest
-from orchestra.images.registry.service import RegistryService
+from orchestra.images.registry.storage import RegistryStorage
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.security.access.calls import CALLER
+from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.filters.web_context import WebContext, is_from_browser
 
 log = get_logger("registry")
@@ -51,10 +53,18 @@ _HEADERS: Final = {401: [("www-authenticate", 'Basic realm="orchestra"')], 429: 
 class RegistryServer:
     """Serves the registry's requests, at most _REQUESTS_MAX at a time."""
 
-    def __init__(self, service: RegistryService) -> None:
-        self._service = service
+    def __init__(
+        self,
+        storage: RegistryStorage,
+        gate: Gate,
+        hosts: Sequence[str],
+        unavailable_reason: Callable[[], str],
+    ) -> None:
+        self._storage = storage
+        self._gate = gate
+        self._unavailable_reason = unavailable_reason
         # The host names, besides IP addresses, by which a caller without TLS may address this master.
-        self._hosts = {each.lower() for each in ("localhost", os.uname().nodename, *service.hosts)}
+        self._hosts = {each.lower() for each in ("localhost", os.uname().nodename, *hosts)}
         self._requests = 0
 
     async def answer(self, request: HttpRequest) -> HttpResponse | None:
@@ -62,17 +72,17 @@ class RegistryServer:
         try:
             self._refuse_browsers(request)
             # Why this master cannot serve now, or "" if it can.
-            problem = self._service.unavailable_reason()
+            problem = self._unavailable_reason()
             # A client sends this header if it can retry with another master. For any other client, this
             # master attempts the request despite the problem.
             header_name, _header_value = HAS_OTHER_MASTERS
             if problem and request.header(header_name):
                 raise Unavailable(problem)
-            registry_request = RegistryRequest(self._service, request)
+            registry_request = RegistryRequest(self._storage, request)
             # Before `_answer` runs, the gate authenticates the caller, and checks that it has the RBAC
             # permissions that the request needs (`rights`).
             reply = await WebContext(request).run_guarded(
-                self._service.gate,
+                self._gate,
                 access_rule=lambda _: registry_request.rights,
                 handler=self._answer,
                 argument=registry_request,
@@ -109,7 +119,7 @@ class RegistryServer:
             log.warning("cannot use the disk for images", why=error)
             status = 507 if error.errno == errno.ENOSPC else 500
             # `pieces` is this master's store of image data, and `master` is this master's name.
-            master_name = self._service.pieces.master
+            master_name = self._storage.pieces.master
             raise RegistryApiError(
                 status, "UNKNOWN", f"the disk of master {master_name}: {error.strerror}"
             ) from error
@@ -127,7 +137,7 @@ class RegistryServer:
         if is_from_browser(request):
             raise Forbidden("the registry takes no requests from web browsers")
         # This is false in a cluster that lets every caller do everything, even without credentials.
-        has_access_control = self._service.gate.keys.is_secure
+        has_access_control = self._gate.keys.is_secure
         # `request.origin` describes the client's connection, and is not the header Origin.
         if request.origin.has_tls or not has_access_control:
             return

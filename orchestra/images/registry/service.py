@@ -20,6 +20,7 @@ from orchestra.images.registry.collector import collect
 from orchestra.images.registry.disk import RegistryDisk
 from orchestra.images.registry.pieces import RegistryMasters, ReplicatedPieces
 from orchestra.images.registry.records import ImageRecords
+from orchestra.images.registry.storage import RegistryStorage
 from orchestra.images.registry.uploads import Uploads
 from orchestra.security.access.filters.gate import Gate
 from orchestra.store.image_records import PREFIX, record_of
@@ -72,8 +73,11 @@ class RegistryService:
             await import_in_thread("orchestra.images.registry.server")
             from orchestra.images.registry.server import RegistryServer
 
+            storage = RegistryStorage(self.disk, self.records, self.pieces, self.uploads)
             # A concurrent request may have created the server during the import.
-            self._server = self._server or RegistryServer(self)
+            self._server = self._server or RegistryServer(
+                storage, self.gate, self.hosts, self.unavailable_reason
+            )
         return await self._server.answer(request)
 
     async def close(self) -> None:
