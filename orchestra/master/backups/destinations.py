@@ -22,10 +22,6 @@ from orchestra.store.persistence.disk import SystemDisk
 _CHUNK_BYTES = 1 << 20
 
 
-class DestinationUnavailable(OrchestraError):
-    """The S3 service has not answered, or has reported a failure of its own. Another attempt may work."""
-
-
 class BackupDestination(Protocol):
     """A collection of named files that holds backups.
 

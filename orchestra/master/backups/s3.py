@@ -20,7 +20,7 @@ from aiohttp_s3_client.credentials import StaticCredentials
 from orchestra.base.errors import OrchestraError
 from orchestra.base.restic import FILE_BYTES_MAX
 from orchestra.master.backups.credentials import load_credentials
-from orchestra.master.backups.destinations import DestinationUnavailable
+from orchestra.master.backups.errors import DestinationUnavailable
 from orchestra.master.backups.settings import BucketAddress
 
 _TIMEOUT = aiohttp.ClientTimeout(connect=30, sock_read=120)

@@ -16,7 +16,8 @@ from http import HTTPStatus
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.master.backups.destinations import BackupDestination, DestinationUnavailable
+from orchestra.master.backups.destinations import BackupDestination
+from orchestra.master.backups.errors import DestinationUnavailable
 from orchestra.master.backups.job import Traffic
 from orchestra.pb.restic_v1_pb2 import RestRequest, RestResponse
 

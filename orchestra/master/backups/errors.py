@@ -1,0 +1,7 @@
+"""The errors of backup destinations."""
+
+from orchestra.base.errors import OrchestraError
+
+
+class DestinationUnavailable(OrchestraError):
+    """The S3 service has not answered, or has reported a failure of its own. Another attempt may work."""
