@@ -22,7 +22,7 @@ from typing import Any, Final
 
 from orchestra.base.errors import BadRequest
 from orchestra.base.offloading import YIELD_HOOK, yield_to_loop_thread
-from orchestra.objects.cel.values import format_for_error, utf8
+from orchestra.objects.cel.text import shorten_for_error, utf8
 from orchestra.objects.pattern_worker_hook import PatternWorker
 
 LENGTH_MAX: Final = 32 * 1024
@@ -130,7 +130,7 @@ class _WorkerPattern(Pattern):
         assert PatternWorker.ask is not None
         answer = PatternWorker.ask(utf8(self._source), self._memory_bytes, data, matches_max)
         if answer is None:
-            raise BadRequest(f"matching the pattern `{format_for_error(self._source)}` takes too long")
+            raise BadRequest(f"matching the pattern `{shorten_for_error(self._source)}` takes too long")
         return answer.spans
 
 
@@ -201,7 +201,7 @@ def compile_pattern(pattern: str, spend: Spend | None = None, *, only_validate: 
     # A failed attempt took time too: much for an oversized pattern, and little for a syntax error.
     spend(_LARGE_BYTES // _BYTES_PER_INSTRUCTION if result in (_TOO_LARGE, _TOO_SLOW) else _SYNTAX_ERROR_COST)
     raise PatternError(
-        f"error parsing regexp: {_GO_MESSAGES.get(problem, problem)}: `{format_for_error(part or pattern)}`"
+        f"error parsing regexp: {_GO_MESSAGES.get(problem, problem)}: `{shorten_for_error(part or pattern)}`"
     )
 
 

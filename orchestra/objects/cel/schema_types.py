@@ -23,6 +23,7 @@ from typing import Any, Final
 from orchestra.objects.cel import string_formats
 from orchestra.objects.cel.budget import EvalRun
 from orchestra.objects.cel.errors import EvalError
+from orchestra.objects.cel.text import utf8
 from orchestra.objects.cel.types import STRING, CelType
 from orchestra.objects.cel.values import (
     ABSENT,
@@ -34,7 +35,6 @@ from orchestra.objects.cel.values import (
     equal_maps,
     format_for_error,
     kind_of,
-    utf8,
 )
 
 Json = Mapping[str, Any]

@@ -17,10 +17,10 @@ from typing import Any, ClassVar, Final
 
 from orchestra.objects.cel.budget import EvalRun
 from orchestra.objects.cel.errors import EvalError
+from orchestra.objects.cel.text import shorten_for_error
 
 # The result of looking up a missing key. None cannot serve for that, because it is CEL's null.
 ABSENT: Final[Any] = object()
-_ERROR_TEXT_LENGTH_MAX: Final = 1024
 
 
 class Uint(int):
@@ -179,12 +179,7 @@ def format_for_error(value: Any) -> str:
     """Formats a value for an error message: a scalar as truncated text, anything else as its type's name."""
     if isinstance(value, bool):
         return str(value).lower()
-    return str(value)[:_ERROR_TEXT_LENGTH_MAX] if isinstance(value, str | int | float) else kind_of(value)
-
-
-def utf8(text: str) -> bytes:
-    """Encodes a string. It replaces lone surrogates, which JSON allows but UTF-8 does not."""
-    return text.encode(errors="replace")
+    return shorten_for_error(str(value)) if isinstance(value, str | int | float) else kind_of(value)
 
 
 def lookup(mapping: Mapping[Any, Any], key: Any) -> Any:

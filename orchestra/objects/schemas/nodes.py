@@ -12,11 +12,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 from weakref import WeakValueDictionary
 
 from orchestra.objects.codec.json_schema import value_of
+from orchestra.objects.codec.problems import Path
 from orchestra.objects.schemas.values import hashable_key, normalized, weight
 from orchestra.pb import apiextensions
 
 if TYPE_CHECKING:
-    from orchestra.objects.schemas.programs import CompiledValidationRule
+    from orchestra.objects.cel import Program
 
 Props: TypeAlias = apiextensions.JSONSchemaProps
 
@@ -42,6 +43,24 @@ class ValidationRule(NamedTuple):
     field_path: str
     # None if the rule does not set it.
     optional_old_self: bool | None
+
+
+class CompiledValidationRule(NamedTuple):
+    """A rule with its compiled expressions."""
+
+    rule: ValidationRule
+    # The compiled `rule`, or the error message if it does not compile.
+    program: "Program | str"
+    # The same for `messageExpression`. None if the rule has none, or if `program` is an error.
+    message: "Program | str | None"
+    # The rule's `fieldPath` as a tuple of field names: where a failure is reported, relative to the node.
+    # These steps of a path are unrelated to the steps of the budget.
+    field_path_steps: Path
+
+    @property
+    def uses_old_self(self) -> bool:
+        """Whether it is a transition rule, which compares a value with its old value."""
+        return not isinstance(self.program, str) and "oldSelf" in self.program.variables
 
 
 class Constraints:

@@ -9,35 +9,16 @@ value, such as maxLength, and its `has_rules` is whether it or any descendant ha
 """
 
 from collections.abc import Mapping
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from orchestra.objects import cel
 from orchestra.objects.cel import patterns
-from orchestra.objects.codec.problems import Path
 from orchestra.objects.schemas.field_paths import resolve_field_path
-from orchestra.objects.schemas.nodes import SchemaNode, ValidationRule
+from orchestra.objects.schemas.nodes import CompiledValidationRule, SchemaNode, ValidationRule
 from orchestra.objects.schemas.work_limit import ValidationBudget
 
 _STEPS_PER_EXPRESSION: Final = 100
 _STEPS_PER_CHARACTER: Final = 5
-
-
-class CompiledValidationRule(NamedTuple):
-    """A rule with its compiled expressions."""
-
-    rule: ValidationRule
-    # The compiled `rule`, or the error message if it does not compile.
-    program: cel.Program | str
-    # The same for `messageExpression`. None if the rule has none, or if `program` is an error.
-    message: cel.Program | str | None
-    # The rule's `fieldPath` as a tuple of field names: where a failure is reported, relative to the node.
-    # These steps of a path are unrelated to the steps of the budget.
-    field_path_steps: Path
-
-    @property
-    def uses_old_self(self) -> bool:
-        """Whether it is a transition rule, which compares a value with its old value."""
-        return not isinstance(self.program, str) and "oldSelf" in self.program.variables
 
 
 def self_type(node: SchemaNode, is_root: bool) -> cel.SchemaType | None:

@@ -23,9 +23,9 @@ from orchestra.objects import cel
 from orchestra.objects.codec.problems import INVALID, REQUIRED, MapKey
 from orchestra.objects.schemas.correlation import ABSENT, ChangeDetector, old_field, old_items
 from orchestra.objects.schemas.faults import DUPLICATE, FAULTS_MAX, FORBIDDEN, SchemaFault
-from orchestra.objects.schemas.nodes import SchemaNode, ValidationRule
+from orchestra.objects.schemas.nodes import CompiledValidationRule, SchemaNode, ValidationRule
 from orchestra.objects.schemas.paths import PathLink
-from orchestra.objects.schemas.programs import CompiledValidationRule, compiled_rules
+from orchestra.objects.schemas.programs import compiled_rules
 from orchestra.objects.schemas.work_limit import ValidationBudget
 
 _MESSAGE_BYTES_MAX: Final = 5 * 1024

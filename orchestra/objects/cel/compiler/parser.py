@@ -25,7 +25,8 @@ from orchestra.base.varint import read_varint
 from orchestra.objects.cel.compiler.chains import Span, find_pieces
 from orchestra.objects.cel.compiler.tree import UNUSED_VARIABLE, ExprNode
 from orchestra.objects.cel.errors import CompileError
-from orchestra.objects.cel.values import Uint, utf8
+from orchestra.objects.cel.text import utf8
+from orchestra.objects.cel.values import Uint
 
 LENGTH_MAX: Final = 100_000
 NODES_MAX: Final = 5_000

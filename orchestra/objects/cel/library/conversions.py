@@ -21,8 +21,9 @@ from orchestra.objects.cel.errors import EvalError
 from orchestra.objects.cel.library.costs import first_argument_scan_cost
 from orchestra.objects.cel.library.operators import COMPARABLE, checked_int, checked_uint
 from orchestra.objects.cel.library.overloads import A, function
+from orchestra.objects.cel.text import utf8
 from orchestra.objects.cel.types import BOOL, BYTES, DOUBLE, DYN, INT, STRING, TIMESTAMP, UINT, CelType
-from orchestra.objects.cel.values import Duration, Timestamp, TypeValue, Uint, kind_of, utf8
+from orchestra.objects.cel.values import Duration, Timestamp, TypeValue, Uint, kind_of
 from orchestra.objects.times import format_seconds
 
 # The groups are the sign, and the digits without leading zeros.

@@ -21,8 +21,9 @@ from orchestra.objects.cel.library.costs import first_argument_scan_cost
 from orchestra.objects.cel.library.operators import COMPARABLE
 from orchestra.objects.cel.library.overloads import method
 from orchestra.objects.cel.library.strings import quote_string
+from orchestra.objects.cel.text import utf8
 from orchestra.objects.cel.types import DYN, STRING, list_of
-from orchestra.objects.cel.values import Duration, Timestamp, TypeValue, kind_of, utf8
+from orchestra.objects.cel.values import Duration, Timestamp, TypeValue, kind_of
 
 # Literal text, or a clause. The groups are the text, the precision and the verb.
 _PIECE: Final = re.compile(r"([^%]+)|%(?:\.([0-9]*))?(.?)", re.DOTALL)

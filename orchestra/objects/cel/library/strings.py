@@ -22,8 +22,9 @@ from orchestra.objects.cel.budget import EvalRun
 from orchestra.objects.cel.errors import EvalError
 from orchestra.objects.cel.library.costs import first_argument_scan_cost, pattern_cost, scan_cost_of
 from orchestra.objects.cel.library.overloads import function, method
+from orchestra.objects.cel.text import utf8
 from orchestra.objects.cel.types import BOOL, INT, STRING, list_of
-from orchestra.objects.cel.values import format_for_error, utf8
+from orchestra.objects.cel.values import format_for_error
 
 # Unicode's White_Space characters. Python's `strip()` without an argument would also remove \x1c to \x1f.
 _SPACES: Final = (

@@ -16,8 +16,9 @@ from urllib.parse import quote, unquote, unquote_plus
 from orchestra.objects.cel.budget import EvalRun
 from orchestra.objects.cel.library.costs import as_cel_parser, as_cel_predicate, first_argument_scan_cost
 from orchestra.objects.cel.library.overloads import function, method
+from orchestra.objects.cel.text import utf8
 from orchestra.objects.cel.types import BOOL, STRING, list_of, map_of, object_type
-from orchestra.objects.cel.values import Opaque, format_for_error, utf8
+from orchestra.objects.cel.values import Opaque, format_for_error
 
 URL: Final = object_type("kubernetes.URL", fields={})
 

@@ -11,10 +11,9 @@ from typing import Final
 
 from orchestra.objects import cel
 from orchestra.objects.schemas.field_paths import resolve_field_path
-from orchestra.objects.schemas.nodes import SchemaNode
+from orchestra.objects.schemas.nodes import CompiledValidationRule, SchemaNode
 from orchestra.objects.schemas.paths import property_path
 from orchestra.objects.schemas.programs import (
-    CompiledValidationRule,
     compiled_rules,
     self_type,
     steps_to_compile,
