@@ -6,8 +6,7 @@ an agent's stream to the leading master.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -19,12 +18,13 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.delivery.rounds import Rounds
 from orchestra.control.agents.mesh import placement
 from orchestra.control.agents.mesh.placement import Location
+from orchestra.control.agents.mesh.topology import Topology
 from orchestra.control.agents.nodes.registration import WriteSite, no_site
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import SessionTable
-from orchestra.objects.kinds import NODE, SERVICE_CIDR
+from orchestra.objects.kinds import NODE
 from orchestra.objects.network import sites
-from orchestra.objects.network.ranges import ENCRYPTION, KUBERNETES
+from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.objects.pods.isolation import RUNTIME_LABEL
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
@@ -39,16 +39,10 @@ log = get_logger("agents")
 
 # A node's public address is stored at most this often, because it may alternate between two providers.
 PUBLIC_ADDRESS_SECONDS: Final = 60
-# How long the masters' addresses are cached.
-_ENDPOINTS_SECONDS: Final = 1.0
 _TOO_OLD: Final = (
     "this cluster encrypts the traffic between its nodes, which an agent before version 0.6.0 cannot do: "
     "upgrade the agent"
 )
-
-
-async def _no_endpoints() -> Sequence[tuple[str, int]]:
-    return ()
 
 
 def _read_boot_id() -> str:
@@ -59,22 +53,13 @@ def _read_boot_id() -> str:
         return ""
 
 
-class SiteAssigner:
+class SiteAssigner(Topology):
     """The sites of all nodes. Like the hub, it exists for one term of a master's leadership."""
 
     def __init__(
         self, objects: ObjectStore, informers: Informers, sessions: SessionTable, rounds: Rounds
     ) -> None:
-        self.objects = objects
-        self.nodes = informers.of(NODE)
-        self.cidrs = informers.of(SERVICE_CIDR)
-        self.sessions = sessions
-        self.rounds = rounds
-        self.index = placement.SiteIndex()
-        # These return the IP address and API port of each master, and each master's name with its HOST:PORT
-        # addresses for replication. The control plane replaces them.
-        self.api_endpoints: Callable[[], Awaitable[Sequence[tuple[str, int]]]] = _no_endpoints
-        self.peer_addresses: Callable[[], dict[str, Sequence[str]]] = dict
+        super().__init__(objects, informers, sessions, rounds)
         # An agent that reports the same boot ID runs on this master's machine.
         self.boot_id = _read_boot_id()
         # None until the cluster needs a mesh.
@@ -86,9 +71,6 @@ class SiteAssigner:
         self._public_changed_ns: dict[str, int] = {}
         # By node: the sessions of the agents that cannot encrypt.
         self._old_agents: dict[str, AgentSession] = {}
-        # The result of `api_endpoints`, and the event loop time at which it expires.
-        self._endpoints: tuple[Sequence[tuple[str, int]], float] = (), 0.0
-        self._resolving = asyncio.Lock()
         self._unsubscribe: list[Callable[[], None]] = []
 
     def start(self) -> None:
@@ -105,17 +87,6 @@ class SiteAssigner:
             self._unsubscribe.pop()()
         if self.mesh is not None:
             self.mesh.stop()
-
-    @property
-    def encryption(self) -> str:
-        """The cluster's setting: "off", "sites" or "all"."""
-        default = self.cidrs.get("", KUBERNETES)
-        return sites.OFF if default is None else default.metadata.annotations.get(ENCRYPTION) or sites.OFF
-
-    def nodes_need_mesh(self) -> bool:
-        """Whether the setting and the Nodes call for a mesh. An invitation is a further reason for one."""
-        encryption = self.encryption
-        return encryption == sites.ALL or (encryption == sites.SITES and len(self.index.sizes) > 1)
 
     async def load(self) -> None:
         """Reads the stored mesh once, so that no snapshot of a new leader lacks it. Raises: ApiError."""
@@ -136,7 +107,7 @@ class SiteAssigner:
         if self.mesh is None:
             from orchestra.control.agents.mesh.manager import MeshManager
 
-            self.mesh = MeshManager(self)
+            self.mesh = MeshManager(self, self.load)
         return self.mesh
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
@@ -155,15 +126,10 @@ class SiteAssigner:
 
     def _setting_changed(self) -> None:
         is_running = self._is_loaded and not self._is_stopped
-        if is_running and self.encryption != sites.OFF and self._nodes_without_label():
+        if is_running and self.encryption != sites.OFF and self.nodes_without_label():
             # Its next pass adds the labels, even if the cluster needs no mesh.
             self.started_mesh()
         self._changed()
-
-    def _nodes_without_label(self) -> list[str]:
-        """Returns the nodes whose site is only in their annotation."""
-        unlabeled = (each for each in self.nodes.list() if not each.metadata.labels.get(sites.SITE_LABEL))
-        return [each.metadata.name for each in unlabeled if placement.site_of(each)]
 
     def _changed(self) -> None:
         if self._is_loaded and not self._is_stopped and (self.mesh is not None or self.nodes_need_mesh()):
@@ -173,18 +139,6 @@ class SiteAssigner:
                 while self._old_agents:
                     _, session = self._old_agents.popitem()
                     session.outbox.close(Unavailable(_TOO_OLD))
-
-    async def master_endpoints(self) -> Sequence[tuple[str, int]]:
-        """Returns the IP address and the API port of each master."""
-        async with self._resolving:
-            now = asyncio.get_running_loop().time()
-            if now >= self._endpoints[1]:
-                self._endpoints = await self.api_endpoints(), now + _ENDPOINTS_SECONDS
-            return self._endpoints[0]
-
-    async def masters(self) -> set[str]:
-        """Returns the masters' IP addresses."""
-        return {address for address, _ in await self.master_endpoints()}
 
     def session_closed(self, session: AgentSession) -> None:
         """Forgets a session, and releases the site that `place` has reserved if the Node was not written."""
@@ -244,17 +198,6 @@ class SiteAssigner:
         if own_label:
             node.metadata.labels[sites.SITE_LABEL] = own_label
         return has_changed
-
-    async def add_missing_labels(self) -> None:
-        """Labels the Nodes that have registered while the encryption was off. Raises: ApiError."""
-
-        def add_label(node: core.Node) -> None:
-            if site := placement.site_of(node):
-                node.metadata.labels[sites.SITE_LABEL] = site
-
-        for name in self._nodes_without_label():
-            with writing_as(EXEMPT), suppress(NotFound):
-                await self.objects.mutate(NODE, "", name, add_label)
 
     def _locate(self, session: AgentSession, uplink: agent.Uplink, masters: set[str]) -> Location:
         """Returns the new evidence about a session's node, with the site that the masters choose for it."""

@@ -8,9 +8,9 @@ member or its own mesh address, and backups include the mesh. Agents are sent on
 import asyncio
 import contextlib
 import contextvars
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from ipaddress import IPv4Network
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from google.protobuf.message import DecodeError
 
@@ -21,6 +21,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.delivery.shared_table import ALWAYS_NEW
 from orchestra.control.agents.mesh import members
 from orchestra.control.agents.mesh.placement import Location
+from orchestra.control.agents.mesh.topology import Topology
 from orchestra.objects.kinds import SERVICE_CIDR
 from orchestra.objects.network import ranges, sites
 from orchestra.objects.network.sites import MESH_KEY
@@ -42,9 +43,6 @@ from orchestra.store.mvcc.model import (
 )
 from orchestra.store.objects.authors import EXEMPT, writing_as
 
-if TYPE_CHECKING:
-    from orchestra.control.agents.mesh.assigner import SiteAssigner
-
 log = get_logger("mesh")
 
 # The key of the mesh among the objects that all agents get.
@@ -59,9 +57,11 @@ _PAUSE_SECONDS_PER_MEMBER: Final = 0.004
 class MeshManager:
     """Keeps the stored mesh current, in a background task that runs until `stop`."""
 
-    def __init__(self, assigner: "SiteAssigner") -> None:
-        self._assigner = assigner
-        self._objects = assigner.objects
+    def __init__(self, topology: Topology, load: Callable[[], Awaitable[None]]) -> None:
+        """`load` returns once the stored mesh, if any, has been passed to `adopt`."""
+        self._load = load
+        self._topology = topology
+        self._objects = topology.objects
         # The stored value, which is empty if there is none, and its revision, which is then 0.
         self.stored = pb.StoredMesh()
         self._revision = 0
@@ -121,7 +121,7 @@ class MeshManager:
             await tasks.wait_for_failure()
 
     async def _keep_current(self) -> None:
-        await self._assigner.load()
+        await self._load()
         while True:
             self._wake.clear()
             try:
@@ -174,21 +174,21 @@ class MeshManager:
 
     async def facts(self) -> members.Facts:
         """Returns the current state of the cluster. Raises: ApiError."""
-        assigner = self._assigner
+        topology = self._topology
         await self._has_credentials.wait()
-        masters = await assigner.masters() | assigner.peer_addresses().keys()
-        await assigner.nodes.wait_revision(self._objects.store.revision)
+        masters = await topology.masters() | topology.peer_addresses().keys()
+        await topology.nodes.wait_revision(self._objects.store.revision)
         credentials: dict[str, list[str]] = {}
         for id_, node in self._credentials.items():
             credentials.setdefault(node, []).append(id_)
         connected = {
             each.node: members.Connected(each.uplink.mesh_keys, each.has_certificate, each.arrival.source)
-            for each in assigner.sessions
+            for each in topology.sessions
             if each.uplink is not None and not each.outbox.closed
         }
         now_seconds = self._objects.clock.wall_ns() // NS_PER_SECOND
-        nodes = dict(assigner.index.machines)
-        return members.Facts(assigner.encryption, nodes, connected, credentials, masters, now_seconds)
+        nodes = dict(topology.index.machines)
+        return members.Facts(topology.encryption, nodes, connected, credentials, masters, now_seconds)
 
     async def change(
         self, edit: Callable[[pb.StoredMesh, members.Facts], None] | None = None, *, starts_mesh: bool = False
@@ -201,10 +201,10 @@ class MeshManager:
         async with self._writing:
             facts = await self.facts()
             if facts.encryption != sites.OFF:
-                await self._assigner.add_missing_labels()
+                await self._topology.add_missing_labels()
             draft = pb.StoredMesh()
             draft.CopyFrom(self.stored)
-            if not draft.cidr and (starts_mesh or self._assigner.nodes_need_mesh()):
+            if not draft.cidr and (starts_mesh or self._topology.nodes_need_mesh()):
                 draft.cidr = await self._reserve_range(facts)
             if edit is not None:
                 edit(draft, facts)
@@ -215,7 +215,7 @@ class MeshManager:
 
     async def _reserve_range(self, facts: members.Facts) -> str:
         """Returns the range for a new mesh. Unless a user has set one, it chooses and stores one."""
-        cidrs = self._assigner.cidrs
+        cidrs = self._topology.cidrs
         default = cidrs.get("", ranges.KUBERNETES)
         if default is None:
             raise Unavailable("the masters have not stored the cluster's ranges yet", not_done=True)
@@ -225,7 +225,7 @@ class MeshManager:
         used = [*own.pods, *own.pod_limits, *ranges.service_networks(cidrs.list())]
         used += ranges.pool_networks(own.pool)
         used += filter(None, (location.network for _, location in facts.nodes.values()))
-        used += filter(None, (Location(interface=each).network for each in await self._assigner.masters()))
+        used += filter(None, (Location(interface=each).network for each in await self._topology.masters()))
         chosen = members.choose_range(used)
         if chosen is None:
             raise PreconditionFailed(
@@ -257,14 +257,14 @@ class MeshManager:
             log.info("member added to the mesh" if name in after else "member left the mesh", name=name)
 
     async def _publish(self) -> None:
-        rounds = self._assigner.rounds
+        rounds = self._topology.rounds
         if not self.stored.cidr:
             self.message = None
             self.cidr = None
             rounds.remove(_UPDATE_KEY, _encode_update(b"", removed=True))
             return
-        ports = [port for _, port in await self._assigner.master_endpoints()]
-        for addresses in self._assigner.peer_addresses().values():
+        ports = [port for _, port in await self._topology.master_endpoints()]
+        for addresses in self._topology.peer_addresses().values():
             texts = (each.rpartition(":")[2] for each in addresses)
             ports += (int(each) for each in texts if each.isdecimal())
         self.message = members.message_of(self.stored, ports)
