@@ -21,7 +21,7 @@ from orchestra.aio.rpc.services import stub
 from orchestra.aio.rpc.status import from_call_error
 from orchestra.base.errors import ApiError, TooManyRequests, Unavailable, UsageError
 from orchestra.base.log import get_logger
-from orchestra.client.credentials import NO_CREDENTIALS, Credentials
+from orchestra.client.authentication import Anonymous, Authentication
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra.pb import streams_v1_pb2 as streams
@@ -51,6 +51,7 @@ CLOSE_SECONDS = 2.0
 PROBE_AFTER_SECONDS = 0.4
 # If the probe gets no answer in this time, new calls go to another master. Calls in flight continue.
 PROBE_TIMEOUT_SECONDS = 0.8
+_PLAIN_TEXT = Anonymous()
 
 
 class Endpoint:
@@ -60,15 +61,13 @@ class Endpoint:
         have a short timeout, so that there is time left to retry a call at another master.
     """
 
-    def __init__(self, address: str, credentials: Credentials, *, several: bool = False) -> None:
+    def __init__(self, address: str, credentials: Authentication, *, several: bool = False) -> None:
         self.address = address
         self.channel = open_channel(
             address, keepalive=FAILOVER_KEEPALIVE if several else None, tls=credentials.tls(address)
         )
-        # `Credentials` is a named tuple, whose fields (token, certificate and so on) are empty by default.
-        has_credentials = any(credentials)
-        # A function that returns the gRPC metadata (headers) to send with each call, if there is any.
-        self.metadata: Callable[[], Metadata] | None = credentials.metadata if has_credentials else None
+        # A function that returns the gRPC metadata (headers) to send with each call.
+        self.metadata: Callable[[], Metadata] = credentials.metadata
         if several:
             # A master that cannot serve a call yet normally lets it wait. With the header HAS_OTHER_MASTERS,
             # it returns an error at once, so that the client can try another master.
@@ -90,7 +89,7 @@ class Endpoint:
         self._on_idle: Callable[[Endpoint], None] | None = None
 
     @classmethod
-    async def connect(cls, address: str, credentials: Credentials) -> "Endpoint":
+    async def connect(cls, address: str, credentials: Authentication) -> "Endpoint":
         """Connects to one of several masters. Raises: ConnectionRefusedError."""
         endpoint = cls(address, credentials, several=True)
         try:
@@ -171,7 +170,7 @@ class Connection:
         *,
         deadline_seconds: float | None,
         retry_seconds: float,
-        credentials: Credentials = NO_CREDENTIALS,
+        credentials: Authentication = _PLAIN_TEXT,
         warn: Callable[[str], None] | None = None,
     ) -> None:
         self._credentials = credentials

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.aio.rpc.metadata import AUTHORIZATION, impersonation_metadata
 from orchestra.base import service_account_files
-from orchestra.base.addresses import CLUSTER_TLS_NAME, is_loopback
+from orchestra.base.addresses import is_loopback
 from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.client.authentication import cluster_tls
 from orchestra.client.contexts import Config, Context, load_config
 
 if TYPE_CHECKING:
@@ -60,10 +61,7 @@ class Credentials(NamedTuple):
         or a token would be sent to another machine.
         """
         if self.authorities:
-            from orchestra.aio.rpc.contract import Tls
-
-            # Every master's certificate has this fixed DNS name, because its address may change.
-            return Tls(self.authorities, self.certificate, self.key, server_name=CLUSTER_TLS_NAME)
+            return cluster_tls(self.authorities, self.certificate, self.key)
         has_token = self.token or self.token_file or self.login_file
         if self.certificate or (has_token and not is_loopback(address)):
             raise UsageError(

@@ -23,13 +23,12 @@ from orchestra.base.errors import ApiError, NotSupported, OrchestraError, Unauth
 from orchestra.base.system.portability import try_lock
 
 if TYPE_CHECKING:
-    from orchestra.client.client import Client
     from orchestra.pb.access_v1_pb2 import LoginTokens
 
 # A token is renewed this long before it expires, or after half of its lifetime if that is later.
 _RENEWAL_MARGIN_SECONDS: Final = 30
-_REFRESH_SECONDS: Final = 25
-_LOCK_SECONDS: Final = 2 * _REFRESH_SECONDS
+REFRESH_SECONDS: Final = 25
+_LOCK_SECONDS: Final = 2 * REFRESH_SECONDS
 
 
 class Login(NamedTuple):
@@ -133,17 +132,12 @@ def current_login(path: str, server: str, authorities: bytes) -> Login:
         return renewed
 
 
-def login_client(server: str, authorities: bytes) -> "Client":
-    """Returns a client for the calls that send a refresh token. Raises: UsageError."""
-    from orchestra.client.client import Client
-    from orchestra.client.credentials import Credentials
-
-    # Without CA certificates, a client uses no TLS.
+def require_safe_channel(server: str, authorities: bytes) -> None:
+    """Raises UsageError if a refresh token would leave this machine without TLS."""
     if not authorities and not all(map(is_loopback, server.split(","))):
         raise UsageError(
             f"a refresh token is sent to {server} only over TLS, which needs the cluster's CA certificates"
         )
-    return Client(server, credentials=Credentials(authorities), deadline_seconds=_REFRESH_SECONDS)
 
 
 def _refresh(refresh_token: str, server: str, authorities: bytes) -> "LoginTokens":
@@ -151,9 +145,29 @@ def _refresh(refresh_token: str, server: str, authorities: bytes) -> "LoginToken
     import asyncio
     from concurrent.futures import ThreadPoolExecutor
 
-    async def refresh() -> "LoginTokens":
-        async with login_client(server, authorities) as client:
-            return await client.refresh_login(refresh_token)
+    from orchestra.aio.rpc.services import stub
+    from orchestra.client.authentication import Anonymous
+    from orchestra.client.connection import RETRY_SECONDS_DEFAULT, Connection
+    from orchestra.pb import access_v1_pb2 as pb
+
+    require_safe_channel(server, authorities)
+    service = pb.DESCRIPTOR.services_by_name["SignIn"]
+
+    async def refresh() -> pb.LoginTokens:
+        connection = Connection(
+            server,
+            deadline_seconds=REFRESH_SECONDS,
+            retry_seconds=RETRY_SECONDS_DEFAULT,
+            credentials=Anonymous(authorities),
+        )
+        try:
+            return await connection.unary(
+                lambda endpoint: stub(endpoint.channel, service, endpoint.metadata).Refresh,
+                pb.RefreshRequest(refresh_token=refresh_token),
+                write=True,
+            )
+        finally:
+            await connection.close()
 
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(lambda: asyncio.run(refresh())).result()

@@ -28,6 +28,7 @@ MOVED_NAMES = {
         "config_text": "orchestra.client.context_writing",
         "save_config": "orchestra.client.context_writing",
     },
+    "orchestra.client.logins": {"login_client": "orchestra.cli.sign_in.login"},
     "orchestra.objects.findings.cluster": {"version_findings": "orchestra.hosts.doctor.versions"},
     "orchestra.control.controllers.framework.settings": {"NS_PER_MS": "orchestra.base.units"},
     "orchestra.hosts.local.readiness": {

@@ -23,7 +23,15 @@ from orchestra.client import Client, Credentials
 from orchestra.client.context_writing import save_config
 from orchestra.client.contexts import Config, Context, load_config, login_path
 from orchestra.client.credentials import read_text
-from orchestra.client.logins import Login, SignedOut, load_login, locked, login_client, save_login
+from orchestra.client.logins import (
+    REFRESH_SECONDS,
+    Login,
+    SignedOut,
+    load_login,
+    locked,
+    require_safe_channel,
+    save_login,
+)
 from orchestra.pb.access_v1_pb2 import LoginTokens
 from orchestra.security.auth.model import AUTHENTICATED
 
@@ -31,6 +39,12 @@ from orchestra.security.auth.model import AUTHENTICATED
 _REGISTRY_ADVICE: Final = "`orchestra create secret docker-registry` stores the credentials of a registry"
 # The deadline of a call in which a master waits for the provider.
 _CALL_SECONDS: Final = 30
+
+
+def login_client(server: str, authorities: bytes) -> Client:
+    """Returns a client for the calls that send a refresh token. Raises: UsageError."""
+    require_safe_channel(server, authorities)
+    return Client(server, credentials=Credentials(authorities), deadline_seconds=REFRESH_SECONDS)
 
 
 def _same_cluster(server: str, other: str) -> bool:
