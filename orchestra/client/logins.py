@@ -161,11 +161,12 @@ def _refresh(refresh_token: str, server: str, authorities: bytes) -> "LoginToken
             credentials=Anonymous(authorities),
         )
         try:
-            return await connection.unary(
+            tokens: pb.LoginTokens = await connection.unary(
                 lambda endpoint: stub(endpoint.channel, service, endpoint.metadata).Refresh,
                 pb.RefreshRequest(refresh_token=refresh_token),
                 write=True,
             )
+            return tokens
         finally:
             await connection.close()
 

@@ -13,6 +13,7 @@ from orchestra.aio.rpc.http2.base_connection import LINGER_SECONDS, origin_of
 from orchestra.aio.rpc.http2.server_connection import ServerConnection
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
+from orchestra.aio.rpc.web import HttpHandler
 from orchestra.base.log import get_logger
 from orchestra.base.startup.lazy_modules import defer_aiohttp_client
 
@@ -26,8 +27,9 @@ class Http1Handover(asyncio.Protocol):
     none of its requests has been authenticated within UNARY_SECONDS_MAX, the time limit of a unary gRPC call.
     """
 
-    def __init__(self, server: ServerState) -> None:
+    def __init__(self, server: ServerState, web: HttpHandler) -> None:
         self._server = server
+        self._web = web
         # The protocol object that serves the connection, and the task that creates it.
         self._inner: asyncio.Protocol | None = None
         self._handover_task: asyncio.Task[None] | None = None
@@ -57,8 +59,8 @@ class Http1Handover(asyncio.Protocol):
         if self._transport.is_closing():
             return
         server = self._server
-        # All HTTP/1 connections share one Http1Server. `server.web` handles the requests that are not gRPC.
-        server.make_http1 = server.make_http1 or Http1Server(server, server.web).protocol
+        # All HTTP/1 connections share one Http1Server.
+        server.make_http1 = server.make_http1 or Http1Server(server, self._web).protocol
         self._inner = inner = server.make_http1(self.origin)
         inner.connection_made(self._transport)
         self._transport.resume_reading()

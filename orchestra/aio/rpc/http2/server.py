@@ -86,7 +86,7 @@ class Http2Server:
             # This limit is derived from the process's limit on file descriptors.
             connections_max=connections_max(),
             make_room=self._state.close_oldest_unauthenticated if is_guarded else None,
-            make_http1=partial(Http1Handover, self._state) if web else None,
+            make_http1=partial(Http1Handover, self._state, web) if web else None,
         )
         self._servers: list[asyncio.Server] = []
 
