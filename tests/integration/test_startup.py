@@ -157,14 +157,9 @@ def test_a_node_in_a_mesh_loads_nothing_large_that_it_does_not_use() -> None:
         "cryptography",
         "orchestra.linux.wireguard_userspace",
         "orchestra.pb.storage_v1_csi_pb2",
-        "shutil",
     }
     # From Python 3.14 on, `dataclasses` needs `ast`, and `dis` is not deferred.
     if sys.version_info < (3, 14):
         unused |= {"_ast", "opcode"}
     assert loaded & unused == set()
     assert count_own(loaded) <= 367
-
-
-def test_the_search_for_wireguard_go_loads_no_compression_libraries() -> None:
-    assert "shutil" not in loaded_by("import orchestra.base.system.wireguard")

@@ -7,12 +7,12 @@ same on machines without an agent, and installs what is missing.
 
 import asyncio
 import os
+import shutil
 from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
-from orchestra.base.system.portability import is_program
 from orchestra.objects.times import time_from_ns
 from orchestra.objects.volumes import MIRRORS_SUPPORTED
 from orchestra.pb import core
@@ -44,7 +44,7 @@ def missing_requirements(root: Path, kernel_release: str, search_path: Sequence[
         for project, names in _PROGRAMS.items()
         if not all(_has_program(name, search_path) for name in names)
     ]
-    if unloaded and not any(is_program(f"{folder}/modprobe") for folder in search_path):
+    if unloaded and not shutil.which("modprobe", path=":".join(search_path)):
         missing.append("kmod")
     missing += [f"the kernel module {name}" for name in unloaded if name not in files]
     problems = [f"{_listed(missing)} not installed"] if missing else []
@@ -57,8 +57,8 @@ def _listed(names: Sequence[str]) -> str:
 
 def _has_program(name: str, search_path: Sequence[str]) -> bool:
     """Whether a program is installed. BusyBox's versions do not count, because they lack options."""
-    path = next(filter(is_program, (f"{folder}/{name}" for folder in search_path)), "")
-    return bool(path) and os.path.basename(os.path.realpath(path)) != "busybox"
+    path = shutil.which(name, path=":".join(search_path))
+    return path is not None and os.path.basename(os.path.realpath(path)) != "busybox"
 
 
 def _conflicts(root: Path, module_file: str) -> Iterator[str]:

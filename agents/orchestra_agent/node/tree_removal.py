@@ -1,7 +1,7 @@
 """Removes directory trees that containers have written, even while a container still changes them.
 
 The node agent uses it instead of `shutil.rmtree`, because it handles read-only directories, mount points and
-trees of any depth. Not importing shutil also saves the agent half a megabyte of memory.
+trees of any depth.
 """
 
 import contextlib

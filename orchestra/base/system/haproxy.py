@@ -9,12 +9,13 @@ The agent runs the program in a pod without an image. That pod sees the node's s
 
 import os
 import re
+import shutil
 import subprocess
 from dataclasses import dataclass
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.system.portability import cache_folder, is_program
+from orchestra.base.system.portability import cache_folder
 
 VERSION_MIN: Final = (2, 4)
 # A bundled HAProxy is at FOLDER/BUNDLE_LINK/BUNDLE_EXECUTABLE_PATH, where BUNDLE_LINK is a symbolic link to
@@ -119,7 +120,7 @@ def _candidates() -> list[tuple[str, str]]:
         (os.path.join(folder, BUNDLE_LINK, BUNDLE_EXECUTABLE_PATH), folder)
         for folder in (FLEET_FOLDER, download_folder())
     ]
-    return [(path, folder) for path, folder in (*installed.values(), *bundled) if is_program(path)]
+    return [(path, folder) for path, folder in (*installed.values(), *bundled) if shutil.which(path)]
 
 
 def _version_report(program: str) -> str:
@@ -145,6 +146,6 @@ def _remedy(is_installed: bool) -> str:
     if is_installed:
         return f"install HAProxy {VERSION_MIN[0]}.{VERSION_MIN[1]} or newer, with OpenSSL and PCRE"
     for name, command in INSTALL_COMMANDS.items():
-        if any(is_program(f"{folder}/{name}") for folder in SYSTEM_FOLDERS):
+        if shutil.which(name, path=":".join(SYSTEM_FOLDERS)):
             return f"run `sudo {command}`"
     return "install the distribution's package haproxy"

@@ -196,11 +196,3 @@ def is_terminal(descriptor: int) -> bool:
         # `os.isatty` is also true for NUL, Windows' /dev/null. Only a real console has a console mode.
         return windows_console.mode_of(descriptor) is not None
     return True
-
-
-def is_program(path: str) -> bool:
-    """Returns whether a path names a file that this user may execute.
-
-    `shutil.which` does the same, but `shutil` loads the bzip2 and xz libraries, which costs memory.
-    """
-    return os.path.isfile(path) and os.access(path, os.X_OK)

@@ -8,10 +8,9 @@ Source: subuid(5), newuidmap(1), slirp4netns(1).
 """
 
 import os
+import shutil
 from pathlib import Path
 from typing import Final, NamedTuple
-
-from orchestra.base.system.portability import is_program
 
 # The files that list each user's subordinate user IDs and group IDs.
 _USERS = Path("/etc/subuid")
@@ -77,9 +76,7 @@ def subordinate_id_ranges() -> tuple[list[IdRange], list[IdRange]]:
 
 def find_program(name: str) -> str:
     """Returns the path of a system program, which an ordinary user's PATH may lack; "" if it is missing."""
-    folders = (*os.environ.get("PATH", os.defpath).split(":"), "/usr/sbin", "/sbin")
-    paths = (os.path.join(folder, name) for folder in folders)
-    return next((path for path in paths if is_program(path)), "")
+    return shutil.which(name, path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin") or ""
 
 
 def why_no_namespaces() -> str:

@@ -6,10 +6,10 @@ remote hosts). The node's agent and `orchestra doctor` (which checks a machine's
 """
 
 import os
+import shutil
 from typing import Final
 
 from orchestra.base.system.haproxy import FLEET_FOLDER, SYSTEM_FOLDERS
-from orchestra.base.system.portability import is_program
 
 # Debian 12 and the project itself use the first name. Some Debian and Ubuntu releases use the second.
 PROGRAM_NAMES: Final = ("wireguard-go", "wireguard")
@@ -28,4 +28,4 @@ def find_wireguard_go() -> str:
     """
     folders = [folder for folder in (*os.get_exec_path(), *SYSTEM_FOLDERS) if os.path.isabs(folder)]
     installed = [os.path.join(folder, name) for name in PROGRAM_NAMES for folder in folders]
-    return next((path for path in (*installed, FLEET_PROGRAM) if is_program(path)), "")
+    return next((path for path in (*installed, FLEET_PROGRAM) if shutil.which(path)), "")
