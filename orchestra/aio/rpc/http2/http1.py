@@ -8,13 +8,16 @@ serves both HTTP/1.1 and HTTP/2. The server imports this module only when the fi
 import asyncio
 from typing import Any, Final, cast
 
-# `aiohttp.web` has the same classes, but also imports the unused router, which takes 1 MB of memory.
 from aiohttp.http import HttpProcessingError, WSMsgType
-from aiohttp.web_protocol import RequestHandler, RequestPayloadError
-from aiohttp.web_request import BaseRequest
-from aiohttp.web_response import Response, StreamResponse
-from aiohttp.web_server import Server
-from aiohttp.web_ws import WebSocketResponse
+from aiohttp.web import (
+    BaseRequest,
+    RequestHandler,
+    RequestPayloadError,
+    Response,
+    Server,
+    StreamResponse,
+    WebSocketResponse,
+)
 from multidict import CIMultiDict
 
 from orchestra.aio.http2.grpc.status import Code
