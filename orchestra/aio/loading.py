@@ -1,19 +1,18 @@
-"""Imports large modules on first use, so that a master (a control-plane server) starts without them."""
+"""Imports large modules without blocking the event loop."""
 
 import asyncio
 import importlib
-from types import ModuleType
 from typing import Final
 
-_loaded: Final[dict[str, ModuleType]] = {}
+# `sys.modules` cannot serve for this: it also has the modules that a thread is still importing.
+_loaded: Final[set[str]] = set()
 
 
-async def import_in_thread(name: str) -> ModuleType:
-    """Imports a module in a thread, and returns it.
+async def import_in_thread(name: str) -> None:
+    """Loads a module, so that the import statement that must follow does not block.
 
-    The masters replicate their data with Raft, which runs on the event loop. An import that blocks the loop
-    could delay the Raft leader's heartbeats until its followers elect another leader.
+    A blocked loop could delay the Raft leader's heartbeats until its followers elect another leader.
     """
     if name not in _loaded:
-        _loaded[name] = await asyncio.to_thread(importlib.import_module, name)
-    return _loaded[name]
+        await asyncio.to_thread(importlib.import_module, name)
+        _loaded.add(name)

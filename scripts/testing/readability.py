@@ -149,9 +149,42 @@ def golfed_code(tree: ast.Module) -> Iterator[Finding]:
                 yield node.body[0].lineno, "a docstring says first what the thing is or does"
 
 
+def _modules_named_by(statement: ast.Import | ast.ImportFrom) -> list[str | None]:
+    if isinstance(statement, ast.Import):
+        return [each.name for each in statement.names]
+    return [statement.module, *(f"{statement.module}.{each.name}" for each in statement.names)]
+
+
+def _own_nodes(scope: ast.AST) -> Iterator[ast.AST]:
+    """Yields the nodes of a function, without those of the functions that it defines."""
+    for node in ast.iter_child_nodes(scope):
+        if not isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+            yield node
+            yield from _own_nodes(node)
+
+
+def unchecked_imports(tree: ast.Module) -> Iterator[Finding]:
+    """Finds calls of `import_in_thread` that no import statement shows to mypy and import-linter."""
+    for function in ast.walk(tree):
+        if not isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
+            continue
+        nodes = list(_own_nodes(function))
+        imports = [node for node in nodes if isinstance(node, ast.Import | ast.ImportFrom)]
+        for node in nodes:
+            match node:
+                case ast.Call(ast.Name("import_in_thread"), [ast.Constant(str(module))]):
+                    later = (each for each in imports if each.lineno > node.lineno)
+                    if not any(module in _modules_named_by(each) for each in later):
+                        yield node.lineno, f"an import statement for {module} must follow in this function"
+                case ast.Call(ast.Name("import_in_thread")):
+                    yield node.lineno, "the argument of `import_in_thread` must be a string literal"
+
+
 def findings_in(source: str) -> list[Finding]:
     """Returns all findings in the source of one module, ordered by line."""
-    return sorted([*banned_words(source), *golfed_code(ast.parse(source))])
+    tree = ast.parse(source)
+    imports = unchecked_imports(tree) if "import_in_thread" in source else ()
+    return sorted([*banned_words(source), *golfed_code(tree), *imports])
 
 
 def crowded_folders(sources: list[Path]) -> list[Path]:

@@ -29,6 +29,23 @@ def test_a_rule_rejects_only_the_golfed_form(golfed, plain):
     assert findings_in(plain) == []
 
 
+@pytest.mark.parametrize(
+    ("statements", "findings"),
+    [
+        (['await import_in_thread("a.b")', "from a.b import c"], 0),
+        (['await import_in_thread("a.b")', "from a import b"], 0),
+        (['await import_in_thread("a.b")', "import a.b"], 0),
+        (['await import_in_thread("a.b")'], 1),
+        (['await import_in_thread("a.b")', "from a import c"], 1),
+        (["from a.b import c", 'await import_in_thread("a.b")'], 1),
+        (['await import_in_thread("a.b")', "def g(): import a.b"], 1),
+        (['await import_in_thread(f"{package}.b")', "from a.b import c"], 1),
+    ],
+)
+def test_an_import_statement_follows_an_import_in_a_thread(statements, findings):
+    assert len(findings_in("\n    ".join(["async def f():", *statements]))) == findings
+
+
 def test_the_program_names_the_file_and_the_line(tmp_path: Path, capsys):
     (tmp_path / "module.py").write_text("x = 1\na, b = 1, 2\n")
     assert main([str(tmp_path)]) == 1
