@@ -33,7 +33,7 @@ class NodeApi:
         """
         if self._client is None:
             await import_in_thread("orchestra.client.client")
-        from orchestra.client import Client
+        from orchestra.client.client import Client
         from orchestra.client.credentials import Credentials
 
         tls = self._identity.tls

@@ -58,8 +58,10 @@ class MirrorLoader:
         """Returns the manager, and loads it first if necessary."""
         async with self._loading:
             if self._manager is None:
-                module = await import_in_thread("orchestra_agent.volumes.mirrors.manager")
-                self._manager = module.MirrorManager(self._agent)
+                await import_in_thread("orchestra_agent.volumes.mirrors.manager")
+                from orchestra_agent.volumes.mirrors.manager import MirrorManager
+
+                self._manager = MirrorManager(self._agent)
             return self._manager
 
     async def flush(self, names: Iterable[str]) -> None:
