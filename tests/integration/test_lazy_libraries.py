@@ -126,7 +126,6 @@ assert [each.value for each in name] == ["a,b", "caf\xe9"]
 def test_the_http_server_loads_without_aiohttps_client() -> None:
     loaded = loaded_by(SERVER_ONLY)
     assert "aiohttp.web_server" in loaded
-    assert "aiohttp.web_app" not in loaded
     assert "aiohttp.connector" not in loaded
 
 

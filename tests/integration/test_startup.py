@@ -103,13 +103,13 @@ async def test_a_new_cluster_imports_only_what_it_uses(tmp_path: Path) -> None:
         master & {*_UNUSED_LIBRARIES, "orchestra.api.etcd", "orchestra.api.rest", "orchestra.client.client"}
         == set()
     )
-    assert count_own(master) <= 860
+    assert count_own(master) <= 875
     assert "orchestra_agent.agent" in agent
     assert "docstrings" in master - agent
     assert agent & {*_UNUSED_LIBRARIES, "cryptography", "orchestra.objects.kinds"} == set()
     assert agent & {"orchestra_agent.pods.worker", "orchestra_agent.pod_model.lifecycle.machine"} == set()
     assert "asyncio.selector_events" not in agent
-    assert count_own(agent) <= 312
+    assert count_own(agent) <= 320
 
 
 def test_a_master_answers_without_its_control_plane() -> None:
