@@ -13,6 +13,7 @@ from orchestra.aio.rpc.http2.base_connection import LINGER_SECONDS, origin_of
 from orchestra.aio.rpc.http2.server_connection import ServerConnection
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
+from orchestra.aio.rpc.web import HttpHandler
 from orchestra.base.log import get_logger
 
 log = get_logger("rpc")
@@ -25,8 +26,9 @@ class Http1Handover(asyncio.Protocol):
     none of its requests has been authenticated within UNARY_SECONDS_MAX, the time limit of a unary gRPC call.
     """
 
-    def __init__(self, server: ServerState) -> None:
+    def __init__(self, server: ServerState, web: HttpHandler) -> None:
         self._server = server
+        self._web = web
         # The protocol object that serves the connection, and the task that creates it.
         self._inner: asyncio.Protocol | None = None
         self._handover_task: asyncio.Task[None] | None = None
@@ -44,17 +46,19 @@ class Http1Handover(asyncio.Protocol):
 
     async def _hand_over(self) -> None:
         try:
-            module = await import_in_thread(f"{__package__}.http1")
+            await import_in_thread("orchestra.aio.rpc.http2.http1")
         except (ImportError, OSError) as error:
             log.error("cannot serve HTTP/1", error)
             self._transport.abort()
             return
+        from orchestra.aio.rpc.http2.http1 import Http1Server
+
         if self._transport.is_closing():
             return
         server = self._server
-        # All HTTP/1 connections share one Http1Server. `server.web` handles the requests that are not gRPC.
-        server.http1 = server.http1 or module.Http1Server(server, server.web)
-        self._inner = inner = server.http1.protocol(self.origin)
+        # All HTTP/1 connections share one Http1Server.
+        server.make_http1 = server.make_http1 or Http1Server(server, self._web).protocol
+        self._inner = inner = server.make_http1(self.origin)
         inner.connection_made(self._transport)
         self._transport.resume_reading()
         early, self._early_data = self._early_data, b""
