@@ -55,6 +55,7 @@ kind: Service
 metadata: {name: late}
 spec: {type: NodePort, selector: {app: late}, ports: [{port: 80, targetPort: http, nodePort: 31099}]}
 """
+TALKS = "echo hello; exec sleep 1000"
 # What clusters have since 0.5.0: a custom kind, and an Ingress, for which each node runs the proxy.
 CUSTOM_KIND_AND_INGRESS = """
 apiVersion: apiextensions.k8s.io/v1
@@ -232,3 +233,27 @@ async def test_pods_and_requests_go_on(version: str, tmp_path: Path) -> None:
         finally:
             for node in ("n1", "n2"):
                 await reset_agent(site, node)
+
+
+@pytest.mark.exhaustive
+async def test_a_released_leader_of_several_processes_serves_todays_agents_and_masters(
+    tmp_path: Path,
+) -> None:
+    old = old_code("0.6.0")
+    async with Site(tmp_path) as site:
+        await start_master(site, "m1", old, ["--processes=3"])
+        await start_master(site, "m2")
+        await until(site.log("m1").read_text, lambda log: log.count("a process is ready") >= 2)
+        await site.until_done("member", "move-leader", "m1", "-s", SERVER)
+        await start_agent(site, "n1", FIRST, 21000)
+        try:
+            await site.until_done("wait", "node/n1", "--for=condition=Ready", "-s", SERVER)
+            await site.until_done("run", "talker", "-s", SERVER, "--command", "--", "sh", "-c", TALKS)
+            for name in ("m1", "m2"):
+                server = "-s", f"{MASTERS[name]}:7170"
+                assert await site.until_done("exec", *server, "talker", "--", "echo", "here") == "here\n"
+                assert await site.until_done("logs", *server, "talker") == "hello\n"
+                assert "n1" in await site.until_done("top", "nodes", *server)
+            assert "leading" not in site.log("m2").read_text().rpartition("stopped leading")[2]
+        finally:
+            await reset_agent(site, "n1")
