@@ -1,8 +1,10 @@
-"""Generates orchestra/pb from protos/ when a wheel is built, and says what the generated code needs.
+"""Generates orchestra/pb from protos/, fetches the dashboard's libraries, and lists the dependencies.
 
 Everything else is in pyproject.toml.
 """
 
+import contextlib
+import os
 import re
 import shutil
 import sys
@@ -12,18 +14,47 @@ from platform import libc_ver
 
 from setuptools import setup
 from setuptools.command.build_py import build_py
+from setuptools.command.sdist import sdist
 
 ROOT = Path(__file__).resolve().parent
 sys.path.insert(0, str(ROOT / "scripts" / "generators"))
 
 
-class BuildWithMessages(build_py):
-    """build_py, after protoc. It also puts the examples into the package."""
+def fetch_page_libraries() -> None:
+    """Fetches the dashboard's libraries, or warns that it will be missing."""
+    from page_libraries import provide
+
+    if warning := provide(ROOT):
+        print(warning, file=sys.stderr)
+        # pip and uv hide the output of a build that succeeds.
+        if not sys.stderr.isatty():
+            with contextlib.suppress(OSError):
+                terminal = os.open("CONOUT$" if os.name == "nt" else "/dev/tty", os.O_WRONLY)
+                with open(terminal, "w") as file:
+                    print(f"\n{warning}", file=file)
+
+
+class SdistWithLibraries(sdist):
+    """sdist, with the dashboard's libraries."""
 
     def run(self) -> None:
+        fetch_page_libraries()
+        super().run()
+
+
+class BuildWithMessages(build_py):
+    """build_py, after protoc. It also puts the dashboard's libraries and the examples into the package."""
+
+    def run(self) -> None:
+        from page_libraries import FOLDER
         from protoc import generate
 
         generate(ROOT)
+        # scripts/setup fetches them itself, so that it can show a failure and retry without a build.
+        if not (self.editable_mode and os.environ.get("ORCHESTRA_SETUP_ALONE")):
+            fetch_page_libraries()
+        # An earlier build may have left other versions.
+        shutil.rmtree(Path(self.build_lib, FOLDER), ignore_errors=True)
         super().run()
         if not self.editable_mode:
             # See orchestra/base/examples.py. An earlier build may have left examples that are gone.
@@ -105,4 +136,4 @@ def expression_libraries() -> list[str]:
     ]
 
 
-setup(cmdclass={"build_py": BuildWithMessages}, install_requires=dependencies())
+setup(cmdclass={"build_py": BuildWithMessages, "sdist": SdistWithLibraries}, install_requires=dependencies())

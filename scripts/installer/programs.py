@@ -12,7 +12,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 TOOLS = Path(os.environ.get("ORCHESTRA_TOOLS") or Path.home() / ".cache" / "orchestra")
 EXTERNAL_TOOLS = ROOT / "tests" / "external_tools"
-# The checkers, the bundler and the libraries of the dashboard's page.
+# The checkers and the libraries of the dashboard's page.
 PAGE_TOOLS = ROOT / "scripts" / "dashboard" / "tools"
 
 # The module of nginx that has the directive more_set_headers.

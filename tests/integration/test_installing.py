@@ -5,6 +5,7 @@ import re
 import shutil
 import subprocess
 import sys
+import zipfile
 from importlib.metadata import requires
 from pathlib import Path
 
@@ -13,6 +14,7 @@ import pytest
 import orchestra
 import orchestra.pb
 from orchestra.hosts.fleet.bundles.source import running_source
+from scripts.generators import page_libraries
 
 pytestmark = pytest.mark.online
 
@@ -77,6 +79,32 @@ def test_the_wheel_has_the_examples(tmp_path: Path) -> None:
     assert "orchestra/examples/app/main.py" in release
     said = python("-m", "orchestra.cli.main", "create", "--dry-run=client", "-f", "examples/web.yaml")
     assert "deployment.apps/web created" in said
+
+
+def page_libraries_of(wheel: Path) -> dict[str, bytes]:
+    with zipfile.ZipFile(wheel) as archive:
+        return {
+            name: archive.read(name) for name in archive.namelist() if name.startswith(page_libraries.FOLDER)
+        }
+
+
+@pytest.mark.exhaustive
+def test_without_the_registry_only_an_sdist_has_the_dashboard(tmp_path: Path) -> None:
+    copy_checkout(tmp_path / "source")
+    build = sys.executable, "-m", "pip", "wheel", "--verbose", "--no-deps", "--no-cache-dir"
+    offline = {"npm_config_registry": (tmp_path / "no-registry").as_uri()}
+    said = run("sh", "-c", '"$@" 2>&1', "sh", *build, "--wheel-dir=bare", "./source", at=tmp_path, **offline)
+    assert "the dashboard will be missing: cannot fetch file:" in said
+    assert page_libraries_of(*tmp_path.glob("bare/*.whl")) == {}
+
+    run(sys.executable, "-m", "pip", "install", "--target=tools", "setuptools>=77", at=tmp_path)
+    run(
+        sys.executable, "-c", SDIST, str(tmp_path), at=tmp_path / "source", PYTHONPATH=str(tmp_path / "tools")
+    )
+    run(*build, "--wheel-dir=whole", *map(str, tmp_path.glob("*.tar.gz")), at=tmp_path, **offline)
+    files = filter(Path.is_file, (ROOT / page_libraries.FOLDER).rglob("*"))
+    expected = {each.relative_to(ROOT).as_posix(): each.read_bytes() for each in files}
+    assert page_libraries_of(*tmp_path.glob("whole/*.whl")) == expected != {}
 
 
 @pytest.mark.exhaustive

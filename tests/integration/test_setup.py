@@ -24,6 +24,15 @@ def build_editable(wheel_directory, config_settings=None, metadata_directory=Non
     shutil.copy("orchestra_cluster-1-py3-none-any.whl", wheel_directory)
     return "orchestra_cluster-1-py3-none-any.whl"
 """
+# The project's own fetcher, whose registry is a file.
+FETCHER = """
+from pathlib import Path
+if not Path("registry").exists():
+    raise SystemExit("no registry")
+folder = Path("orchestra/api/rest/dashboard/page/vendor")
+folder.mkdir(parents=True, exist_ok=True)
+(folder / "contents.txt").touch()
+"""
 
 
 def write_wheel(folder: Path, name: str, files: dict[str, str], *metadata: str) -> None:
@@ -43,6 +52,7 @@ def make_checkout(checkout: Path) -> None:
         "setup.py",
         "agents/orchestra_agent/__init__.py",
         "scripts/generators/protoc.py",
+        "scripts/dashboard/tools/package-lock.json",
         "protos/orchestra/pb/a.proto",
         "orchestra/pb/api_v1_pb2.py",
     ):
@@ -50,6 +60,7 @@ def make_checkout(checkout: Path) -> None:
         (checkout / path).touch()
     (checkout / "pyproject.toml").write_text(PYPROJECT)
     (checkout / "backend.py").write_text(BACKEND)
+    (checkout / "scripts/generators/page_libraries.py").write_text(FETCHER)
     for script in ("setup", "up"):
         shutil.copy(ROOT / "scripts" / script, checkout / "scripts")
     files = {
@@ -89,6 +100,14 @@ def test_up_installs_the_product_and_setup_adds_the_tools(tmp_path: Path) -> Non
     assert (first.returncode, first.stdout) == (0, "up -v\n"), first.stderr
     assert "  fetching library\n" in first.stderr
     assert not has_tool()
+
+    # Without the dashboard's libraries the rest works, and each start tries only them again.
+    fetching = "orchestra: fetching the dashboard's libraries\n"
+    assert f"{fetching}no registry\n" in first.stderr
+    again = run("up")
+    assert (again.stdout, again.stderr) == ("up\n", f"{fetching}no registry\n")
+    (checkout / "registry").touch()
+    assert run("up").stderr == fetching
     assert run("up").stderr == ""
 
     command = checkout / ".venv/bin/orchestra"

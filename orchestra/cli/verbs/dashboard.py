@@ -28,6 +28,7 @@ from orchestra.cli.relay import marked_as_relay
 from orchestra.cli.session import Session
 from orchestra.cli.verbs import dashboard_publishing
 from orchestra.cli.verbs.master_addresses import reachable_master_addresses
+from orchestra.pb.access_v1_pb2 import CreateSessionResponse
 from orchestra.security.auth.model import UNSECURED
 
 _SIGN_OUT_TIMEOUT_SECONDS: Final = 3.0
@@ -70,9 +71,7 @@ async def _dashboard(session: Session) -> int:
     opens_one_namespace = settings.is_namespace_explicit or not await client.can_i("list", "pods")
     namespace = settings.namespace if opens_one_namespace else ""
     if page_url:
-        session.print_line(
-            sign_in_link(page_url, (await client.create_session(int(options.ttl))).code, namespace)
-        )
+        session.print_line(sign_in_link(page_url, (await _create_session(session)).code, namespace))
         session.warn(_LINK_NOTICE.format(user=user))
         return 0
     masters = await reachable_master_addresses(session)
@@ -86,7 +85,7 @@ async def _dashboard(session: Session) -> int:
     task = asyncio.current_task()
     assert task is not None
     with listener:
-        browser_session = await client.create_session(int(options.ttl))
+        browser_session = await _create_session(session)
         origin = f"http://{HOST}:{listener.getsockname()[1]}"
         link = sign_in_link(f"{origin}/dashboard/", browser_session.code, namespace)
         try:
@@ -108,6 +107,14 @@ async def _dashboard(session: Session) -> int:
         finally:
             await _sign_out(session, browser_session.id)
     return 0
+
+
+async def _create_session(session: Session) -> CreateSessionResponse:
+    created = await session.client.create_session(int(session.options.ttl))
+    # This is no error, because the browser may reach another master.
+    if created.dashboard_problem:
+        session.warn(f"warning: {created.dashboard_problem}")
+    return created
 
 
 async def _open_browser(session: Session, address: str) -> None:

@@ -136,7 +136,7 @@ def editor(page, name="Manifest"):
 async def text_of(editor):
     """Returns an editor's whole text. The page has elements only for the lines near the visible ones."""
     return await editor.evaluate(
-        """async (content) => (await import("./vendor/codemirror.js"))
+        """async (content) => (await import("@codemirror/view"))
             .EditorView.findFromDOM(content).state.doc.toString()"""
     )
 

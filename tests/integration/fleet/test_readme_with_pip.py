@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from orchestra_agent.network.kernel import netns
+from scripts.generators import page_libraries
 from tests.integration.fleet.laptop import ROOT
 from tests.integration.fleet.machines import Machines
 from tests.integration.fleet.readme import TEST, Reader, follow, stand_in_images
@@ -50,6 +51,8 @@ def downloads(tmp_path_factory) -> Path:
         for name in names:
             if (ROOT / name).is_file():
                 archive.add(ROOT / name, name)
+        # The machines do not reach npm's registry either.
+        archive.add(ROOT / page_libraries.FOLDER, page_libraries.FOLDER)
     return folder
 
 

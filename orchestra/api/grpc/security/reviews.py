@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.requests.paging import page_of
 from orchestra.api.requests.reviews import caller_rules, reviewed_user
+from orchestra.base.dashboard_libraries import dashboard_problem
 from orchestra.base.errors import BadRequest
 from orchestra.pb import access_v1_pb2 as pb
 from orchestra.security.access.authn.browser_sessions import BrowserSessions
@@ -108,7 +109,7 @@ class ReviewsService:
         code = await BrowserSessions(self._gate.credential_cache).create_code(
             CALLER.get(), request.ttl_seconds
         )
-        return pb.CreateSessionResponse(id=token_id(code), code=code)
+        return pb.CreateSessionResponse(id=token_id(code), code=code, dashboard_problem=dashboard_problem())
 
     async def EndSession(self, request: pb.EndSessionRequest, context: Context) -> pb.EndSessionResponse:
         """Ends a dashboard session. It does nothing if the session belongs to another user."""

@@ -14,6 +14,7 @@ from orchestra.aio.rpc.web import HttpHandler, HttpRequest, HttpResponse, json_r
 from orchestra.api.rest.dashboard.files import file_names, load_file
 from orchestra.api.rest.server import error_reply
 from orchestra.api.rest.status import no_such_path
+from orchestra.base.dashboard_libraries import dashboard_problem
 from orchestra.base.errors import ApiError, BadRequest, NotFound, NotSupported, Unauthorized, Unavailable
 from orchestra.base.system.local_sockets import is_local
 from orchestra.security.access.authn.browser_sessions import BrowserSessions
@@ -116,6 +117,9 @@ class Dashboard:
 
 
 async def _serve_file(request: HttpRequest, path: str) -> HttpResponse:
+    # This comes before `file_names`, whose cache would hide libraries that are fetched later.
+    if problem := dashboard_problem():
+        return HttpResponse(503, (("content-type", "text/plain; charset=utf-8"), _NO_STORE), problem.encode())
     name = path.removeprefix("/") or "index.html"
     if not path.startswith("/") or name not in file_names():
         raise no_such_path()

@@ -1,5 +1,7 @@
 /** Starts the page: signs in with the code of a link, and shows the view that the address names. */
 
+import { h, render } from "preact";
+import { useErrorBoundary } from "preact/hooks";
 import { renewSession, takeReturnAddress, token } from "./lib/api.js";
 import { tags } from "./lib/dom.js";
 import { openLink, unconfirmedLink } from "./lib/links.js";
@@ -7,7 +9,6 @@ import { href, replaceAddress, route } from "./lib/routes.js";
 import { useLoad } from "./lib/signals.js";
 import { failure, group, loading, Title } from "./parts/bits.js";
 import { Frame } from "./parts/frame.js";
-import { h, render, useErrorBoundary } from "./vendor/preact.js";
 import { OverviewView } from "./views/overview.js";
 import { ConfirmLink, SignIn } from "./views/sign-in.js";
 
@@ -47,7 +48,7 @@ function loadOtherStyles() {
       "styles/text.css",
       "styles/forms.css",
       "styles/history.css",
-      "vendor/uplot.css",
+      "vendor/uplot/dist/uPlot.min.css",
     ].map(add),
   );
   return otherStyles;

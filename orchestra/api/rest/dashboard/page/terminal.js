@@ -1,9 +1,10 @@
 /** The page of one terminal: a shell in the container that its address names, over Kubernetes' channels. */
 
+import { FitAddon } from "@xterm/addon-fit";
+import { Terminal } from "@xterm/xterm";
 import { openSocket } from "./lib/api.js";
 import { PODS, pathOf } from "./lib/kinds.js";
 import { withoutEscapes } from "./lib/logs.js";
-import { FitAddon, Terminal } from "./vendor/xterm.js";
 
 const [STDIN, STDOUT, STATUS, RESIZE] = [0, 1, 3, 4];
 const SHELL = ["sh", "-c", "export TERM=xterm-256color; command -v bash >/dev/null && exec bash; exec sh"];

@@ -1,6 +1,6 @@
 /** A function for each element, so that views read as trees and their attributes have types. */
 
-import { h } from "../vendor/preact.js";
+import { h } from "preact";
 
 /** @typedef {{ [name: `data-${string}`]: string }} Data */
 

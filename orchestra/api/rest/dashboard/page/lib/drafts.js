@@ -1,6 +1,6 @@
 /** Keeps what the user has typed and not yet saved, so that a look at another tab or view loses nothing. */
 
-import { useState } from "../vendor/preact.js";
+import { useState } from "preact/hooks";
 
 const drafts = /** @type {Map<string, { base: string, text: string }>} */ (new Map());
 addEventListener("beforeunload", (event) => drafts.size && event.preventDefault());

@@ -4,7 +4,7 @@
  * Every scalar is read as text here. Only the master decides what `0644` or `yes` means.
  */
 
-import { isMap, isScalar, isSeq, parseAllDocuments, Scalar, stringify } from "../vendor/yaml.js";
+import { isMap, isScalar, isSeq, parseAllDocuments, Scalar, stringify } from "yaml";
 import { ApiError } from "./api.js";
 
 /** @typedef {import("yaml").Document.Parsed} Manifest */

@@ -1,6 +1,6 @@
 /** Values that several views share, and hooks for what comes later. */
 
-import { useEffect, useRef, useState } from "../vendor/preact.js";
+import { useEffect, useRef, useState } from "preact/hooks";
 
 // A load that a new version has overtaken is repeated after this pause, because versions come in bursts.
 const APART_MS = 250;

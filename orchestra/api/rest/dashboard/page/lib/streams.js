@@ -1,6 +1,6 @@
 /** Keeps streams open through failures. They are WebSockets: a browser has only six other connections. */
 
-import { useLayoutEffect, useState } from "../vendor/preact.js";
+import { useLayoutEffect, useState } from "preact/hooks";
 import { ApiError, call, hasCode, openSocket } from "./api.js";
 import { isVisible, pause } from "./signals.js";
 

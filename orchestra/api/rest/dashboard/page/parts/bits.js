@@ -1,10 +1,11 @@
 /** The small pieces that all views are made of. */
 
+import { Fragment, h } from "preact";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { classes, tags } from "../lib/dom.js";
 import { duration, sentence } from "../lib/format.js";
 import { objectHref } from "../lib/routes.js";
 import { useNow } from "../lib/signals.js";
-import { Fragment, h, useEffect, useRef, useState } from "../vendor/preact.js";
 
 const { a, button, code, div, h1, input, label, p, path, span, svg, time } = tags;
 

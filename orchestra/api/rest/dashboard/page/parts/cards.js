@@ -1,9 +1,9 @@
 /** The cards of nodes and applications, on which each pod is a dot. */
 
+import { useMemo } from "preact/hooks";
 import { classes, tags } from "../lib/dom.js";
 import { bytes, cores, counted, number } from "../lib/format.js";
 import { objectHref } from "../lib/routes.js";
-import { useMemo } from "../vendor/preact.js";
 import { badge, icon, link } from "./bits.js";
 import { trafficLine } from "./traffic.js";
 

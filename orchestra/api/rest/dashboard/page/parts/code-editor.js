@@ -5,22 +5,33 @@
  * Content-Security-Policy allows. In the document itself it would add a style element, which is forbidden.
  */
 
+import { defaultKeymap, history, historyKeymap } from "@codemirror/commands";
+import { yamlLanguage } from "@codemirror/lang-yaml";
+import { HighlightStyle, syntaxHighlighting } from "@codemirror/language";
+import { Compartment, EditorState, StateEffect, StateField, Transaction } from "@codemirror/state";
+import {
+  Decoration,
+  EditorView,
+  highlightSpecialChars,
+  keymap,
+  lineNumbers,
+  placeholder as showPlaceholder,
+} from "@codemirror/view";
+import { tags as syntax } from "@lezer/highlight";
+import { useLayoutEffect, useRef } from "preact/hooks";
 import { tags } from "../lib/dom.js";
-import * as cm from "../vendor/codemirror.js";
-import { useLayoutEffect, useRef } from "../vendor/preact.js";
 
 /** @typedef {{ line: number, level?: string }} LineMark a line with a mistake, or with the level "warning" */
-/** @typedef {import("@codemirror/view").EditorView} View */
 
 // The variables come from base.css, and change with the theme.
-const COLOURS = cm.HighlightStyle.define([
-  { tag: cm.tags.propertyName, color: "var(--colour-5)" },
-  { tag: cm.tags.string, color: "var(--colour-3)" },
-  { tag: [cm.tags.labelName, cm.tags.typeName, cm.tags.keyword], color: "var(--colour-2)" },
-  { tag: cm.tags.comment, color: "var(--faint)", fontStyle: "italic" },
-  { tag: [cm.tags.punctuation, cm.tags.meta], color: "var(--faint)" },
+const COLOURS = HighlightStyle.define([
+  { tag: syntax.propertyName, color: "var(--colour-5)" },
+  { tag: syntax.string, color: "var(--colour-3)" },
+  { tag: [syntax.labelName, syntax.typeName, syntax.keyword], color: "var(--colour-2)" },
+  { tag: syntax.comment, color: "var(--faint)", fontStyle: "italic" },
+  { tag: [syntax.punctuation, syntax.meta], color: "var(--faint)" },
 ]);
-const THEME = cm.EditorView.theme({
+const THEME = EditorView.theme({
   "&": { flex: "1", minWidth: "0", maxHeight: "inherit" },
   "&.cm-focused": { outline: "none" },
   ".cm-scroller": { flex: "1", font: "inherit" },
@@ -32,14 +43,14 @@ const THEME = cm.EditorView.theme({
   ".wrong": { background: "var(--bad-soft)", boxShadow: "inset 3px 0 var(--bad-solid)" },
   ".doubtful:not(.wrong)": { background: "var(--busy-soft)", boxShadow: "inset 3px 0 var(--busy-solid)" },
 });
-const WRONG_LINE = cm.Decoration.line({ class: "wrong" });
-const DOUBTFUL_LINE = cm.Decoration.line({ class: "doubtful" });
+const WRONG_LINE = Decoration.line({ class: "wrong" });
+const DOUBTFUL_LINE = Decoration.line({ class: "doubtful" });
 
 /** @type {import("@codemirror/state").StateEffectType<LineMark[]>} */
-const markLines = cm.StateEffect.define();
+const markLines = StateEffect.define();
 /** The lines with mistakes. The marks move with the text until the next check replaces them. */
-const wrongLines = cm.StateField.define({
-  create: () => cm.Decoration.none,
+const wrongLines = StateField.define({
+  create: () => Decoration.none,
   update(marks, { changes, effects, newDoc }) {
     const lines = effects.find((effect) => effect.is(markLines))?.value;
     if (!lines) return marks.map(changes);
@@ -48,14 +59,14 @@ const wrongLines = cm.StateField.define({
       (level === "warning" ? DOUBTFUL_LINE : WRONG_LINE).range(
         newDoc.line(Math.min(line, newDoc.lines)).from,
       );
-    return cm.Decoration.set(lines.map(decorate), true);
+    return Decoration.set(lines.map(decorate), true);
   },
-  provide: (field) => cm.EditorView.decorations.from(field),
+  provide: (field) => EditorView.decorations.from(field),
 });
 
 /**
  * Begins a new line, indented below a key or a list item.
- * @param {View} view
+ * @param {EditorView} view
  */
 function newIndentedLine({ state, dispatch }) {
   if (state.readOnly) return false;
@@ -71,7 +82,7 @@ function newIndentedLine({ state, dispatch }) {
 
 /**
  * Replaces only the part of the text that differs, so that the cursor and the scroll position stay.
- * @param {View} view
+ * @param {EditorView} view
  * @param {string} text
  */
 function replaceText(view, text) {
@@ -84,7 +95,7 @@ function replaceText(view, text) {
   while (head + tail < shorter && old.at(-1 - tail) === text.at(-1 - tail)) tail++;
   view.dispatch({
     changes: { from: head, to: old.length - tail, insert: text.slice(head, text.length - tail) },
-    annotations: [cm.Transaction.remote.of(true), cm.Transaction.addToHistory.of(false)],
+    annotations: [Transaction.remote.of(true), Transaction.addToHistory.of(false)],
   });
 }
 
@@ -100,33 +111,29 @@ function replaceText(view, text) {
  */
 export function CodeEditor({ name, text, onChange, marks = [], selected, placeholder = "" }) {
   const host = useRef(/** @type {HTMLDivElement | null} */ (null));
-  const editor = useRef(
-    /** @type {{ view: View, settings: import("@codemirror/state").Compartment } | null} */ (null),
-  );
+  const editor = useRef(/** @type {{ view: EditorView, settings: Compartment } | null} */ (null));
   const latestOnChange = useRef(onChange);
   latestOnChange.current = onChange;
   useLayoutEffect(() => {
     const root = /** @type {HTMLDivElement} */ (host.current).attachShadow({ mode: "open" });
-    const settings = new cm.Compartment();
+    const settings = new Compartment();
     const extensions = [
-      cm.lineNumbers(),
-      cm.highlightSpecialChars(),
-      cm.history(),
-      cm.keymap.of([{ key: "Enter", run: newIndentedLine }, ...cm.defaultKeymap, ...cm.historyKeymap]),
-      cm.yamlLanguage,
-      cm.syntaxHighlighting(COLOURS),
-      placeholder ? cm.placeholder(placeholder) : [],
+      lineNumbers(),
+      highlightSpecialChars(),
+      history(),
+      keymap.of([{ key: "Enter", run: newIndentedLine }, ...defaultKeymap, ...historyKeymap]),
+      yamlLanguage,
+      syntaxHighlighting(COLOURS),
+      placeholder ? showPlaceholder(placeholder) : [],
       THEME,
       wrongLines,
       settings.of([]),
-      cm.EditorView.updateListener.of(({ transactions, state }) => {
-        const isEdited = transactions.some(
-          (each) => each.docChanged && !each.annotation(cm.Transaction.remote),
-        );
+      EditorView.updateListener.of(({ transactions, state }) => {
+        const isEdited = transactions.some((each) => each.docChanged && !each.annotation(Transaction.remote));
         if (isEdited) latestOnChange.current?.(state.doc.toString());
       }),
     ];
-    const view = new cm.EditorView({ doc: text, extensions, root, parent: root });
+    const view = new EditorView({ doc: text, extensions, root, parent: root });
     editor.current = { view, settings };
     return () => view.destroy();
   }, []);
@@ -140,10 +147,7 @@ export function CodeEditor({ name, text, onChange, marks = [], selected, placeho
       "aria-invalid": String(marks.some(({ level }) => level !== "warning")),
       tabindex: "0",
     };
-    const extensions = [
-      cm.EditorState.readOnly.of(!onChange),
-      cm.EditorView.contentAttributes.of(attributes),
-    ];
+    const extensions = [EditorState.readOnly.of(!onChange), EditorView.contentAttributes.of(attributes)];
     view.dispatch({ effects: [markLines.of(marks), settings.reconfigure(extensions)] });
   }, [name, Boolean(onChange), JSON.stringify(marks)]);
   useLayoutEffect(() => {
@@ -152,7 +156,7 @@ export function CodeEditor({ name, text, onChange, marks = [], selected, placeho
     const { from, to } = view.state.doc.line(Math.min(selected.line, view.state.doc.lines));
     view.dispatch({
       selection: { anchor: to, head: from },
-      effects: cm.EditorView.scrollIntoView(from, { y: "center" }),
+      effects: EditorView.scrollIntoView(from, { y: "center" }),
     });
     view.focus();
   }, [selected]);

@@ -1,7 +1,7 @@
 /** A question before a change. The browser's own dialog keeps the focus inside, and closes at Escape. */
 
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { tags } from "../lib/dom.js";
-import { useLayoutEffect, useRef, useState } from "../vendor/preact.js";
 import { action, failure } from "./bits.js";
 
 const { button, dialog, div, form, h2 } = tags;

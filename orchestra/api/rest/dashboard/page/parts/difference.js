@@ -1,7 +1,7 @@
 /** Shows what a change does to a manifest, line by line. */
 
+import { diffLines } from "diff/lib/diff/line.js";
 import { tags } from "../lib/dom.js";
-import { diffLines } from "../vendor/diff.js";
 
 const { del, div, ins, p, span } = tags;
 

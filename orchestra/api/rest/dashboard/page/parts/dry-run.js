@@ -1,11 +1,12 @@
 /** Tries manifests as a dry run at each pause in the typing, and shows the validation errors. */
 
+import { h } from "preact";
+import { useState } from "preact/hooks";
 import { ApiError } from "../lib/api.js";
 import { tags } from "../lib/dom.js";
 import { counted, sentence } from "../lib/format.js";
 import { mistakesOf, parse } from "../lib/manifests.js";
 import { useLoad, useSettled } from "../lib/signals.js";
-import { h, useState } from "../vendor/preact.js";
 import { badge, group } from "./bits.js";
 import { CodeEditor } from "./code-editor.js";
 

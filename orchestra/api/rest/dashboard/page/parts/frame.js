@@ -1,5 +1,7 @@
 /** What stands around every view: the navigation, the namespace, the user and the state of the connection. */
 
+import { h } from "preact";
+import { useEffect, useState } from "preact/hooks";
 import { signOut, whoAmI } from "../lib/api.js";
 import { classes, tags } from "../lib/dom.js";
 import { titleOf } from "../lib/kinds.js";
@@ -8,7 +10,6 @@ import { useRights } from "../lib/rights.js";
 import { href, listHref, route, withQuery } from "../lib/routes.js";
 import { Signal, useLoad } from "../lib/signals.js";
 import { useList } from "../lib/streams.js";
-import { h, useEffect, useState } from "../vendor/preact.js";
 import { action, badge, icon } from "./bits.js";
 import { latestHealth, useHealth } from "./health.js";
 

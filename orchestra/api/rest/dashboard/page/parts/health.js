@@ -1,8 +1,8 @@
 /** The one sentence that says whether all is well. */
 
+import { useEffect } from "preact/hooks";
 import { counted, sentence, timeOfDay, total } from "../lib/format.js";
 import { Signal } from "../lib/signals.js";
-import { useEffect } from "../vendor/preact.js";
 
 /** @typedef {{ state: State, title: string, detail: string, isStale?: boolean }} Health */
 

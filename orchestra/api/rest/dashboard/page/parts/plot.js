@@ -1,9 +1,9 @@
 /** One plot over time, with a line for each rollout, failover and change. Dragging over it zooms in. */
 
+import { useEffect, useRef, useState } from "preact/hooks";
+import uPlot from "uplot";
 import { tags } from "../lib/dom.js";
 import { timeOfDay } from "../lib/format.js";
-import { useEffect, useRef, useState } from "../vendor/preact.js";
-import { uPlot } from "../vendor/uplot.js";
 import { theme } from "./frame.js";
 
 const { div, figcaption, figure, i, span, strong } = tags;

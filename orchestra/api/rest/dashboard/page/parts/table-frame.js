@@ -1,7 +1,8 @@
 /** The frame of every table. It chooses a layout in which all columns fit, so nothing scrolls sideways. */
 
+import { h } from "preact";
+import { useLayoutEffect, useRef } from "preact/hooks";
 import { tags } from "../lib/dom.js";
-import { h, useLayoutEffect, useRef } from "../vendor/preact.js";
 
 const { div, h2, section, table, tbody, td, th, thead, tr } = tags;
 

@@ -1,11 +1,12 @@
 /** The live table of any kind, with the columns that the masters give it. */
 
+import { h } from "preact";
+import { useState } from "preact/hooks";
 import { tags } from "../lib/dom.js";
 import { bytes, cores, number, quantity, secondsOf } from "../lib/format.js";
 import { pathOf, refOf } from "../lib/kinds.js";
 import { keyOf, useList } from "../lib/streams.js";
 import { useClaimUsage, useUsage } from "../lib/usage.js";
-import { h, useState } from "../vendor/preact.js";
 import { Age, badge, failure, group, link, loading, pager } from "./bits.js";
 import { cell, TableFrame } from "./table-frame.js";
 

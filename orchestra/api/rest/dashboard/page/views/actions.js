@@ -1,12 +1,13 @@
 /** What can be done with an object. An action that the user's roles do not allow is not offered. */
 
+import { h } from "preact";
+import { useState } from "preact/hooks";
 import { call, merge } from "../lib/api.js";
 import { tags } from "../lib/dom.js";
 import { pathOf } from "../lib/kinds.js";
 import { now, useLoad } from "../lib/signals.js";
 import { action, failure } from "../parts/bits.js";
 import { Dialog } from "../parts/dialog.js";
-import { h, useState } from "../vendor/preact.js";
 
 const { div, input, label, p } = tags;
 

@@ -1,5 +1,7 @@
 /** The tab of the view Create that takes a pasted Compose file. It shows the plan beside the text. */
 
+import { h } from "preact";
+import { useEffect, useState } from "preact/hooks";
 import { token } from "../lib/api.js";
 import { carryOut, confirmPlan, fetchPlan, stepsOf } from "../lib/compose.js";
 import { tags } from "../lib/dom.js";
@@ -12,7 +14,6 @@ import { action, badge, checkbox, failure, group, icon, prose } from "../parts/b
 import { CodeEditor } from "../parts/code-editor.js";
 import { textField, VERBATIM } from "../parts/field.js";
 import { plainTable } from "../parts/table-frame.js";
-import { h, useEffect, useState } from "../vendor/preact.js";
 
 const { button, details, div, h2, li, p, section, span, summary, textarea, ul } = tags;
 

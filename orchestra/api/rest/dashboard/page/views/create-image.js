@@ -1,5 +1,7 @@
 /** The form that deploys an image, with a port, a host name, variables and a volume. It shows its manifest. */
 
+import { h } from "preact";
+import { useEffect, useLayoutEffect, useState } from "preact/hooks";
 import { EMPTY_FORM, nameOf, objectsOf, problemsOf } from "../lib/application.js";
 import { FieldConflict, planChanges, write } from "../lib/deploying.js";
 import { tags } from "../lib/dom.js";
@@ -10,7 +12,6 @@ import { useLoad, useSettled } from "../lib/signals.js";
 import { action, checkbox, failure, icon } from "../parts/bits.js";
 import { CodeEditor } from "../parts/code-editor.js";
 import { textField, VERBATIM } from "../parts/field.js";
-import { h, useEffect, useLayoutEffect, useState } from "../vendor/preact.js";
 
 const { button, div, fieldset, form: formTag, h2, input, legend, p, section, span } = tags;
 

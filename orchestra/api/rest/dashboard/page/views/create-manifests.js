@@ -1,5 +1,7 @@
 /** The tab of the view Create that takes pasted manifests. */
 
+import { h } from "preact";
+import { useEffect, useState } from "preact/hooks";
 import { call, hasCode } from "../lib/api.js";
 import { tags } from "../lib/dom.js";
 import { handOver, useDraft } from "../lib/drafts.js";
@@ -9,7 +11,6 @@ import { fieldOf, parse, textOf } from "../lib/manifests.js";
 import { href, objectHref, route } from "../lib/routes.js";
 import { action, failure, group } from "../parts/bits.js";
 import { ManifestEditor, STRICT, useMistakes, verdict } from "../parts/dry-run.js";
-import { h, useEffect, useState } from "../vendor/preact.js";
 
 const { div, p } = tags;
 

@@ -1,10 +1,10 @@
 /** The view Create, whose tabs take an image, a Compose file or manifests. */
 
+import { h } from "preact";
 import { tags } from "../lib/dom.js";
 import { href, route } from "../lib/routes.js";
 import { useLoad } from "../lib/signals.js";
 import { failure, group, loading, Title } from "../parts/bits.js";
-import { h } from "../vendor/preact.js";
 
 const { a, div, nav } = tags;
 

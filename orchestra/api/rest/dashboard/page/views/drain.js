@@ -1,5 +1,7 @@
 /** Drains a node: cordons it, and evicts its pods within their budgets, one of each workload at a time. */
 
+import { h } from "preact";
+import { useState } from "preact/hooks";
 import { ApiError, call, hasCode, merge } from "../lib/api.js";
 import { tags } from "../lib/dom.js";
 import { counted } from "../lib/format.js";
@@ -8,7 +10,6 @@ import { pause, useLoad } from "../lib/signals.js";
 import { keyOf } from "../lib/streams.js";
 import { badge, checkbox, failure, loading, prose } from "../parts/bits.js";
 import { Dialog } from "../parts/dialog.js";
-import { h, useState } from "../vendor/preact.js";
 
 const { li, p, span, ul } = tags;
 

@@ -1,5 +1,7 @@
 /** Helm's releases: their list, and the page of one release with its workloads, objects and revisions. */
 
+import { h } from "preact";
+import { useState } from "preact/hooks";
 import { hasCode } from "../lib/api.js";
 import { tags } from "../lib/dom.js";
 import { bytes, number } from "../lib/format.js";
@@ -11,7 +13,6 @@ import { useLoad } from "../lib/signals.js";
 import { Age, badge, failure, group, link, loading, pager, searchField, Title } from "../parts/bits.js";
 import { ApplicationCard } from "../parts/cards.js";
 import { plainTable, tableSection } from "../parts/table-frame.js";
-import { h, useState } from "../vendor/preact.js";
 
 const { a, article, dd, details, div, dl, dt, h2, h3, p, pre, section, summary } = tags;
 

@@ -1,5 +1,7 @@
 /** Looks back: what was used, beside what happened and who changed what. */
 
+import { h } from "preact";
+import { useState } from "preact/hooks";
 import { call } from "../lib/api.js";
 import { classes, tags } from "../lib/dom.js";
 import { bytes, cores, number, timeOfDay } from "../lib/format.js";
@@ -9,7 +11,6 @@ import { now, useLoad } from "../lib/signals.js";
 import { action, checkbox, failure, group, link, loading, searchField, Title } from "../parts/bits.js";
 import { Plot } from "../parts/plot.js";
 import { plainTable } from "../parts/table-frame.js";
-import { h, useState } from "../vendor/preact.js";
 
 const { a, button, code, div, form, h2, i, input, label, li, ol, p, section, strong, time, ul } = tags;
 

@@ -1,12 +1,13 @@
 /** Every kind that the user may list, by its API group. */
 
+import { h } from "preact";
+import { useState } from "preact/hooks";
 import { tags } from "../lib/dom.js";
 import { allKinds, titleOf } from "../lib/kinds.js";
 import { useRights } from "../lib/rights.js";
 import { listHref, route } from "../lib/routes.js";
 import { useLoad } from "../lib/signals.js";
 import { failure, group, loading, searchField, Title } from "../parts/bits.js";
-import { h, useState } from "../vendor/preact.js";
 
 const { a, div, h2, li, p, section, ul } = tags;
 

@@ -1,5 +1,7 @@
 /** The table of one kind. */
 
+import { h } from "preact";
+import { useState } from "preact/hooks";
 import { tags } from "../lib/dom.js";
 import { titleOf, useKind } from "../lib/kinds.js";
 import { useRights } from "../lib/rights.js";
@@ -7,7 +9,6 @@ import { replaceAddress, route, withQuery } from "../lib/routes.js";
 import { useSettled } from "../lib/signals.js";
 import { checkbox, failure, group, loading, searchField, Title } from "../parts/bits.js";
 import { Table } from "../parts/table.js";
-import { h, useState } from "../vendor/preact.js";
 
 export function ListView() {
   const { parts, namespace, query: parameters } = route.use();

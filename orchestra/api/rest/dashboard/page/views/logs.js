@@ -1,5 +1,7 @@
 /** The logs of an object's pods together, live and with a search. */
 
+import { h } from "preact";
+import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { hasCode } from "../lib/api.js";
 import { classes, tags } from "../lib/dom.js";
 import { counted, number, secondsOf, timeOfDay } from "../lib/format.js";
@@ -7,7 +9,6 @@ import { PODS, pathOf, podsOf } from "../lib/kinds.js";
 import { followLog, Lines } from "../lib/logs.js";
 import { useList } from "../lib/streams.js";
 import { action, checkbox, failure, group, searchField } from "../parts/bits.js";
-import { h, useEffect, useLayoutEffect, useMemo, useRef, useState } from "../vendor/preact.js";
 
 const { div, mark, option, p, select, span, time } = tags;
 

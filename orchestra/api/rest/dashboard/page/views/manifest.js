@@ -1,5 +1,7 @@
 /** The tab that shows and edits the manifest of an object. */
 
+import { h } from "preact";
+import { useState } from "preact/hooks";
 import { call, hasCode } from "../lib/api.js";
 import { tags } from "../lib/dom.js";
 import { useDraft } from "../lib/drafts.js";
@@ -9,7 +11,6 @@ import { action, checkbox, group } from "../parts/bits.js";
 import { Dialog } from "../parts/dialog.js";
 import { difference } from "../parts/difference.js";
 import { ManifestEditor, STRICT, useMistakes, verdict } from "../parts/dry-run.js";
-import { h, useState } from "../vendor/preact.js";
 
 const { div } = tags;
 

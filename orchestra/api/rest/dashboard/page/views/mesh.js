@@ -1,12 +1,13 @@
 /** The cluster's sites, the members of the WireGuard mesh between them, and each path with its latency. */
 
+import { h } from "preact";
+import { useState } from "preact/hooks";
 import { call } from "../lib/api.js";
 import { tags } from "../lib/dom.js";
 import { counted, latency, number, sentence } from "../lib/format.js";
 import { useLoad } from "../lib/signals.js";
 import { Age, badge, failure, group, icon, link, loading, pager, prose, Title } from "../parts/bits.js";
 import { tableSection } from "../parts/table-frame.js";
-import { h, useState } from "../vendor/preact.js";
 
 const { div, p, span } = tags;
 

@@ -1,5 +1,6 @@
 /** The page of one object of any kind: its actions and its tabs. */
 
+import { h } from "preact";
 import { tags } from "../lib/dom.js";
 import { pathOf, podsOf, refOf, titleOf, useKind } from "../lib/kinds.js";
 import { useRights } from "../lib/rights.js";
@@ -7,7 +8,6 @@ import { listHref, objectHref, route } from "../lib/routes.js";
 import { useLoad } from "../lib/signals.js";
 import { useObject } from "../lib/streams.js";
 import { failure, group, loading, Title } from "../parts/bits.js";
-import { h } from "../vendor/preact.js";
 import { Actions } from "./actions.js";
 import { SummaryTab } from "./summary.js";
 

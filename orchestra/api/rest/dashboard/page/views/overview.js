@@ -1,5 +1,7 @@
 /** The first view: whether all is well, and the applications, nodes and volumes as they change. */
 
+import { h } from "preact";
+import { useEffect, useState } from "preact/hooks";
 import { classes, tags } from "../lib/dom.js";
 import { bytes, cores, counted, number, quantity, total } from "../lib/format.js";
 import { useOverview } from "../lib/overview.js";
@@ -30,7 +32,6 @@ import {
   POD_WORDS,
 } from "../parts/cards.js";
 import { useHealth } from "../parts/health.js";
-import { h, useEffect, useState } from "../vendor/preact.js";
 
 const { a, article, button, div, h2, h3, li, p, section, span, strong, ul } = tags;
 

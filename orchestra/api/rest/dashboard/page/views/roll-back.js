@@ -1,5 +1,7 @@
 /** Rolls a workload back to an earlier revision, after showing what that changes in its pods. */
 
+import { h } from "preact";
+import { useState } from "preact/hooks";
 import { call } from "../lib/api.js";
 import { tags } from "../lib/dom.js";
 import { duration, secondsOf } from "../lib/format.js";
@@ -9,7 +11,6 @@ import { now, useLoad } from "../lib/signals.js";
 import { failure, loading } from "../parts/bits.js";
 import { Dialog } from "../parts/dialog.js";
 import { difference } from "../parts/difference.js";
-import { h, useState } from "../vendor/preact.js";
 
 const { label, option, p, select } = tags;
 

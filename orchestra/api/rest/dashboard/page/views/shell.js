@@ -1,11 +1,11 @@
 /** A terminal in one of an object's containers. The terminal itself is a page of its own, in a frame. */
 
+import { useEffect, useState } from "preact/hooks";
 import { searchOf } from "../lib/api.js";
 import { tags } from "../lib/dom.js";
 import { PODS, pathOf, podsOf } from "../lib/kinds.js";
 import { useList } from "../lib/streams.js";
 import { action, checkbox, failure, group, icon, loading } from "../parts/bits.js";
-import { useEffect, useState } from "../vendor/preact.js";
 
 const { a, div, iframe, option, p, select, span } = tags;
 

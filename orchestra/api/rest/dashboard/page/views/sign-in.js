@@ -1,5 +1,6 @@
 /** The sign-in page for a browser without a session, and the confirmation of a sign-in link. */
 
+import { h } from "preact";
 import {
   call,
   keepToken,
@@ -13,7 +14,6 @@ import { tags } from "../lib/dom.js";
 import { unconfirmedLink } from "../lib/links.js";
 import { useLoad } from "../lib/signals.js";
 import { action, Command, failure, Title } from "../parts/bits.js";
-import { h } from "../vendor/preact.js";
 
 const { button, details, div, form, img, input, main, p, strong, summary } = tags;
 

@@ -1,5 +1,6 @@
 /** The first tab of an object: how it stands, its facts, its pods, its containers and its events. */
 
+import { h } from "preact";
 import { call } from "../lib/api.js";
 import { tags } from "../lib/dom.js";
 import { bytes, cores, secondsOf } from "../lib/format.js";
@@ -14,7 +15,6 @@ import { ApplicationCard, claimMeter, NodeCard } from "../parts/cards.js";
 import { Table } from "../parts/table.js";
 import { tableSection } from "../parts/table-frame.js";
 import { isRoute, RouteTrafficCard } from "../parts/traffic.js";
-import { h } from "../vendor/preact.js";
 import { Containers } from "./containers.js";
 import { Values } from "./values.js";
 import { Why } from "./why.js";

@@ -1,9 +1,10 @@
 /** The values of a ConfigMap, and those of a Secret, each of which enters the page only on request. */
 
+import { h } from "preact";
+import { useMemo, useState } from "preact/hooks";
 import { tags } from "../lib/dom.js";
 import { bytes, counted, decodeBase64 } from "../lib/format.js";
 import { action, CopyButton } from "../parts/bits.js";
-import { h, useMemo, useState } from "../vendor/preact.js";
 
 const { button, code, dd, div, dl, dt, h2, p, pre, section, span } = tags;
 

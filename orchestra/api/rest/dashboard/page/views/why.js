@@ -1,5 +1,7 @@
 /** Why an object is not as wanted: the root cause with what helps, and then the chain of its effects. */
 
+import { h } from "preact";
+import { useEffect, useState } from "preact/hooks";
 import { call, send } from "../lib/api.js";
 import { byCause } from "../lib/causes.js";
 import { tags } from "../lib/dom.js";
@@ -7,7 +9,6 @@ import { PODS, pathOf } from "../lib/kinds.js";
 import { withoutEscapes } from "../lib/logs.js";
 import { useLoad } from "../lib/signals.js";
 import { Age, Command, failure, icon, link, prose } from "../parts/bits.js";
-import { h, useEffect, useState } from "../vendor/preact.js";
 
 const { div, figcaption, figure, h2, h3, li, ol, p, pre, section, span, strong, ul } = tags;
 
