@@ -8,8 +8,10 @@ containers. If it dies, `Agent.run` raises RuntimeLost, and a new `Agent` starts
 import asyncio
 import contextlib
 import os
+from collections.abc import Sequence
 
 from orchestra.aio.backoff import Backoff
+from orchestra.aio.supervisor import Supervisor
 from orchestra.base.live_settings import LiveSettings
 from orchestra.base.log import get_logger
 from orchestra.base.system.open_files_limit import raise_open_files_limit
@@ -25,11 +27,15 @@ log = get_logger("agent")
 
 
 async def run_agent(
-    settings: AgentSettings, stop: asyncio.Event, live: LiveSettings[AgentSettings] | None = None
+    settings: AgentSettings,
+    stop: asyncio.Event,
+    live: LiveSettings[AgentSettings] | None = None,
+    branches: Sequence[Supervisor] = (),
 ) -> None:
     """Runs an agent until `stop` is set, and restarts it when its spawner dies.
 
     live: supplies new settings when the configuration is reloaded.
+    branches: further supervisors of this process, to list in the agent's tree.
     Raises: RuntimeFailure when this machine cannot run containers as the settings ask, OrchestraError when
     another agent uses the data directory.
     """
@@ -48,14 +54,19 @@ async def run_agent(
             # spawner hides /var/log/pods from such containers, but only if that folder exists when the
             # spawner starts. So create it first.
             node_logs.prepare(settings.node_log_dir)
-        await _restart_until_stopped(live or LiveSettings(settings), stop)
+        await _restart_until_stopped(live or LiveSettings(settings), stop, branches)
 
 
-async def _restart_until_stopped(live: LiveSettings[AgentSettings], stop: asyncio.Event) -> None:
+async def _restart_until_stopped(
+    live: LiveSettings[AgentSettings], stop: asyncio.Event, branches: Sequence[Supervisor]
+) -> None:
     backoff = Backoff(initial_ms=50, limit_ms=5_000)
     while True:
+        agent = Agent(live.value)
+        for branch in branches:
+            agent.parts.root.adopt(branch)
         try:
-            await Agent(live.value).run(stop, live)
+            await agent.run(stop, live)
         except RuntimeLost as error:
             # The containers died with the spawner. The next agent starts the pods again.
             log.error("the spawner died: restarting the agent", error)

@@ -154,7 +154,7 @@ class Supervisor:
     async def __aenter__(self) -> Self:
         if self._parent is None:
             self._owner = _CURRENT.get()
-            if self._owner is not None and (owner := self._owner()) is not None:
+            if owner := self._living_owner():
                 owner.branches.append(self)
                 self._on_crash = self._on_crash or owner.on_crash
         return self
@@ -165,8 +165,11 @@ class Supervisor:
         try:
             await self.stop()
         finally:
-            if self._owner is not None and (owner := self._owner()) is not None:
+            if owner := self._living_owner():
                 owner.branches.remove(self)
+
+    def _living_owner(self) -> _Child | None:
+        return None if self._owner is None else self._owner()
 
     def start(
         self,

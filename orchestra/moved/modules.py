@@ -22,6 +22,7 @@ MOVED = {
     "orchestra.access.write_review": "orchestra.security.access.admission.plugins",
     "orchestra.aio.http2.grpc.heads": "orchestra.aio.http2.grpc.headers",
     "orchestra.aio.http2.grpc.inbox": "orchestra.aio.http2.grpc.message_buffer",
+    "orchestra.aio.queue_meter": "orchestra.aio.workqueue",
     "orchestra.aio.rpc.http2.handover": "orchestra.aio.rpc.http2.http1_handover",
     "orchestra.aio.rpc.http2.link": "orchestra.aio.rpc.http2.base_connection",
     "orchestra.aio.rpc.http2.plain": "orchestra.aio.rpc.http2.discarded_bodies",

@@ -168,7 +168,9 @@ def _unpack(package: Package, tarball: bytes, target: Path) -> None:
         for member in archive:
             # npm puts everything into one folder.
             name = member.name.partition("/")[2]
-            if any(fnmatchcase(name, each) for each in patterns) and (file := archive.extractfile(member)):
+            if not any(fnmatchcase(name, each) for each in patterns):
+                continue
+            if file := archive.extractfile(member):
                 (target / name).parent.mkdir(parents=True, exist_ok=True)
                 (target / name).write_bytes(file.read())
 

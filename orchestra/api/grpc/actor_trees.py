@@ -6,9 +6,10 @@ from typing import Final
 
 from orchestra.aio.actor_reports import actors_report
 from orchestra.aio.rpc.contract import Context
+from orchestra.aio.rpc.metadata import FORWARDED_BY
 from orchestra.aio.supervisor import ActorStatus
 from orchestra.api.grpc.agent_service import AgentsService
-from orchestra.api.requests.forwarding import FORWARDED_BY, Forwarding
+from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import ApiError, BadRequest, NotFound, NotSupported, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE

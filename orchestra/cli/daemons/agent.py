@@ -99,8 +99,8 @@ def run_agent_command(session: Session) -> int:
 
     async def main(stop: Event) -> int:
         with logging_in_background():
-            async with config.reloading():
-                await run_agent(config.live.value, stop, config.live)
+            async with config.reloading() as reloader:
+                await run_agent(config.live.value, stop, config.live, [reloader])
         return 0
 
     # SIGINT and SIGTERM set `stop`. With --with-parent, so does the end of stdin, a pipe from the parent.

@@ -9,7 +9,7 @@ from collections import Counter, defaultdict
 from typing import Final
 
 from orchestra.aio.prometheus import Metrics
-from orchestra.aio.queue_meter import QueueMeter
+from orchestra.aio.workqueue import QueueMeter
 from orchestra.control.controllers.framework.runner import RUNNING_QUEUES
 
 # By the controllers' names in `manager.py`.
