@@ -83,6 +83,11 @@ class OnDemand(Generic[R_co]):
         return self._actor
 
 
+def actor_of(entry: OnDemand[R_co] | None) -> R_co | None:
+    """Returns the actor of an optional entry, if it has been created."""
+    return None if entry is None else entry.actor
+
+
 class MessageActor(Actor, Generic[T]):
     """Handles messages one at a time, in their order. After a crash it continues with the next message."""
 

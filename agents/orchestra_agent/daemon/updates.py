@@ -26,6 +26,7 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from orchestra.aio.actor import actor_of
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.objects.pods.network import POD_NETWORK_LOST
@@ -376,7 +377,7 @@ class UpdateHandler:
             await self._registry.tell(worker, PodChanged(pod))
         elif pod.metadata.HasField("deletionTimestamp"):
             # The deleted pod does not run here. An earlier session may have ended before it reported that.
-            csi = self._context.csi and self._context.csi.actor
+            csi = actor_of(self._context.csi)
             if csi is None or not csi.has_volumes(uid):
                 await self._report_finished(pod)
             elif uid not in self._unpublishing:

@@ -9,7 +9,7 @@ import contextlib
 from collections.abc import Callable, Container
 from typing import TYPE_CHECKING
 
-from orchestra.aio.actor import OnDemand
+from orchestra.aio.actor import OnDemand, actor_of
 from orchestra.base.log import get_logger
 from orchestra.objects.volumes import claim_name
 from orchestra.pb import core
@@ -90,7 +90,7 @@ class PodStorage:
         if is_running:
             # This registers the pod in the catalog as a user of its volumes again.
             self._persistent.resume()
-        if (csi := self._csi and self._csi.actor) is None:
+        if (csi := actor_of(self._csi)) is None:
             return
         if is_running:
             csi.resume(pod)
@@ -103,9 +103,9 @@ class PodStorage:
             await asyncio.to_thread(self._persistent.unmount)
         except OSError as error:
             log.warning("cannot unmount a pod's volume", pod=pod.metadata.name, why=error)
-        if (csi := self._csi and self._csi.actor) is not None:
+        if (csi := actor_of(self._csi)) is not None:
             csi.release(pod)
-        if (mirrors := self._mirrors and self._mirrors.actor) is not None:
+        if (mirrors := actor_of(self._mirrors)) is not None:
             # A pod that has ended must lose nothing if its machine is then switched off.
             for name in self._catalog.used_by(pod.metadata.uid):
                 await mirrors.flush(name)
@@ -114,5 +114,5 @@ class PodStorage:
 
     async def wait_until_unpublished(self, pod: core.Pod) -> None:
         """Waits until the CSI drivers have unpublished the volumes. Call it after `release`."""
-        if (csi := self._csi and self._csi.actor) is not None:
+        if (csi := actor_of(self._csi)) is not None:
             await csi.wait_until_unpublished(pod.metadata.uid)

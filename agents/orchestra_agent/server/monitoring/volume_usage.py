@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from orchestra.aio.actor import actor_of
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.objects import volumes
 from orchestra.objects.quantity import as_int, parse_quantity
@@ -137,7 +138,7 @@ class VolumeMeter:
         return Path(f"{self._context.runtime.spawner_root}{volume_root(volume, worker.directory)}")
 
     async def _csi(self, pod: core.Pod) -> Mapping[Hashable, VolumeStats]:
-        if (csi := self._context.csi and self._context.csi.actor) is None:
+        if (csi := actor_of(self._context.csi)) is None:
             return {}
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(WAIT_SECONDS):
