@@ -62,7 +62,7 @@ _PRIORITIES_WITHOUT_API_SERVICE: Final = {
     "v1.apiregistration.k8s.io": (18000, 15),
     METRICS_API_SERVICE: (100, 100),
 }
-# Matches the name of a resource, but not of a subresource. It is compiled at its first use.
+# Matches the name of a resource, but not of a subresource.
 _PLURAL: Final = re.compile(r"[a-z0-9][-a-z0-9.]*")
 
 

@@ -74,8 +74,13 @@ _UNDOCUMENTED_MODULES = ("json.scanner",)
 _PROCESS_SETTINGS = frozenset(
     {"os.environ", "sys.argv", "sys.path", "sys.stderr", "sys.stdout", "sys.tracebacklimit"}
 )
-_CONTAINERS = _PROCESS_SETTINGS | {"sys.meta_path", "sys.modules", "sys.path_hooks"}
 _MUTATORS = frozenset({"append", "clear", "extend", "insert", "pop", "remove", "setdefault", "update"})
+# Adding to this list is its documented use.
+_HOOKS = frozenset({"gc.callbacks"})
+# These change PyYAML's own classes for everybody, unless they are called on a subclass.
+_REGISTRARS = frozenset(
+    {"add_constructor", "add_implicit_resolver", "add_multi_constructor", "add_representer"}
+)
 _IMPORT = re.compile(r"^(from [\w.]+ )?import \w", re.MULTILINE)
 
 
@@ -114,6 +119,9 @@ def _path_of(node: ast.AST, imported: dict[str, str]) -> str:
             return f"{path}.{name}" if path else ""
         case ast.Subscript(owner) | ast.Call(ast.Name("vars"), [owner]):
             return _path_of(owner, imported)
+        case ast.Call(function, [ast.Constant(str(name))]):
+            is_import = _path_of(function, imported) == "importlib.import_module"
+            return name if is_import and not name.startswith("orchestra") else ""
     return ""
 
 
@@ -126,8 +134,13 @@ def _changed_by(node: ast.AST, imported: dict[str, str]) -> str:
             return _path_of(owner, imported)
         case ast.Call(ast.Attribute(owner, method)) if method in _MUTATORS:
             path = _path_of(owner, imported)
-            if path in _CONTAINERS or path.endswith(".__dict__") or isinstance(owner, ast.Call):
+            # Without a dot it is a module's function, such as `os.remove`.
+            if ("." in path or isinstance(owner, ast.Call)) and path not in _HOOKS:
                 return path
+        case ast.Call(ast.Attribute(owner, method)) if method in _REGISTRARS:
+            return _path_of(owner, imported)
+        case ast.Call(function) if _path_of(function, imported).startswith("unittest.mock."):
+            return "with unittest.mock"
     return ""
 
 

@@ -119,7 +119,9 @@ class CustomVersion(Resource, CustomVersionForm):
     @property
     def is_slow_to_load(self) -> bool:
         """Whether the schema is not compiled yet, and compiling it would block the event loop too long."""
-        return "schema" not in vars(self) and len(self._read_schema()) > _LARGE_SCHEMA_BYTES
+        # A bundled kind's schema has to be imported and built first.
+        is_large = self._declared is not None or len(self._serialized) > _LARGE_SCHEMA_BYTES
+        return is_large and "schema" not in vars(self)
 
     @cached_property
     def schema_hash(self) -> int:

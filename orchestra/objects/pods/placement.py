@@ -13,7 +13,7 @@ from orchestra.pb import core
 # The reason of an Event that Orchestra adds to an unschedulable pod, to name the node that it almost fits on.
 NEAREST_NODE_EVENT_REASON = "NearestNode"
 # An integer for the operators Gt and Lt. Python's `int` is too lenient: it accepts `1_0`, which Kubernetes
-# rejects. The pattern is compiled at its first use.
+# rejects.
 _INTEGER = re.compile(r"[+-]?[0-9]{1,19}")
 
 

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import os
 import re
 import sys
 import time
@@ -13,7 +12,7 @@ import pytest
 import pytest_asyncio
 from aiohttp import web
 
-from orchestra.control.edge.certificates.acme_client import CHILD_VARIABLES, AcmeError, connect
+from orchestra.control.edge.certificates.acme_client import AcmeError, connect
 from orchestra.control.edge.certificates.dns01.contract import DnsError
 from orchestra.control.edge.certificates.dns01.nameservers import NameServers
 from orchestra.security.pki.keys import new_key
@@ -195,9 +194,18 @@ async def test_route_53(call):
             await call("dns.add", zone=zone, name=NAME, value="one")
 
 
+def environment_of_the_client():
+    children = " ".join(each.read_text() for each in Path("/proc/self/task").glob("*/children")).split()
+    (folder,) = (
+        Path("/proc", pid) for pid in children if "acme_process" in Path("/proc", pid, "cmdline").read_text()
+    )
+    return dict(each.split("=", 1) for each in (folder / "environ").read_text().split("\0") if each)
+
+
+@pytest.mark.usefixtures("call")
 async def test_the_library_fits_our_table_and_writes_no_cache(tmp_path):
     program = Path(__file__).with_name("lexicon_checks.py")
-    environment = os.environ | CHILD_VARIABLES | {"HOME": str(tmp_path), "XDG_CACHE_HOME": str(tmp_path)}
+    environment = environment_of_the_client() | {"HOME": str(tmp_path), "XDG_CACHE_HOME": str(tmp_path)}
     process = await asyncio.create_subprocess_exec(sys.executable, "-P", program, env=environment)
     assert await process.wait() == 0
     assert not any(tmp_path.iterdir())

@@ -24,7 +24,7 @@ _CALL_SECONDS: Final = 150
 _LINE_BYTES_MAX: Final = 2 * 1024 * 1024
 # The DNS providers GoDaddy and Namecheap use tldextract. With these values it reads its own copy of the
 # Public Suffix List, instead of downloading the list and caching it in the home directory.
-CHILD_VARIABLES: Final = {"TLDEXTRACT_PUBLIC_SUFFIX_LIST_URLS": "", "TLDEXTRACT_CACHE": ""}
+_CHILD_VARIABLES: Final = {"TLDEXTRACT_PUBLIC_SUFFIX_LIST_URLS": "", "TLDEXTRACT_CACHE": ""}
 
 
 class AcmeError(Exception):
@@ -73,7 +73,7 @@ async def connect() -> AsyncIterator[AcmeCall]:
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
             limit=_LINE_BYTES_MAX,
-            env=os.environ | CHILD_VARIABLES,
+            env=os.environ | _CHILD_VARIABLES,
         )
     except OSError as error:
         raise AcmeError(f"the leading master cannot start its client: {error.strerror}") from None

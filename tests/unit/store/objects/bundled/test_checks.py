@@ -361,3 +361,12 @@ def test_an_installed_crd_with_the_same_schema_does_not_get_the_checks():
     assert errors_of(path("a"), version=installed) == []
     assert errors_of(path("a")) != []
     assert errors_of(path("a"), version=CustomDefinition(bundled_crd("httproutes")).storage) == []
+
+
+def test_a_schema_is_built_off_the_event_loop_and_only_once():
+    declared = VERSIONS["HTTPRoute"]
+    fresh = copy.copy(declared)
+    vars(fresh).pop("schema", None)
+    assert fresh.is_slow_to_load
+    assert fresh.schema.root is not None
+    assert not fresh.is_slow_to_load
