@@ -24,6 +24,7 @@ _SIGNATURE_CHECKS_MAX: Final = 100
 # CA certificate; one total for the search bounds its running time.
 _COMPARISONS_MAX: Final = 250_000
 _NAMES_IN_ERROR_MAX: Final = 10
+_UNKNOWN_AUTHORITY: Final = "x509: certificate signed by unknown authority"
 # The bit of keyCertSign in `Extensions.key_usage`.
 _CERT_SIGN: Final = 1 << 3
 # serverAuth and anyExtendedKeyUsage.
@@ -46,7 +47,7 @@ def verify(
     if any(each.encoded == leaf.encoded for each in trusted):
         chains: list[Chain] = [(leaf,)]
     else:
-        chains = _ChainSearch(trusted, intermediates, now).complete((leaf,))
+        chains = _ChainSearch(trusted, intermediates, now).chains_of(leaf)
     # The policies are X.509 certificate policies. Source: RFC 5280.
     chains = list(filter(has_valid_policies, chains))
     if not chains:
@@ -64,42 +65,50 @@ class _ChainSearch:
         self._trusted = trusted
         self._intermediates = intermediates
         self._now = now
-        self._signature_checks = 0
         self._comparisons = 0
 
-    def complete(self, chain: Chain) -> list[Chain]:
-        """Returns every valid completion of a chain. Raises: Untrusted if there is none."""
-        child = chain[-1]
-        candidates = [(each, True) for each in _possible_issuers(child, self._trusted)]
-        candidates += [(each, False) for each in _possible_issuers(child, self._intermediates)]
+    def chains_of(self, leaf: Certificate) -> list[Chain]:
+        """Returns every valid chain. Raises: Untrusted if there is none, for the search's last dead end."""
         found: list[Chain] = []
-        # Why the last candidate whose signature was valid has been refused.
-        failure = None
-        # Why the signature check failed, for the first candidate that failed it.
-        hint = ""
-        for issuer, is_trusted in candidates:
-            if any(_is_same_entity(issuer, each) for each in chain):
-                continue
-            self._signature_checks += 1
-            if self._signature_checks > _SIGNATURE_CHECKS_MAX:
-                failure = Untrusted(
-                    "x509: signature check attempts limit reached while verifying certificate chain"
-                )
+        newest: Chain = (leaf,)
+        stack = self._links(newest)
+        dead_end = _UNKNOWN_AUTHORITY
+        for _ in range(_SIGNATURE_CHECKS_MAX):
+            if not stack:
                 break
-            if problem := _signing_problem(issuer, child):
-                hint = hint or (
-                    f' (possibly because of "{problem}" while trying to verify '
-                    f'candidate authority certificate "{issuer.common_name:.100}")'
-                )
+            below, issuer, is_trusted = stack.pop()
+            if problem := _signing_problem(issuer, below[-1]):
+                if below is newest and dead_end == _UNKNOWN_AUTHORITY:
+                    dead_end += (
+                        f' (possibly because of "{problem}" while trying to verify '
+                        f'candidate authority certificate "{issuer.common_name:.100}")'
+                    )
                 continue
             try:
-                self._check_issuer(issuer, chain, is_trusted=is_trusted)
-                found += [(*chain, issuer)] if is_trusted else self.complete((*chain, issuer))
+                self._check_issuer(issuer, below, is_trusted=is_trusted)
             except Untrusted as error:
-                failure = error
-        if not found:
-            raise failure or Untrusted(f"x509: certificate signed by unknown authority{hint}")
-        return found
+                dead_end = str(error)
+                continue
+            if is_trusted:
+                found.append((*below, issuer))
+            else:
+                newest = (*below, issuer)
+                stack += self._links(newest)
+                dead_end = _UNKNOWN_AUTHORITY
+        if found:
+            return found
+        if stack:
+            raise Untrusted("x509: signature check attempts limit reached while verifying certificate chain")
+        raise Untrusted(dead_end)
+
+    def _links(self, below: Chain) -> list[tuple[Chain, Certificate, bool]]:
+        """Returns (below, issuer, is_trusted) for each way to extend a chain. The best one comes last."""
+        return [
+            (below, issuer, is_trusted)
+            for pool, is_trusted in ((self._intermediates, False), (self._trusted, True))
+            for issuer in reversed(_possible_issuers(below[-1], pool))
+            if not any(_is_same_entity(issuer, each) for each in below)
+        ]
 
     def _check_issuer(self, issuer: Certificate, below: Chain, *, is_trusted: bool) -> None:
         """Checks that `issuer` may extend the partial chain `below`. Raises: Untrusted."""

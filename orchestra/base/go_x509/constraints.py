@@ -57,17 +57,14 @@ def _matches(tag: int, name: str, constraint: str, *, is_excluded: bool) -> bool
         name = _uri_domain(name)
     if not constraint:
         return True
-    # Labels are compared in reverse: a.example.com is ["com", "example", "a"]. A constraint with a leading
-    # dot matches only subdomains.
-    labels = name.lower().split(".")[::-1] if name else []
-    required = constraint.lower().removeprefix(".").split(".")[::-1]
-    labels_min = len(required) + 1 if constraint.startswith(".") else len(required)
-    if len(labels) < labels_min:
-        return False
-    if is_excluded and name.startswith("*") and len(labels) > 1:
-        # Excluding a.example.com also excludes *.example.com, so ignore the constraint's leftmost label.
-        required.pop()
-    return labels[: len(required)] == required
+    # A constraint with a leading dot matches only subdomains, so the name must supply that dot itself.
+    dotted = name.lower() if constraint.startswith(".") else f".{name.lower()}"
+    domain = constraint.lower().removeprefix(".")
+    if is_excluded and name.startswith("*") and "." in name:
+        # Excluding a.example.com also excludes *.example.com, so any label may stand for "a".
+        parent = "".join(domain.partition(".")[1:])
+        return dotted.endswith(parent) and "." in dotted.removesuffix(parent)
+    return dotted.endswith(f".{domain}")
 
 
 def _uri_domain(uri: str) -> str:

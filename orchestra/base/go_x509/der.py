@@ -26,6 +26,13 @@ CONSTRUCTED: Final = 0xA0
 # A whole encoded NULL: its tag, and the length 0.
 NULL_ELEMENT: Final = b"\x05\x00"
 
+# A tag of one byte (Go supports no longer ones), and a length below 2**32 in its shortest form.
+_HEADER: Final = re.compile(
+    rb"(?s)[^\x1f\x3f\x5f\x7f\x9f\xbf\xdf\xff]"
+    rb"(?:([\x00-\x7f])|\x81([\x80-\xff])|\x82([^\0].)|\x83([^\0]..)|\x84([^\0]...))"
+)
+# A number below 2**31 in base 128, without leading zeros. Only its last byte lacks the high bit.
+_OID_NUMBER: Final = re.compile(rb"(?:[\x81-\x87][\x80-\xff]{3}|[\x81-\xff][\x80-\xff]{0,2})?[\x00-\x7f]")
 # The groups are year, month, day, hour, minute and second, and then the sign, hours and minutes of the UTC
 # offset. An offset of zero must be written as "Z", not as "+0000".
 _TIMES: Final = {
@@ -65,24 +72,13 @@ class DerReader:
 
     def read_any(self) -> tuple[int, bytes]:
         """Returns the tag and the contents of the next element."""
-        start = self._offset + 2
-        if start > len(self.data):
+        header = _HEADER.match(self.data, self._offset)
+        if header is None:
             raise self.malformed()
-        tag, length = self.data[self._offset : start]
-        # The multi-byte form of a tag, which Go does not support.
-        if tag & 0x1F == 0x1F:
-            raise self.malformed()
-        # In the long form, the low bits are the number of bytes that hold the length.
-        if length & 0x80:
-            size = length & 0x7F
-            length = int.from_bytes(self.data[start : start + size])
-            if not 1 <= size <= 4 or length < 0x80 or length >> 8 * (size - 1) == 0:
-                raise self.malformed()
-            start += size
-        self._offset = start + length
+        self._offset = header.end() + int.from_bytes(b"".join(header.groups(b"")))
         if self._offset > len(self.data):
             raise self.malformed()
-        return tag, self.data[start : self._offset]
+        return header[0][0], self.data[header.end() : self._offset]
 
     def read(self, tag: int) -> bytes:
         """Returns the contents of the next element, which must have this tag."""
@@ -141,18 +137,10 @@ class DerReader:
     def read_oid(self) -> str:
         """Reads an OBJECT IDENTIFIER whose numbers fit into 31 bits, and returns its dotted form."""
         contents = self.read(OID)
-        if not contents or contents[-1] & 0x80:
+        encoded = _OID_NUMBER.findall(contents)
+        if not encoded or b"".join(encoded) != contents:
             raise self.malformed()
-        numbers = []
-        number = 0
-        for byte in contents:
-            # Each byte holds 7 bits of a number. A first byte of 0x80 would be a leading zero.
-            if (number == 0 and byte == 0x80) or number >= 2**24:
-                raise self.malformed()
-            number = number << 7 | byte & 0x7F
-            if not byte & 0x80:
-                numbers.append(number)
-                number = 0
+        numbers = [sum(byte % 128 * 128**place for place, byte in enumerate(each[::-1])) for each in encoded]
         # The first two components X.Y are encoded as the one number 40 * X + Y, where X is at most 2.
         first = min(numbers[0] // 40, 2)
         return ".".join(map(str, (first, numbers[0] - 40 * first, *numbers[1:])))

@@ -18,10 +18,23 @@ _HOST: Final = re.compile(r"[a-z0-9_][a-z0-9_-]*(?:\.[a-z0-9_][a-z0-9_-]*)*")
 # The two forms of a mailbox's local part. Source: RFC 2821, §4.1.2.
 _QUOTED_MAILBOX: Final = re.compile(r'"((?:[^\0\t\n\r"\\]|\\[^\0\n\r])*)"@(.*)', re.DOTALL)
 _PLAIN_MAILBOX: Final = re.compile(r"((?:[0-9A-Za-z!#$%&'*+/=?^_`{|}~.-]|\\.)+)@(.*)", re.DOTALL)
-# The parts of a URI.
-_SCHEME: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*:")
-_BAD_ESCAPE: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
-_USER: Final = re.compile(r"[A-Za-z0-9._:~!$&'()*+,;=%@-]*")
+_SCHEME: Final = r"[A-Za-z][A-Za-z0-9+.-]*:"
+_ESCAPE: Final = r"%[0-9A-Fa-f]{2}"
+# A URI reference (RFC 3986, §4.1), with only the restrictions that Go enforces.
+_URI: Final = re.compile(
+    rf"""
+    (?: {_SCHEME} (?!/) [^?#]*  # Opaque, such as urn:a:b.
+      | (?: {_SCHEME} | (?![^/?#]*:) )
+        (?: // (?: (?:[A-Za-z0-9._:~!$&'()*+,;=@-]|{_ESCAPE})* @ )?  # The user.
+               (?P<host> (?:[^/?#@%]|{_ESCAPE})* ) (?![^/?#])
+          | (?!//) )
+        (?:[^?#%]|{_ESCAPE})*  # The path.
+    )
+    (?: \? [^#]* )?
+    (?: \# (?:[^%]|{_ESCAPE})* )?
+    """,
+    re.VERBOSE,
+)
 _URI_HOST: Final = re.compile(r"""(?:[A-Za-z0-9._~!$&'()*+,;=:\]<>"-]|%25)*""")
 _PORT: Final = re.compile(r"(?::[0-9]*)?")
 
@@ -68,25 +81,11 @@ def uri_host(uri: str) -> str:
 
     Raises: Malformed for a URI that Go's `url.Parse` refuses, or whose host is no valid domain.
     """
-    malformed = Malformed(f'x509: cannot parse URI "{uri:.200}"')
-    rest, _, fragment = uri.partition("#")
-    if rest.startswith(":") or not rest.isprintable() or _BAD_ESCAPE.search(fragment):
-        raise malformed
-    scheme = _SCHEME.match(rest)
-    rest = rest[scheme.end() if scheme else 0 :].partition("?")[0]
-    if not rest.startswith("/"):
-        if scheme:
-            return ""
-        if ":" in rest.partition("/")[0]:
-            raise malformed
-    if _BAD_ESCAPE.search(rest):
-        raise malformed
-    if not rest.startswith("//") or (not scheme and rest.startswith("///")):
-        return ""
-    user, _, host = rest[2:].partition("/")[0].rpartition("@")
-    if not _USER.fullmatch(user) or not _is_uri_host(host) or not is_domain(host):
-        raise malformed
-    return host
+    if (found := _URI.fullmatch(uri)) and uri.partition("#")[0].isprintable():
+        host = found["host"] or ""
+        if _is_uri_host(host) and is_domain(host):
+            return host
+    raise Malformed(f'x509: cannot parse URI "{uri:.200}"')
 
 
 def _is_uri_host(host: str) -> bool:
