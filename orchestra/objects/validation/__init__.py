@@ -1,4 +1,4 @@
-"""Validation rules for API objects, ported from Kubernetes.
+"""Validation rules for API objects. The limits, field paths and error messages match Kubernetes'.
 
 Each kind has a strategy (as in Kubernetes, the code that prepares and validates its objects for a write),
 which calls the rules that it needs. Start at `violations.py`: its class `FieldErrors` collects the errors

@@ -6,41 +6,52 @@ warnings are the error messages of Go's `tls.X509KeyPair`.
 
 import re
 from base64 import b64decode
+from collections.abc import Callable
 from contextlib import suppress
+from typing import NamedTuple
 
 # A line that begins or ends a PEM block. The groups are BEGIN or END, and the block's type: printable ASCII
 # without "-".
 _BOUNDARY = re.compile(r"(?m)^-----(BEGIN|END) ([ -,.-~]{0,100})-----[ \t\r]*$")
-_PRIVATE_KEY = "PRIVATE KEY"
 _TYPES_SHOWN_MAX = 10
+
+
+class _Input(NamedTuple):
+    """One of the two PEM texts of a key pair."""
+
+    name: str
+    is_wanted: Callable[[str], bool]
+    # How an error describes the wanted block.
+    block: str
+    # The error for a text whose only block belongs in the other input.
+    swapped: str
+
+
+_CHAIN = _Input(
+    "certificate",
+    lambda block_type: block_type == "CERTIFICATE",
+    '"CERTIFICATE" PEM block',
+    "failed to find certificate PEM data in certificate input, but did find a private key; "
+    "PEM inputs may have been switched",
+)
+_KEY = _Input(
+    "key",
+    lambda block_type: block_type.endswith("PRIVATE KEY"),
+    'PEM block with type ending in "PRIVATE KEY"',
+    "found a certificate rather than a key in the PEM for the private key",
+)
 
 
 def key_pair_problem(chain: bytes, key: bytes) -> str | None:
     """Returns why the PEM texts are not a certificate chain and its private key, or None if they are."""
-    chain_blocks = _pem_blocks(chain)
-    key_blocks = _pem_blocks(key)
-    if not chain_blocks:
-        return "tls: failed to find any PEM data in certificate input"
-    certificate = next((data for name, data in chain_blocks if name == "CERTIFICATE"), None)
-    if certificate is None:
-        if len(chain_blocks) == 1 and chain_blocks[0][0].endswith(_PRIVATE_KEY):
-            return (
-                "tls: failed to find certificate PEM data in certificate input, but did find a private key; "
-                "PEM inputs may have been switched"
-            )
-        skipped = _describe_skipped(chain_blocks)
-        return f'tls: failed to find "CERTIFICATE" PEM block in certificate input {skipped}'
-    if not key_blocks:
-        return "tls: failed to find any PEM data in key input"
-    private = next((data for name, data in key_blocks if name.endswith(_PRIVATE_KEY)), None)
-    if private is None:
-        if [name for name, _ in key_blocks] == ["CERTIFICATE"]:
-            return "tls: found a certificate rather than a key in the PEM for the private key"
-        return (
-            f'tls: failed to find PEM block with type ending in "{_PRIVATE_KEY}" in key input '
-            f"{_describe_skipped(key_blocks)}"
-        )
-    return _key_mismatch(certificate, private)
+    pair = []
+    for pem, this, other in ((chain, _CHAIN, _KEY), (key, _KEY, _CHAIN)):
+        blocks = _pem_blocks(pem)
+        wanted = [data for block_type, data in blocks if this.is_wanted(block_type)]
+        if not wanted:
+            return f"tls: {_describe_missing(this, other, [block_type for block_type, _ in blocks])}"
+        pair.append(wanted[0])
+    return _key_mismatch(*pair)
 
 
 def _pem_blocks(pem: bytes) -> list[tuple[str, bytes]]:
@@ -59,9 +70,14 @@ def _pem_blocks(pem: bytes) -> list[tuple[str, bytes]]:
     return decoded
 
 
-def _describe_skipped(blocks: list[tuple[str, bytes]]) -> str:
-    types = " ".join(name for name, _ in blocks[:_TYPES_SHOWN_MAX])
-    return f"after skipping PEM blocks of the following types: [{types}]"
+def _describe_missing(this: _Input, other: _Input, types: list[str]) -> str:
+    match types:
+        case []:
+            return f"failed to find any PEM data in {this.name} input"
+        case [only] if other.is_wanted(only):
+            return this.swapped
+    skipped = f"after skipping PEM blocks of the following types: [{' '.join(types[:_TYPES_SHOWN_MAX])}]"
+    return f"failed to find {this.block} in {this.name} input {skipped}"
 
 
 def _key_mismatch(certificate: bytes, private: bytes) -> str | None:

@@ -11,7 +11,7 @@ function of the module `names` checks one syntax, and returns an error message o
 `errors.unique` reports a value that is already in `seen`, and then adds it to that set.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
@@ -39,6 +39,14 @@ _SELECTORS = ("namespaceSelector", "objectSelector")
 _REVIEW_VERSIONS = ("v1", "v1beta1")
 _MATCH_CONDITIONS_MAX = 64
 _URL_FORMAT_HINT = "; desired format: https://host[/path]"
+# For each part of a split URL: whether a value is allowed, and the error if it is not.
+_URL_PARTS: dict[str, tuple[Callable[[str | None], bool], str]] = {
+    "scheme": (lambda value: value == "https", f"'https' is the only allowed URL scheme{_URL_FORMAT_HINT}"),
+    "netloc": (bool, f"host must be specified{_URL_FORMAT_HINT}"),
+    "username": (lambda value: value is None, "user information is not permitted in the URL"),
+    "fragment": (lambda value: not value, "fragments are not permitted in the URL"),
+    "query": (lambda value: not value, "query parameters are not permitted in the URL"),
+}
 _Webhook = admission.MutatingWebhook | admission.ValidatingWebhook
 
 
@@ -140,18 +148,12 @@ def _validate_url(errors: FieldErrors, text: str, path: str) -> None:
     except ValueError as problem:
         errors.required(path, f"url must be a valid URL: {problem}{_URL_FORMAT_HINT}")
         return
-    if url.scheme != "https":
-        errors.invalid(path, url.scheme, f"'https' is the only allowed URL scheme{_URL_FORMAT_HINT}")
-    if not url.netloc:
-        errors.invalid(path, "", f"host must be specified{_URL_FORMAT_HINT}")
-    elif any(character <= " " for character in url.netloc):
-        errors.required(path, f"url must be a valid URL: the host has a space{_URL_FORMAT_HINT}")
-    if url.username is not None:
-        errors.invalid(path, url.username, "user information is not permitted in the URL")
-    if url.fragment:
-        errors.invalid(path, url.fragment, "fragments are not permitted in the URL")
-    if url.query:
-        errors.invalid(path, url.query, "query parameters are not permitted in the URL")
+    for part, (is_allowed, why) in _URL_PARTS.items():
+        value = getattr(url, part)
+        if not is_allowed(value):
+            errors.invalid(path, value, why)
+        elif part == "netloc" and min(value) <= " ":
+            errors.required(path, f"url must be a valid URL: the host has a space{_URL_FORMAT_HINT}")
 
 
 def _validate_service_path(errors: FieldErrors, text: str, path: str) -> None:

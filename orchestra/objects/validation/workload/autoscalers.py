@@ -7,7 +7,9 @@ message or None. For example, `names.path_segment` accepts a name that fits into
 of a list with its field path. A Quantity's field `string` is its text, such as "500m".
 """
 
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, NamedTuple
+
+from google.protobuf.message import Message
 
 from orchestra.objects import names
 from orchestra.objects.validation.field_checks import check_not_empty, check_supported, with_paths
@@ -25,15 +27,48 @@ _SOURCE_FIELDS: Final[dict[str, _SourceField]] = {
     "ContainerResource": "containerResource",
 }
 _CONTAINER_RESOURCES = ("cpu", "memory", "ephemeral-storage")
-_WINDOW_SECONDS_MAX = 3600
-_PERIOD_SECONDS_MAX = 1800
+# For each integer field: its minimum, the words for that in an error, and its maximum if it has one.
+_RANGES: Final = {
+    "maxReplicas": (1, "greater than 0", None),
+    "averageUtilization": (1, "greater than 0", None),
+    "stabilizationWindowSeconds": (0, "greater than or equal to zero", 3600),
+    "value": (1, "greater than zero", None),
+    "periodSeconds": (1, "greater than zero", 1800),
+}
+
+
+class _TargetChoice(NamedTuple):
+    """The fields of a MetricTarget among which a type of metric chooses."""
+
+    fields: tuple[str, ...]
+    # The error if none is set, at the first field.
+    if_none: str
+    # The error if both are set, at the second field, or "" if that is allowed.
+    if_both: str = ""
+
+
+_RESOURCE_TARGET: Final = _TargetChoice(
+    ("averageUtilization", "averageValue"),
+    "must set either a target raw value or a target utilization",
+    "may not set both a target raw value and a target utilization",
+)
+_TARGET_CHOICES: Final = {
+    "object": _TargetChoice(("averageValue", "value"), "must set either a target value or averageValue"),
+    "external": _TargetChoice(
+        ("averageValue", "value"),
+        "must set either a target value for metric or a per-pod target",
+        "may not set both a target value for metric and a per-pod target",
+    ),
+    "pods": _TargetChoice(("averageValue",), "must specify a positive target averageValue"),
+    "resource": _RESOURCE_TARGET,
+    "containerResource": _RESOURCE_TARGET,
+}
 
 
 def validate_autoscaler(errors: FieldErrors, spec: v2.HorizontalPodAutoscalerSpec) -> None:
     """Checks a spec whose defaults have been set."""
     errors.at_least("spec.minReplicas", spec.minReplicas, minimum=1)
-    if spec.maxReplicas < 1:
-        errors.invalid("spec.maxReplicas", spec.maxReplicas, "must be greater than 0")
+    _check_ranges(errors, spec, "spec", "maxReplicas")
     if spec.maxReplicas < spec.minReplicas:
         errors.invalid("spec.maxReplicas", spec.maxReplicas, "must be greater than or equal to `minReplicas`")
     target = spec.scaleTargetRef
@@ -50,6 +85,16 @@ def validate_autoscaler(errors: FieldErrors, spec: v2.HorizontalPodAutoscalerSpe
     if spec.HasField("behavior"):
         _validate_scaling_rules(errors, spec.behavior.scaleUp, "spec.behavior.scaleUp")
         _validate_scaling_rules(errors, spec.behavior.scaleDown, "spec.behavior.scaleDown")
+
+
+def _check_ranges(errors: FieldErrors, message: Message, path: str, *fields: str) -> None:
+    for field in fields:
+        minimum, words, maximum = _RANGES[field]
+        number = getattr(message, field)
+        if number < minimum:
+            errors.invalid(f"{path}.{field}", number, f"must be {words}")
+        elif maximum is not None and number > maximum:
+            errors.invalid(f"{path}.{field}", number, f"must be less than or equal to {maximum}")
 
 
 def _validate_reference(errors: FieldErrors, reference: v2.CrossVersionObjectReference, path: str) -> None:
@@ -77,54 +122,26 @@ def _validate_metric(errors: FieldErrors, metric: v2.MetricSpec, path: str) -> N
 
 def _validate_metric_source(errors: FieldErrors, field: _SourceField, source: Any, path: str) -> None:
     """Checks a metric source, such as a PodsMetricSource. `field` is its name in the MetricSpec."""
-    target = source.target
-    target_path = f"{path}.target"
-    has_value = target.HasField("value")
-    has_average_value = target.HasField("averageValue")
-    has_utilization = target.HasField("averageUtilization")
-    _validate_metric_target(errors, target, target_path)
-    if field in ("resource", "containerResource"):
+    _validate_metric_target(errors, source.target, f"{path}.target")
+    choice = _TARGET_CHOICES[field]
+    if choice is _RESOURCE_TARGET:
         check_not_empty(errors, f"{path}.name", source.name, "must specify a resource name")
-        if not has_average_value and not has_utilization:
-            errors.required(
-                f"{target_path}.averageUtilization",
-                "must set either a target raw value or a target utilization",
-            )
-        if has_average_value and has_utilization:
-            errors.forbidden(
-                f"{target_path}.averageValue", "may not set both a target raw value and a target utilization"
-            )
     else:
         name = source.metric.name
         errors.check_required(f"{path}.metric.name", name, names.path_segment, "must specify a metric name")
+    if field == "object":
+        _validate_reference(errors, source.describedObject, f"{path}.describedObject")
+    chosen = sum(map(source.target.HasField, choice.fields))
+    if not chosen:
+        errors.required(f"{path}.target.{choice.fields[0]}", choice.if_none)
+    elif chosen > 1 and choice.if_both:
+        errors.forbidden(f"{path}.target.{choice.fields[1]}", choice.if_both)
     if field == "containerResource":
         if source.name:
             errors.check(f"{path}.name", source.name, _container_resource_problem)
         errors.check_required(
             f"{path}.container", source.container, names.dns_label, "must specify a container"
         )
-    elif field == "pods":
-        check_not_empty(
-            errors,
-            f"{target_path}.averageValue",
-            has_average_value,
-            "must specify a positive target averageValue",
-        )
-    elif field == "object":
-        _validate_reference(errors, source.describedObject, f"{path}.describedObject")
-        check_not_empty(
-            errors,
-            f"{target_path}.averageValue",
-            has_value or has_average_value,
-            "must set either a target value or averageValue",
-        )
-    elif field == "external":
-        detail = "must set either a target value for metric or a per-pod target"
-        check_not_empty(errors, f"{target_path}.averageValue", has_value or has_average_value, detail)
-        if has_value and has_average_value:
-            errors.forbidden(
-                f"{target_path}.value", "may not set both a target value for metric and a per-pod target"
-            )
 
 
 def _container_resource_problem(name: str) -> str | None:
@@ -145,25 +162,15 @@ def _validate_metric_target(errors: FieldErrors, target: v2.MetricTarget, path: 
             # is the value in billionths.
             if amount is not None and not amount.nanos:
                 errors.invalid(f"{path}.{field}", text, "must be positive")
-    if target.HasField("averageUtilization") and target.averageUtilization < 1:
-        errors.invalid(f"{path}.averageUtilization", target.averageUtilization, "must be greater than 0")
+    if target.HasField("averageUtilization"):
+        _check_ranges(errors, target, path, "averageUtilization")
 
 
 def _validate_scaling_rules(errors: FieldErrors, rules: v2.HPAScalingRules, path: str) -> None:
-    window = rules.stabilizationWindowSeconds
-    field_path = f"{path}.stabilizationWindowSeconds"
-    if window < 0:
-        errors.invalid(field_path, window, "must be greater than or equal to zero")
-    elif window > _WINDOW_SECONDS_MAX:
-        errors.invalid(field_path, window, f"must be less than or equal to {_WINDOW_SECONDS_MAX}")
+    _check_ranges(errors, rules, path, "stabilizationWindowSeconds")
     errors.one_of_if_set(path, rules, field="selectPolicy", supported=("Disabled", "Max", "Min"))
     for field_path, policy in with_paths(f"{path}.policies", rules.policies):
         check_supported(errors, f"{field_path}.type", policy.type, ("Percent", "Pods"))
-        for field in ("value", "periodSeconds"):
-            if getattr(policy, field) <= 0:
-                errors.invalid(f"{field_path}.{field}", getattr(policy, field), "must be greater than zero")
-        if policy.periodSeconds > _PERIOD_SECONDS_MAX:
-            detail = f"must be less than or equal to {_PERIOD_SECONDS_MAX}"
-            errors.invalid(f"{field_path}.periodSeconds", policy.periodSeconds, detail)
+        _check_ranges(errors, policy, field_path, "value", "periodSeconds")
     if rules.HasField("tolerance"):
         errors.quantity(f"{path}.tolerance", rules.tolerance.string)
