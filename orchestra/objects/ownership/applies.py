@@ -12,6 +12,7 @@
   adds their ancestors, and `without` removes them from a value.
 """
 
+from functools import reduce
 from itertools import islice
 from typing import Any, Final
 
@@ -24,7 +25,6 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.ownership import field_sets, last_applied
 from orchestra.objects.ownership.entries import APPLY, Entries, ManagedEntry, Owner, release_changed_fields
 from orchestra.objects.ownership.field_sets import FieldSet
-from orchestra.objects.ownership.layouts import Layout
 from orchestra.objects.ownership.scopes import CustomVersionForm, VersionForm, WriteScope, layout_in, ownable
 from orchestra.objects.ownership.updates import entries_after_update
 from orchestra.objects.ownership.values import (
@@ -33,6 +33,7 @@ from orchestra.objects.ownership.values import (
     fields_of,
     merged,
     schema_errors,
+    trimmed,
     with_parents,
     without,
 )
@@ -168,7 +169,7 @@ def _prune(scope: WriteScope, value: Any, last: ManagedEntry, owners: list[Manag
     """Removes from the merged `value` the fields that the manager applied last time, and nobody owns now.
 
     `last` is the manager's previous entry. `owners` has the entries whose fields must stay: first the
-    manager's new one, and then those of all other owners. The steps follow `prune` in structured-merge-diff.
+    manager's new one, and then those of all other owners.
     """
     if last.api_version == owners[0].api_version and not field_sets.difference(last.fields, owners[0].fields):
         return value
@@ -184,30 +185,17 @@ def _prune(scope: WriteScope, value: Any, last: ManagedEntry, owners: list[Manag
     # without being recorded in managedFields, so a field there that has no owner may be theirs, and stays.
     is_built_in_status = scope.subresource == "status" and not isinstance(form, CustomVersionForm)
     given_up = last.fields if is_built_in_status else with_parents(layout, last.fields)
-    rest = without(layout, whole, given_up)
-    # Add back the removed fields that still have an owner. An entry's paths are valid only in its own API
-    # version, so this is done once for each version, beginning with that of `last`.
+    # `model` only tells which fields remain. The values come from `whole`, because conversions lose some.
+    model = without(layout, whole, given_up)
+    # An entry's paths are valid only in its own API version.
     for version in sorted({entry.api_version for entry in owners}, key=lambda one: one != form.api_version):
         other = form if version == form.api_version else scope.form_of(version)
         if other is not None:
-            owned: FieldSet = {}
-            for entry in owners:
-                if entry.api_version == version:
-                    owned = field_sets.union(owned, entry.fields)
-            other_layout = layout_in(other)
-            other_whole = _convert_json(whole, form, other)
-            removed = _missing_fields(other_layout, other_whole, _convert_json(rest, form, other))
-            unowned = field_sets.difference(removed, with_parents(other_layout, owned))
-            rest = _convert_json(without(other_layout, other_whole, unowned), other, form)
-    # The conversions above drop fields that another API version cannot represent, so `rest` may lack too
-    # much. Start from `whole` again, and remove only the fields that `rest` lacks and that are in `given_up`.
-    result = without(layout, whole, field_sets.intersection(_missing_fields(layout, whole, rest), given_up))
-    return _convert_json(result, form, scope.form)
-
-
-def _missing_fields(layout: Layout, whole: Any, rest: Any) -> FieldSet:
-    """Returns the fields that the JSON value `whole` has and `rest` lacks."""
-    return field_sets.difference(*(with_parents(layout, fields_of(layout, value)) for value in (whole, rest)))
+            owned = reduce(field_sets.union, (each.fields for each in owners if each.api_version == version))
+            spared = with_parents(layout_in(other), owned)
+            pair = _convert_json(whole, form, other), _convert_json(model, form, other)
+            model = _convert_json(trimmed(layout_in(other), *pair, spared, are_spared=True), other, form)
+    return _convert_json(trimmed(layout, whole, model, given_up, are_spared=False), form, scope.form)
 
 
 def _convert_json(value: Any, source: VersionForm, target: VersionForm) -> Any:

@@ -249,31 +249,24 @@ def _merged_list(layout: Layout, live: list[Any], applied: list[Any]) -> list[An
     inner = layout.member("")
     present = _by_step(layout, live)
     wanted = {layout.step(item): item for item in applied}
-    # The queues have what is left to process: the live items with their steps, the steps of the applied
-    # items, and (in `shared`) the steps that are in both lists, in the applied order.
-    live_queue = deque((layout.step(item), item) for item in live)
-    applied_queue = deque(wanted)
-    shared = deque(step for step in wanted if step in present)
-    result: list[Any] = []
-    while live_queue or applied_queue:
-        if live_queue:
-            step = live_queue[0][0]
-            if step not in wanted:
-                result.append(live_queue.popleft()[1])
-                continue
-            if not shared or step != shared[0]:
-                # This live item is also applied, and gets its position from the applied list.
-                live_queue.popleft()
-                if shared or not applied_queue:
-                    continue
-            elif step == applied_queue[0]:
-                # Both lists continue with the same item, which is merged below.
-                live_queue.popleft()
-        step = applied_queue.popleft()
+    # An anchor is an item of both lists, with its position in the applied one, counted from 1.
+    anchors = deque((step, position) for position, step in enumerate(wanted, 1) if step in present)
+    # The items that only the live list has, by the number of applied items that come before them.
+    gaps: list[list[Any]] = [[] for _ in range(len(wanted) + 1)]
+    gap = 0
+    for item in live:
+        step = layout.step(item)
+        if step not in wanted:
+            gaps[gap].append(item)
+        elif not anchors:
+            # A duplicate key after the last anchor takes the place of one new item, as in Kubernetes.
+            gap = min(gap + 1, len(wanted))
+        elif step == anchors[0][0]:
+            _, gap = anchors.popleft()
+    result = gaps[0]
+    for (step, item), following in zip(wanted.items(), gaps[1:], strict=True):
         group = present.get(step, ())
-        if group:
-            shared.popleft()
-        result.append(merged(inner, group[0] if len(group) == 1 else None, wanted[step]))
+        result += [merged(inner, group[0] if len(group) == 1 else None, item), *following]
     return result
 
 
@@ -293,3 +286,39 @@ def without(layout: Layout, value: Any, fields: FieldSet) -> Any:
         return [item for item in items if item is not _ABSENT and item is not None] or None
     children = ((name, prune_child(layout.member(name), child, f"f:{name}")) for name, child in value.items())
     return {name: child for name, child in children if child is not _ABSENT} or None
+
+
+def trimmed(layout: Layout, value: Any, model: Any, fields: FieldSet, *, are_spared: bool) -> Any:
+    """Returns `value` without the fields that `model` lacks.
+
+    If `are_spared`, `fields` stay even so. Otherwise they are the only ones that may go.
+    """
+
+    def cuts(layout: Layout, value: Any, model: Any, fields: FieldSet) -> FieldSet:
+        found: FieldSet = {}
+        if value == model:
+            return found
+        in_model = _children(layout, model)
+        for step, child in _children(layout, value).items():
+            inner = layout.member(step[2:] if step[0] == "f" else "")
+            if step not in in_model and is_member(fields.get(step)) != are_spared:
+                found[step] = {}
+            elif below := cuts(inner, child, in_model.get(step), fields.get(step, {})):
+                found[step] = below
+        return found
+
+    return without(layout, value, cuts(layout, value, model, fields))
+
+
+def _children(layout: Layout, value: Any) -> dict[str, Any]:
+    """Returns the ownable children of an object or a list by step, with None for an indivisible one."""
+    if isinstance(value, list):
+        return {
+            step: None if twins or layout.member("").is_whole(item) else item
+            for step, (item, *twins) in _by_step(layout, value).items()
+        }
+    return {
+        f"f:{name}": None if layout.member(name).is_whole(child) else child
+        for name, child in (value or {}).items()
+        if fields_of(layout, {name: child})
+    }

@@ -219,18 +219,13 @@ def _check_order(identify: _Identify, changes: list[Any], order: list[Any], orde
     """Refuses a list in a patch whose items do not all appear, in the same order, in its $setElementOrder."""
     if not order:
         return
-    at = 0
-    for item in changes:
-        if _has_patch_directive(item) and item[PATCH] == "delete":
-            continue
-        is_marker = _has_patch_directive(item)
-        while not is_marker and at < len(order) and identify(order[at]) != identify(item):
-            at += 1
-        # As in Kubernetes, this also refuses a `$patch: replace` item once all of `order` has been matched.
-        if at == len(order):
-            raise BadRequest(f"{order_path}: the list in the patch has other items or another order")
-        if not is_marker:
-            at += 1
+    listed = [item for item in changes if not _has_patch_directive(item) or item[PATCH] != "delete"]
+    # `in` consumes the iterator up to its match, so this tests for a subsequence.
+    unmatched = map(identify, order)
+    fits = all(identify(item) in unmatched for item in listed if not _has_patch_directive(item))
+    # As in Kubernetes, a `$patch: replace` item is refused once all of `order` has been matched.
+    if not fits or (listed and _has_patch_directive(listed[-1]) and not list(unmatched)):
+        raise BadRequest(f"{order_path}: the list in the patch has other items or another order")
 
 
 def _delete_from(target: dict[str, Any], name: str, values: Any, path: str) -> None:
