@@ -3,7 +3,7 @@
 These checks need only the request, not the store's state. A "command" is a write request, encoded as an entry
 of that log. The requests and their fields are those of etcd's API.
 
-Source: etcd's checks (server/etcdserver/api/v3rpc/key.go) and default limits.
+The same requests are refused as by etcd with its default limits.
 """
 
 from collections.abc import Sequence
@@ -30,6 +30,9 @@ MAX_COMMAND_BYTES = 1536 * 1024
 # Leaves space in the command for the key and the encoding.
 MAX_VALUE_BYTES = MAX_COMMAND_BYTES - 4 * 1024
 MAX_LEASE_TTL_SECONDS = 9_000_000_000
+# A put conflicts only with the operations that sort before it. So, as in etcd, a nested transaction may
+# delete a key that an earlier nested one puts.
+_OVERLAP_RANKS = {Range: 0, DeleteRange: 0, Txn: 1, Put: 2}
 
 
 def check_txn(txn: Txn) -> None:
@@ -42,7 +45,7 @@ def check_txn(txn: Txn) -> None:
     for branch in (txn.success, txn.failure):
         # A single operation cannot overlap with itself, unless it is a nested transaction.
         if len(branch) > 1 or (branch and type(branch[0]) is Txn):
-            _check_overlaps(branch)
+            _Footprint(branch)
 
 
 def check_range(request: Range) -> None:
@@ -105,30 +108,34 @@ def _check_compare(compare: Compare) -> None:
         )
 
 
-def _check_overlaps(ops: Sequence[Op]) -> tuple[set[bytes], list[DeleteRange]]:
-    """Checks that no key is put twice, or put and deleted. Returns the keys put and the ranges deleted."""
-    deletes = [op for op in ops if type(op) is DeleteRange]
-    puts: set[bytes] = set()
-    for op in ops:
-        if type(op) is not Txn:
-            continue
-        then_puts, then_deletes = _check_overlaps(op.success)
-        else_puts, else_deletes = _check_overlaps(op.failure)
-        # Only one of the two branches runs, so both may put the same key.
-        for key in sorted(then_puts | else_puts):
-            _check_put(key, puts, deletes)
-        puts |= then_puts | else_puts
-        deletes += then_deletes + else_deletes
-    for op in ops:
-        if type(op) is Put:
-            key = op.key
-            # An optimization: skip the check if there is nothing that the key could conflict with.
-            if (key in puts) or deletes:
-                _check_put(key, puts, deletes)
-            puts.add(key)
-    return puts, deletes
+class _Footprint:
+    """What a branch of a transaction may write, including its nested transactions.
 
+    Raises: DuplicateKey if a key is put twice, or put and deleted.
+    """
 
-def _check_put(key: bytes, puts: set[bytes], deletes: Sequence[DeleteRange]) -> None:
-    if key in puts or any(in_range(key, delete.key, delete.range_end) for delete in deletes):
-        raise DuplicateKey(key)
+    __slots__ = ("deletes", "keys")
+
+    def __init__(self, branch: Sequence[Op]) -> None:
+        self.keys: set[bytes] = set()
+        self.deletes: list[DeleteRange] = []
+        for op in sorted(branch, key=lambda op: _OVERLAP_RANKS[type(op)]):
+            if type(op) is Put:
+                self._claim(op.key)
+            elif type(op) is DeleteRange:
+                self.deletes.append(op)
+            elif type(op) is Txn:
+                self._include_either(_Footprint(op.success), _Footprint(op.failure))
+
+    def _include_either(self, one: "_Footprint", other: "_Footprint") -> None:
+        """Only one of the two runs, so they do not conflict with each other."""
+        for key in sorted(one.keys | other.keys):
+            self._claim(key)
+        self.deletes += one.deletes + other.deletes
+
+    def _claim(self, key: bytes) -> None:
+        if key in self.keys or (
+            self.deletes and any(in_range(key, it.key, it.range_end) for it in self.deletes)
+        ):
+            raise DuplicateKey(key)
+        self.keys.add(key)

@@ -7,6 +7,7 @@ changes nothing but the applied index. `store/replication` feeds it the committe
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from operator import attrgetter, eq, gt, lt, ne
 
 from orchestra.store.mvcc.alarms import AlarmResult, Alarms
@@ -61,6 +62,14 @@ _DELETE = EventType.DELETE
 
 # A granted Lease for LeaseGrant, and the store's revision (an int) for commands without another result.
 CommandResult = TxnResult | Lease | AlarmResult | int
+
+
+@dataclass(slots=True)
+class _Branch:
+    """The operations of a transaction that will run. A nested transaction appears as its own branch."""
+
+    succeeded: bool
+    steps: "list[Put | Range | DeleteRange | _Branch]"
 
 
 class KvStateMachine:
@@ -139,7 +148,7 @@ class KvStateMachine:
 
     def read_txn(self, txn: Txn) -> TxnResult:
         """Executes a transaction that contains no writes. Raises: Compacted, FutureRevision."""
-        return self._execute(txn, iter(self._choose_branches(txn)), self.revision)
+        return self._execute(self._plan(txn), self.revision)
 
     def events_since(
         self, revision: int, key: bytes, range_end: bytes = b"", limit: int = 0
@@ -204,9 +213,8 @@ class KvStateMachine:
             op = txn.success[0]
             if type(op) is Put:
                 return self._write_put(op)
-        path = self._choose_branches(txn)
         new_revision = self.revision + 1
-        result = self._execute(txn, iter(path), new_revision)
+        result = self._execute(self._plan(txn), new_revision)
         self._flush_events()
         if self.history.newest_revision == new_revision:
             self.revision = new_revision
@@ -235,35 +243,29 @@ class KvStateMachine:
             self.history.extend(self.revision + 1, events)
             events.clear()
 
-    def _choose_branches(self, txn: Txn) -> list[bool]:
-        """Returns, for this transaction and each nested one that runs, whether its comparisons hold.
+    def _plan(self, txn: Txn) -> _Branch:
+        """Decides what a transaction will do, so that it is refused before it writes anything.
 
-        The list is in the order of execution. All comparisons see the state before the transaction. This also
-        validates the operations that will run, so that a transaction is refused before it writes anything.
-        Errors of puts take precedence over those of reads. Source: etcd's compareToPath and checkRequests.
+        All comparisons see the state before the transaction. As in etcd, errors of puts take precedence over
+        those of reads.
         """
-        path: list[bool] = []
-        revisions: list[int] = []
-        self._choose_branch(txn, path, revisions)
-        for revision in revisions:
-            self._check_revision(revision)
-        return path
+        reads: list[Range] = []
+        branch = self._choose_branch(txn, reads)
+        for read in reads:
+            self._check_revision(read.revision)
+        return branch
 
-    def _choose_branch(self, txn: Txn, path: list[bool], revisions: list[int]) -> None:
-        """Appends to `path` whether the comparisons of this and of each nested transaction hold.
-
-        It also appends to `revisions` the revision that each read asks for.
-        """
-        holds = all(map(self._holds, txn.compare))
-        path.append(holds)
-        for op in txn.success if holds else txn.failure:
+    def _choose_branch(self, txn: Txn, reads: list[Range]) -> _Branch:
+        """Returns the branch that the comparisons select. Checks its puts, and adds its reads to `reads`."""
+        branch = _Branch(all(map(self._holds, txn.compare)), [])
+        for op in txn.success if branch.succeeded else txn.failure:
             if type(op) is Put:
                 if op.lease or op.ignore_value or op.ignore_lease:
                     self._check_put(op)
             elif type(op) is Range:
-                revisions.append(op.revision)
-            elif type(op) is Txn:
-                self._choose_branch(op, path, revisions)
+                reads.append(op)
+            branch.steps.append(self._choose_branch(op, reads) if isinstance(op, Txn) else op)
+        return branch
 
     def _check_put(self, put: Put) -> None:
         if (put.ignore_value or put.ignore_lease) and self._current.get(put.key) is None:
@@ -283,23 +285,22 @@ class KvStateMachine:
         # A missing key has no value to compare, not even with NOT_EQUAL; its revisions and version are 0.
         return compare.target != CompareTarget.VALUE and bool(holds(0, compare.value))
 
-    def _execute(self, txn: Txn, path: Iterator[bool], new_revision: int) -> TxnResult:
-        """Runs the branch that `path` (from `_choose_branches`) selects. Writes get `new_revision`."""
-        succeeded = next(path)
+    def _execute(self, branch: _Branch, new_revision: int) -> TxnResult:
+        """Runs a branch. Writes get `new_revision`."""
         responses: list[OpResult] = []
         # Shared by all puts that return no previous value.
         plain_result = PutResult(new_revision)
-        for op in txn.success if succeeded else txn.failure:
+        for op in branch.steps:
             if type(op) is Put:
                 previous = self._put(op, new_revision)
                 responses.append(
                     PutResult(new_revision, previous) if op.prev_kv and previous else plain_result
                 )
             else:
-                responses.append(self._execute_op(op, path, new_revision))
-        return TxnResult(new_revision, succeeded, responses)
+                responses.append(self._execute_op(op, new_revision))
+        return TxnResult(new_revision, branch.succeeded, responses)
 
-    def _execute_op(self, op: Op, path: Iterator[bool], new_revision: int) -> OpResult:
+    def _execute_op(self, op: Op | _Branch, new_revision: int) -> OpResult:
         if isinstance(op, Range):
             return self._range(op, self._visible_revision(new_revision))
         if isinstance(op, DeleteRange):
@@ -307,8 +308,8 @@ class KvStateMachine:
             return DeleteResult(
                 self._visible_revision(new_revision), len(deleted), deleted if op.prev_kv else ()
             )
-        assert isinstance(op, Txn)
-        result = self._execute(op, path, new_revision)
+        assert isinstance(op, _Branch)
+        result = self._execute(op, new_revision)
         return TxnResult(self._visible_revision(new_revision), result.succeeded, result.responses)
 
     def _visible_revision(self, new_revision: int) -> int:
