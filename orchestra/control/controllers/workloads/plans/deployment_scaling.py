@@ -172,90 +172,61 @@ def is_scaling(deployment: apps.Deployment, drafts: Iterable[ReplicaSetDraft]) -
 def scale(deployment: apps.Deployment, old: Sequence[ReplicaSetDraft], new: ReplicaSetDraft | None) -> None:
     """Distributes the Deployment's replicas over its active drafts, without advancing the rollout."""
     replicas = wanted_replicas(deployment)
-    sole_draft = _active_or_latest(old, new)
-    if sole_draft is not None:
-        sole_draft.size = replicas
-        _annotate_sizes(deployment, [sole_draft])
-        return
-    if new is not None and _is_saturated(deployment, new):
-        for draft in active(old):
-            draft.size = 0
-            _annotate_sizes(deployment, [draft])
-        return
-    if is_rolling(deployment):
-        _scale_in_proportion(deployment, active([*old, *([new] if new else [])]))
+    ceiling = replicas + max_surge(deployment)
+    for draft, size in _scaled_sizes(deployment, old, new):
+        draft.size = size
+        deployment_revisions.annotate_sizes(draft.changed, replicas, ceiling)
 
 
-def _active_or_latest(old: Sequence[ReplicaSetDraft], new: ReplicaSetDraft | None) -> ReplicaSetDraft | None:
-    """Returns the only active draft, or the newest if none is active. Returns None if several are active."""
-    active_drafts = active([*old, *([new] if new else [])])
-    if len(active_drafts) == 1:
-        return active_drafts[0]
-    if active_drafts:
-        return None
+def _scaled_sizes(
+    deployment: apps.Deployment, old: Sequence[ReplicaSetDraft], new: ReplicaSetDraft | None
+) -> list[tuple[ReplicaSetDraft, int]]:
+    """Returns the drafts that scaling affects, each with its next size."""
+    replicas = wanted_replicas(deployment)
+    running = active([*old, new] if new else old)
+    if len(running) < 2:
+        receiver = running[0] if running else new or max(old, key=_created_ns, default=None)
+        return [(receiver, replicas)] if receiver else []
     if new is not None:
-        return new
-    return max(old, key=lambda d: ns_of(d.original.metadata.creationTimestamp), default=None)
+        scaled_for = deployment_revisions.annotated_number(
+            new.original, deployment_revisions.DESIRED_REPLICAS
+        )
+        if replicas == scaled_for == new.size == new.original.status.availableReplicas:
+            # The new ReplicaSet already serves the whole Deployment.
+            return [(draft, 0) for draft in active(old)]
+    if not is_rolling(deployment):
+        return []
+    if not replicas:
+        return [(draft, 0) for draft in running]
+    return _apportion(running, replicas + max_surge(deployment), deployment.status.replicas)
 
 
-def _is_saturated(deployment: apps.Deployment, new: ReplicaSetDraft) -> bool:
-    """Whether the new ReplicaSet already has all of the Deployment's replicas, and all are available."""
-    replicas = wanted_replicas(deployment)
-    return (
-        new.size == replicas
-        and deployment_revisions.annotated_number(new.original, deployment_revisions.DESIRED_REPLICAS)
-        == replicas
-        and new.original.status.availableReplicas == replicas
-    )
-
-
-def _scale_in_proportion(deployment: apps.Deployment, drafts: list[ReplicaSetDraft]) -> None:
-    replicas = wanted_replicas(deployment)
-    allowed = replicas + max_surge(deployment) if replicas > 0 else 0
-    to_add = allowed - sum(draft.size for draft in drafts)
+def _apportion(
+    drafts: list[ReplicaSetDraft], total: int, pod_count: int
+) -> list[tuple[ReplicaSetDraft, int]]:
+    """Divides `total` so that each draft keeps the share that it had of MAX_REPLICAS, or of `pod_count`."""
+    gap = total - sum(draft.size for draft in drafts)
     # Larger ReplicaSets come first. Among equally large ones, newer ones grow first and older ones shrink
     # first.
-    age_order = 1 if to_add < 0 else -1
-    drafts.sort(key=lambda d: (-d.size, age_order * ns_of(d.original.metadata.creationTimestamp), d.name))
-    added = 0
+    age_order = 1 if gap < 0 else -1
+    drafts = sorted(drafts, key=lambda draft: (-draft.size, age_order * _created_ns(draft), draft.name))
+    sizes = []
     for draft in drafts:
-        share = _proportion(deployment, draft, to_add, added)
-        draft.size += share
-        added += share
-    if drafts and to_add != 0:
-        # The first draft gets the remainder that rounding has left.
-        drafts[0].size = max(0, drafts[0].size + to_add - added)
-    _annotate_sizes(deployment, drafts)
+        whole = (
+            deployment_revisions.annotated_number(draft.original, deployment_revisions.MAX_REPLICAS)
+            or pod_count
+        )
+        # Rounds half away from zero, as Kubernetes does, without floats.
+        ideal = (2 * draft.size * total + whole) // (2 * whole) if whole else draft.size
+        # No ReplicaSet may grow while the total shrinks, or the reverse. `ideal` can lie on the wrong side if
+        # the annotation is wrong, for example because another Deployment used to own the ReplicaSet.
+        low, high = sorted((draft.size, draft.size + gap))
+        sizes.append(min(max(ideal, low), high))
+        gap -= sizes[-1] - draft.size
+    # The first draft gets the remainder that rounding has left.
+    sizes[0] = max(0, sizes[0] + gap)
+    return list(zip(drafts, sizes, strict=True))
 
 
-def _proportion(deployment: apps.Deployment, draft: ReplicaSetDraft, to_add: int, added: int) -> int:
-    """Returns a draft's part of the total change `to_add`, of which `added` is already distributed."""
-    remaining = to_add - added
-    if draft.size == 0 or remaining == 0:
-        return 0
-    share = _proportional_change(deployment, draft)
-    # No ReplicaSet may grow while the total shrinks, or the reverse. `share` can have the wrong sign if the
-    # annotation MAX_REPLICAS is wrong, for example because another Deployment used to own the ReplicaSet.
-    return max(0, min(share, remaining)) if to_add > 0 else min(0, max(share, remaining))
-
-
-def _proportional_change(deployment: apps.Deployment, draft: ReplicaSetDraft) -> int:
-    """Returns by how much a draft's size changes if it keeps its share of the total."""
-    replicas = wanted_replicas(deployment)
-    if replicas == 0:
-        return -draft.size
-    previous_total = (
-        deployment_revisions.annotated_number(draft.original, deployment_revisions.MAX_REPLICAS)
-        or deployment.status.replicas
-    )
-    if not previous_total:
-        return 0
-    # Rounds half away from zero, as Kubernetes does, without floats.
-    scaled = 2 * draft.size * (replicas + max_surge(deployment))
-    return (scaled + previous_total) // (2 * previous_total) - draft.size
-
-
-def _annotate_sizes(deployment: apps.Deployment, drafts: Iterable[ReplicaSetDraft]) -> None:
-    replicas = wanted_replicas(deployment)
-    for draft in drafts:
-        deployment_revisions.annotate_sizes(draft.changed, replicas, replicas + max_surge(deployment))
+def _created_ns(draft: ReplicaSetDraft) -> int:
+    return ns_of(draft.original.metadata.creationTimestamp)
