@@ -111,8 +111,7 @@ DEVICE_DOCS: Mapping[str, Mapping[str, str]] = {
     },
     "DeviceRequestAllocationResult": {
         "": "A device that is allocated for a request.",
-        "adminAccess": "Whether the device was allocated for administrative access, in addition to its "
-        "ordinary use.",
+        "adminAccess": "Whether the claim administers the device, which other claims may use meanwhile.",
         "bindingConditions": "Conditions that must be True before the pod is bound to its node.",
         "bindingFailureConditions": "Conditions which indicate that the device cannot be made ready.",
         "consumedCapacity": "How much of a shared device the request takes.",

@@ -15,7 +15,7 @@ has the messages that are to be sent.
 entry, which is committed if `log.commit` has reached it. Its `all_voters` are those of both C_old and C_new.
 
 `state.followers` has a `progress` for each follower, which is what the leader knows of it:
-- `match` is the index up to which its log is known to match the leader's.
+- `match` is the newest of the leader's entries that it has acknowledged as being on its disk.
 - `commit_sent` is the highest index that the leader's last append message told it is committed.
 - `is_active` says that it has responded recently.
 - The state REPLICATE means that it keeps up, so that the leader sends entries without awaiting responses.

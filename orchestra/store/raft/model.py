@@ -325,7 +325,7 @@ class FollowerProgress:
     node: int
     # The index of the last entry that the follower is known to have on disk.
     match: int
-    # The index of the next entry to send to it.
+    # Where the leader's next append to it starts.
     next: int
     # How the leader sends to it: "probe", "replicate" or "snapshot". See `progress.ProgressState`.
     state: str
@@ -361,7 +361,7 @@ class RaftSettings:
     uncommitted_bytes_max: int = 64 * 1024 * 1024
     # A follower ignores AppendRequests while more than this many bytes of entries wait for the next Ready.
     unwritten_bytes_max: int = 32 * 1024 * 1024
-    # Limits the size of the committed entries in one Ready.
+    # The most bytes of committed entries that one Ready hands over.
     apply_bytes_max: int = 1024 * 1024
     # Limits the number of unanswered snapshot chunks to one follower.
     snapshot_window: int = 8

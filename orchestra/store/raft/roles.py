@@ -44,7 +44,7 @@ def _reset(state: RaftState, term: int, leader: int) -> None:
         state.term = term
         # A new vote for each term (paper §5.2).
         state.vote = NO_NODE
-        # `received` is the index up to which this member's log is known to match that of the term's leader.
+        # `received` counts only entries from the current term's leader.
         state.received = 0
     if state.is_leader or state.leader != leader:
         # Pending linearizable reads (ReadIndex requests) fail, and their callers retry them.
