@@ -1,8 +1,6 @@
-"""The entry point of the agent's process, which `orchestra agent` calls.
+"""The agent's entry point: prepares the process, locks the data directory, and runs an `Agent`.
 
-The agent is the node's daemon, like the kubelet. This module prepares the process, locks the data directory,
-and runs an `Agent`. The container runtime is the "spawner", a separate process that is the parent of all
-containers. If it dies, `Agent.run` raises RuntimeLost, and a new `Agent` starts in the same process.
+If the spawner dies, a new `Agent` starts in the same process.
 """
 
 import asyncio
@@ -46,13 +44,11 @@ async def run_agent(
     # Saves memory: all threads then share one arena of glibc's malloc.
     memory.limit_arenas()
     avoid_huge_pages()
-    # The kernel's OOM killer then chooses this process last.
     memory.lower_oom_score()
     with locked(settings.data_dir):
         if settings.node_log_dir is not None:
-            # In Orchestra, a container may have no image, and then runs on the node's file system. The
-            # spawner hides /var/log/pods from such containers, but only if that folder exists when the
-            # spawner starts. So create it first.
+            # The spawner hides /var/log/pods from containers that run on the node's file system, but only if
+            # that folder exists when the spawner starts. So create it first.
             node_logs.prepare(settings.node_log_dir)
         await _restart_until_stopped(live or LiveSettings(settings), stop, branches)
 

@@ -1,4 +1,4 @@
-"""The settings of a node's agent. The command `orchestra agent` builds them from its flags."""
+"""The settings of a node's agent."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -17,7 +17,7 @@ class AgentSettings:
 
     # The name of the Node object.
     name: str
-    # HOST:PORT of each known master (control plane server).
+    # HOST:PORT of each known master.
     masters: Sequence[str]
     data_dir: Path
     # The node's IP address. With "", the agent uses the source address of its route to the masters.
@@ -35,8 +35,7 @@ class AgentSettings:
     # How containers are isolated: `namespaces` (Linux namespaces), `host` (plain processes), or `auto`, which
     # tries namespaces first.
     runtime: str = "auto"
-    # The value of --join, with which the node requests its certificate: a token, and the public key of the
-    # cluster's certificate authority.
+    # The value of --join, with which the node requests its certificate.
     join: JoinString | None = None
     # Whether a node without `join` requests its certificate without a token, from a master on its own
     # machine. This has an effect only if all `masters` are loopback addresses.
@@ -53,9 +52,8 @@ class AgentSettings:
     shutdown_seconds: float = 60.0
     # The part of `shutdown_seconds` that is reserved for critical pods, which stop last.
     shutdown_critical_seconds: float = 10.0
-    # Containers are started by a separate process, which outlives the agent. If no new agent starts within
-    # this time after the agent was killed, that process kills the containers. A negative value means never.
-    # None means 15 s with `stop_pods_on_exit`, and otherwise never.
+    # If no new agent starts within this time after the agent was killed, the spawner kills the containers. A
+    # negative value means never. None means 15 s with `stop_pods_on_exit`, and otherwise never.
     linger_seconds: float | None = None
     # The working directory of containers that specify none. With "", each gets a private directory.
     working_directory: str = ""

@@ -1,4 +1,4 @@
-"""Building blocks on asyncio, for masters (the control plane), node agents and the command line.
+"""Building blocks on asyncio, for masters, agents and the command line.
 
 - Structuring concurrent work: `supervisor` (restarts crashed tasks), `actor` (a task with a message queue),
   `workqueue` (as in client-go), `backoff`, `waiting`, and `racing` (the first success of several attempts).

@@ -2,8 +2,7 @@
 
 All tasks that are woken together run in the next iteration, and the loop handles no I/O until each has
 reached its next `await`. Waking thousands at once would therefore block it. That many are affected when a
-master (a control-plane server) closes the gRPC streams of all node agents, or when a connection with many
-open calls is lost.
+master closes the gRPC streams of all agents, or when a connection with many open calls is lost.
 
 `aligned_delay` does the opposite, and gathers scattered timers into small batches.
 """
@@ -17,8 +16,8 @@ T = TypeVar("T")
 
 # At 5,000 nodes, about a hundred heartbeats and pings fall into this time.
 ALIGNMENT_SECONDS: Final = 0.2
-# Closing the stream of one node agent takes about 0.5 ms of work, spread over several event loop iterations.
-# The pause lets one batch finish that work before the next begins.
+# Closing the stream of one agent takes about 0.5 ms of work, spread over several event loop iterations. The
+# pause lets one batch finish that work before the next begins.
 BATCH_SIZE: Final = 16
 _PAUSE_SECONDS: Final = 0.012
 # A longer pause, for closing the streams of agents that then reconnect to another master. It keeps them from

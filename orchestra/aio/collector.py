@@ -1,8 +1,8 @@
 """Runs Python's cycle collector in pauses whose length does not depend on the size of the heap.
 
-A master (a control-plane server) needs short pauses, or it misses Raft heartbeats. A collection stops all
-threads while it visits the objects of its generations. So the generations are kept small: surviving objects
-are frozen with `gc.freeze()`, and no later collection visits them.
+A master needs short pauses, or it misses Raft heartbeats. A collection stops all threads while it visits the
+objects of its generations. So the generations are kept small: surviving objects are frozen with
+`gc.freeze()`, and no later collection visits them.
 
 Reference counting still frees a frozen object, but not a cycle of frozen objects. To bound that leak, one
 full pass over the heap runs when the heap stays 50% larger than expected from the number of network

@@ -1,4 +1,4 @@
-"""Runs the event loop of a daemon, such as Orchestra's control plane server, until it is told to stop."""
+"""Runs the event loop of a daemon until it is told to stop."""
 
 import asyncio
 import gc
@@ -21,7 +21,6 @@ def run_until_stopped(main: Callable[[asyncio.Event], Awaitable[int]], *, with_p
     async def run() -> int:
         stop = asyncio.Event()
         loop = asyncio.get_running_loop()
-        # If systemd's watchdog is enabled, the loop will send keep-alives to systemd; see sd_notify(3).
         notify.attach(loop)
         for number in (signal.SIGINT, signal.SIGTERM):
             loop.add_signal_handler(number, stop.set)

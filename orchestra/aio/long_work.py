@@ -4,8 +4,7 @@ An example is decoding or validating a very large object in the API server. `com
 work to a thread, and charges its time to the request's flow, in the sense of Kubernetes' API Priority and
 Fairness. `LongStepPacer` spaces out long steps that must stay on the event loop.
 
-The same event loop runs Raft, which replicates the cluster's data between the control-plane servers. Its
-heartbeats must not be held up.
+The same event loop runs Raft, whose heartbeats must not be held up.
 """
 
 import asyncio
@@ -44,8 +43,7 @@ class LongStepPacer:
 class FlowAccount:
     """Tells API Priority and Fairness (APF) when the current request waits, or uses time in a thread.
 
-    `flow_control.py` implements the methods in a subclass. This base class does nothing, and is used for work
-    that APF does not limit.
+    This base class does nothing, and is used for work that APF does not limit.
     """
 
     __slots__ = ()
@@ -88,7 +86,6 @@ async def compute_in_thread(work: Callable[[], T], queue_name: str) -> T:
             return await in_thread(_run_with_pauses, work, threading.get_ident())
         finally:
             account.charge(began)
-            # In a few seconds, the process collects garbage, and may return free pages to the kernel.
             release_memory_soon()
 
 

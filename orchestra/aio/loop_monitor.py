@@ -1,7 +1,6 @@
 """Measures how long event loop iterations take, and logs the stack of an iteration that blocks the loop.
 
-Each master runs a `LoopMonitor`. The names of its metrics and of its
-environment variable call an iteration a "turn".
+The names of the metrics and of the environment variable call an iteration a "turn".
 
 uvloop has no hook for an iteration, but a timer fires at most once in each. So the time between two firings
 of a short timer is the length of one iteration, to within the timer's interval. Such a timer would waste CPU
@@ -65,7 +64,6 @@ class Durations:
         self.total = self.longest = 0.0
 
     def add(self, seconds: float) -> None:
-        """Counts one duration."""
         self.counts[bisect_left(BUCKET_BOUNDS_SECONDS, seconds)] += 1
         self.total += seconds
         self.longest = max(self.longest, seconds)

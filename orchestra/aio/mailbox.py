@@ -1,7 +1,4 @@
-"""A bounded asyncio queue that can be closed, which `asyncio.Queue` cannot before Python 3.13.
-
-Each `Actor` (an object whose task handles messages one at a time, see `actor.py`) has such a mailbox.
-"""
+"""A bounded asyncio queue that can be closed, which `asyncio.Queue` cannot before Python 3.13."""
 
 import asyncio
 from collections import deque

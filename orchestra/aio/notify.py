@@ -1,7 +1,6 @@
 """Reports to the service manager, such as systemd, that this daemon is ready and that its event loop runs.
 
-Masters (control plane servers) and node agents use it. Without a service manager, all functions do nothing.
-Source: sd_notify(3) and sd_watchdog_enabled(3).
+Without a service manager, all functions do nothing. Source: sd_notify(3) and sd_watchdog_enabled(3).
 """
 
 import asyncio

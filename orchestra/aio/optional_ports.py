@@ -1,7 +1,7 @@
 """Opens and closes servers as they become wanted and unwanted, and retries those whose port is taken.
 
-Masters and agents serve the metrics of Kubernetes' components with it (see `objects/components.py`). Those
-ports are open only while a monitoring stack is installed, and a failure to open one must not stop anything.
+These servers offer the metrics of Kubernetes' components. Their ports are open only while a monitoring stack
+is installed, and a failure to open one must not stop anything.
 """
 
 import asyncio

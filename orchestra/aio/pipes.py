@@ -1,8 +1,4 @@
-"""A bounded in-memory byte stream between two asyncio tasks.
-
-The API server uses it to relay streams, such as those of `exec` and port forwarding, to and from node agents
-(Orchestra's kubelets).
-"""
+"""A bounded in-memory byte stream between two asyncio tasks."""
 
 import asyncio
 from collections import deque

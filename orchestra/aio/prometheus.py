@@ -1,4 +1,4 @@
-"""Serves the metrics of a control plane server or a node agent to Prometheus, in its text format.
+"""Serves the metrics of a master or an agent to Prometheus, in its text format.
 
 This module is imported only when metrics are needed.
 Source: Prometheus, "Exposition formats", text format 0.0.4.
@@ -33,8 +33,8 @@ class Metrics:
     def __init__(self) -> None:
         # The lines of each family: its help, its type, and then its samples.
         self.families: dict[str, list[str]] = {}
-        # Families that replace those of the same name for a scraper that was set up for Kubernetes (see
-        # `api/rest/health.py`). `text` leaves them out.
+        # Families that replace those of the same name for a scraper that was set up for Kubernetes. `text`
+        # leaves them out.
         self.for_kubernetes: Metrics | None = None
 
     def gauge(self, name: str, help_: str, value: float, /, **labels: str) -> None:

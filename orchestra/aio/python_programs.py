@@ -1,7 +1,7 @@
 """Runs pip and other programs with the Python that runs Orchestra.
 
-It is used to install packages into container images, and to download wheels for installing on other machines.
-It also computes the platform tags and environment markers with which pip selects packages for such a target.
+It also computes the platform tags and environment markers with which pip selects packages for a container
+image or another machine.
 """
 
 import asyncio

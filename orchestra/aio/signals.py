@@ -1,4 +1,4 @@
-"""Handles signals in an event loop, also on Windows. The command line uses it for Ctrl-C and the like."""
+"""Handles signals in an event loop, also on Windows."""
 
 import asyncio
 import signal

@@ -104,8 +104,6 @@ class _Budget:
 
 
 class _Budgets(NamedTuple):
-    """The three budgets of one event loop."""
-
     general: _Budget
     caches: _Budget
     responses: _Budget
@@ -123,7 +121,7 @@ def _current_budgets() -> _Budgets:
 
 
 def use_timed_budgets() -> None:
-    """Makes this event loop's budgets count time instead of steps. The control plane calls it at start."""
+    """Makes this event loop's budgets count time instead of steps."""
     for budget in _current_budgets():
         budget.is_timed = True
 

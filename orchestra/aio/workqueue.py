@@ -96,10 +96,10 @@ class WorkQueue(Generic[K]):
     def pause(self) -> None:
         """Makes `add()` put keys into a low-priority backlog, until a worker first calls `get()`.
 
-        A standby control plane server calls this. It watches objects and queues their keys, but starts its
-        workers only when it becomes the leader. By then, the previous leader has already reconciled most of
-        those keys. So `get()` prefers keys that are added after the pause. From the backlog it takes the
-        newest key first, which the previous leader is the least likely to have reconciled.
+        A standby master watches objects and queues their keys, but starts its workers only when it becomes
+        the leader. By then, the previous leader has already reconciled most of those keys. So `get()` prefers
+        keys that are added after the pause. From the backlog it takes the newest key first, which the
+        previous leader is the least likely to have reconciled.
         """
         self._is_paused = True
 
@@ -162,7 +162,6 @@ class WorkQueue(Generic[K]):
         return seconds
 
     def retries(self, key: K) -> int:
-        """Returns how often the key was retried since `forget()`."""
         return self._failures.get(key, 0)
 
     def forget(self, key: K) -> None:
@@ -172,7 +171,7 @@ class WorkQueue(Generic[K]):
     async def get(self) -> K:
         """Waits for the next key and returns it. Call `done()` after processing it.
 
-        Raises: MailboxClosed (borrowed from `Mailbox`, another queue class) once this queue is closed.
+        Raises: MailboxClosed once this queue is closed.
         """
         self._is_paused = False
         while not self._ready and not self._backlog:

@@ -1,7 +1,6 @@
 """Well-known names, addresses and ports of a cluster, and functions that format and parse HOST:PORT.
 
-A master is a control plane process, which serves the API. `orchestra up` runs a whole cluster on one machine,
-and gives each of its nodes an address in 127.0.0.0/8.
+`orchestra up` gives each of its nodes an address in 127.0.0.0/8.
 """
 
 # A DNS name in every master's TLS certificate. Clients verify it instead of the master's address, which may

@@ -1,7 +1,6 @@
 """Clocks that components receive as arguments, so that simulations and tests can use virtual time.
 
-A simulation is a test that runs components on an event loop with virtual time. A clock has no method to
-sleep: use `asyncio.sleep`, which in a simulation waits in virtual time.
+A clock has no method to sleep: use `asyncio.sleep`, which in a simulation waits in virtual time.
 """
 
 import time
@@ -23,8 +22,6 @@ class Clock(Protocol):
 
 
 class SystemClock:
-    """The machine's clocks."""
-
     def wall_ns(self) -> int:
         return time.time_ns()
 

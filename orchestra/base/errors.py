@@ -1,8 +1,7 @@
 """Orchestra's exceptions. Most are errors of the API, one for each StatusReason of Kubernetes.
 
-The object store (`orchestra.store.objects`) raises them, the server sends them as gRPC statuses
-(`orchestra.aio.rpc`) or as Kubernetes' Status objects, and the client raises them again. A message states
-what is wrong, where, and what the user can do.
+The object store raises them, the server sends them as gRPC statuses or as Kubernetes' Status objects, and the
+client raises them again. A message states what is wrong, where, and what the user can do.
 
 This module is public: programs that use `orchestra.client` import its names, so they must not change.
 """
@@ -169,7 +168,7 @@ class TooManyRequests(ApiError):
 
 
 class Unavailable(ApiError):
-    """The master (the API server) or a node's agent (its kubelet) is unreachable; a retry may succeed."""
+    """The master or a node's agent is unreachable; a retry may succeed."""
 
     reason = "ServiceUnavailable"
 

@@ -1,7 +1,7 @@
 """Finds the example manifests and programs that come with Orchestra.
 
 A checkout has them in `examples/`. `setup.py` copies that folder into the wheel as `orchestra/examples`, and
-`orchestra fleet` does the same for the releases that it installs. The command line reads them from there.
+`orchestra fleet` does the same for the releases that it installs.
 """
 
 from pathlib import Path

@@ -1,8 +1,7 @@
 """Sums the waits that do not count against the API's latency objective, for the metrics of REST requests.
 
 Kubernetes' `apiserver_request_sli_duration_seconds` leaves out the time in which a request waits for
-admission webhooks, or in a queue of API Priority and Fairness. The code that waits uses `excused_wait`, and
-`api/rest/server.py` reads `EXCUSED_SECONDS` before and after each request.
+admission webhooks, or in a queue of API Priority and Fairness.
 """
 
 import time
@@ -11,7 +10,8 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Final
 
-# The sum of the current task's waits. It only grows, since one task may serve several requests.
+# The sum of the current task's waits. It only grows, since one task may serve several requests: read it
+# before and after each.
 EXCUSED_SECONDS: Final[ContextVar[float]] = ContextVar("excused_seconds", default=0.0)
 
 

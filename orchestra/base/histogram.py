@@ -1,7 +1,6 @@
 """Counts observed values, such as durations, in buckets, for Prometheus' histograms.
 
-A component keeps a `Histogram`, or a `Histograms` with one for each combination of labels. During a scrape,
-it passes them to `Metrics.histogram` of `aio/prometheus.py`:
+During a scrape, a histogram is passed to `Metrics.histogram`:
 
     metrics.histogram("name_seconds", "Help.", histogram.bounds, histogram.counts, histogram.total)
 """
@@ -31,7 +30,6 @@ class Histogram:
         self.total = 0.0
 
     def observe(self, value: float) -> None:
-        """Counts one value."""
         self.counts[bisect_left(self.bounds, value)] += 1
         self.total += value
 

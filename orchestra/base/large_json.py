@@ -1,9 +1,9 @@
 """Parses and writes the JSON of API objects so that a large object does not block the event loop.
 
 The C code of the module `json` holds the GIL for a whole document, even in a worker thread. For an object of
-the maximum size that the API accepts, that can take half a second. So in a worker thread (see
-`orchestra.base.offloading`), a document with many values goes through the Python code of `json`, which is
-slower but lets Python switch threads. The results are the same.
+the maximum size that the API accepts, that can take half a second. So in a worker thread, a document with
+many values goes through the Python code of `json`, which is slower but lets Python switch threads. The
+results are the same.
 """
 
 import heapq

@@ -76,5 +76,4 @@ def configure(verbosity: int = 0, stream: TextIO | None = None) -> None:
 
 
 def set_verbosity(verbosity: int) -> None:
-    """Changes the verbosity of `configure`."""
     logging.getLogger().setLevel({0: logging.WARNING, 1: logging.INFO}.get(verbosity, logging.DEBUG))

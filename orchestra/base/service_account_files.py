@@ -1,8 +1,4 @@
-"""The paths of the ServiceAccount files in a pod.
-
-The node's agent (Orchestra's kubelet) writes the files, and `orchestra.client` reads them as its in-cluster
-configuration.
-"""
+"""The paths of the ServiceAccount files in a pod, which the agent writes and `orchestra.client` reads."""
 
 MOUNT_PATH = "/var/run/secrets/kubernetes.io/serviceaccount"
 # The environment variable that tells a container which folder has these files. That is normally MOUNT_PATH.
@@ -13,5 +9,5 @@ FOLDER_VARIABLE = "ORCHESTRA_SERVICE_ACCOUNT"
 TOKEN = "token"
 CA_FILE = "ca.crt"
 NAMESPACE = "namespace"
-# This file is Orchestra's addition. It has the addresses of the API servers, separated by commas.
+# This file is Orchestra's addition. It has the addresses of the masters, separated by commas.
 SERVER = "server"

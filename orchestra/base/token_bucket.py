@@ -1,4 +1,4 @@
-"""A token bucket that computes delays, for rate limits such as that of EndpointSlice writes.
+"""A token bucket that computes delays, for rate limits.
 
 It never sleeps: the caller calls `spend`, which returns how long to wait. A caller that would rather skip an
 operation than wait calls `try_spend`.

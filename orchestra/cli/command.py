@@ -1,7 +1,6 @@
 """The definition of a command of the `orchestra` command line, and the formatting of its help.
 
-Each verb's module lists its commands in a tuple `COMMANDS`, where `main.py` looks them up. A `Session` is one
-run of a command: its flags' values, its arguments, its API client and its output.
+Each verb's module lists its commands in a tuple `COMMANDS`, where `main.py` looks them up.
 """
 
 from collections.abc import Callable, Coroutine, Sequence
@@ -28,8 +27,8 @@ class Command(NamedTuple):
     examples: str = ""
     run: Callable[[Session], Coroutine[Any, Any, int]] | None = None
     commands: tuple["Command", ...] = ()
-    # Takes the place of `run` in a command that creates its own event loop, such as `orchestra up`, which
-    # runs a local cluster. Such a command fails with an error on any system other than Linux.
+    # Takes the place of `run` in a command that creates its own event loop, such as `orchestra up`. Such a
+    # command fails with an error on any system other than Linux.
     run_standalone: Callable[[Session], int] | None = None
     # Whether the arguments after `--` are a command to run in a container. Otherwise they are ordinary
     # arguments.

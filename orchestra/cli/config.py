@@ -1,9 +1,8 @@
 """Determines the server, the namespace and the credentials of a command.
 
 Flags take precedence over environment variables, and those over the current context in Orchestra's
-configuration file (its equivalent of a kubeconfig). Inside a pod, the last fallback is the mounted service
-account directory, where Orchestra also puts a file with the server's address. `pod_file` returns the text of
-a file in that directory, or "" outside a pod. `main.py` calls `resolve_settings` for every command line.
+configuration file. Inside a pod, the last fallback is the mounted service account directory, where Orchestra
+also puts a file with the server's address.
 """
 
 import os
@@ -27,7 +26,7 @@ DEFAULT_NAMESPACE = "default"
 class ConnectionSettings(NamedTuple):
     """The server and the namespace of one command."""
 
-    # The HOST:PORT of one master (control plane server), or of several, separated by commas.
+    # The HOST:PORT of one master, or of several, separated by commas.
     server: str
     namespace: str
     # Whether the namespace comes from -n. Then manifests must not name another namespace.
@@ -76,11 +75,10 @@ def resolve_settings(
 
 
 def credentials_of(options: Any, server: str) -> Credentials:
-    """Returns the credentials for a server, with the overrides from `options`, the parsed flags.
+    """Returns the credentials for a server, with the overrides from the flags.
 
-    With --context, the credentials are those of that context. Otherwise `find_credentials` prefers a context
-    whose server matches `server`, falls back on a pod's service account, and applies environment variables
-    such as ORCHESTRA_TOKEN. Raises: OrchestraError.
+    With --context, the credentials are those of that context. Otherwise `find_credentials` chooses them.
+    Raises: OrchestraError.
     """
     found = (
         credentials_of_context(load_config().contexts[options.context]).for_server(server)

@@ -1,9 +1,9 @@
 """The local relay through which `orchestra dashboard` connects a browser to the cluster's dashboard.
 
-The masters (control plane servers) serve the dashboard, but a browser does not trust the cluster's
-certificate authority. So the browser speaks plain HTTP to a port of 127.0.0.1, and this relay speaks TLS to a
-ready master and verifies its certificate. The relay adds no credentials to the requests that it forwards: the
-browser signs in with a secret link. So another local user who connects to the port gains no access.
+The masters serve the dashboard, but a browser does not trust the cluster's certificate authority. So the
+browser speaks plain HTTP to a port of 127.0.0.1, and this relay speaks TLS to a ready master and verifies its
+certificate. The relay adds no credentials to the requests that it forwards: the browser signs in with a
+secret link. So another local user who connects to the port gains no access.
 """
 
 import asyncio
@@ -47,10 +47,6 @@ def _response(status: str, text: str = "", location: str = "") -> bytes:
 class BrowserRelay(MasterRelay):
     """Relays a browser's connections to a ready master.
 
-    The base class accepts the connections, and calls `_serve` for each. It probes the masters, and its
-    `_assign_master` returns the address of the one to use for a connection, or "" if none answers. Connecting
-    to a master has the same timeout as a probe (PROBE_TIMEOUT_SECONDS).
-
     `authorities` has the PEM certificates of the cluster's certificate authorities. If it is empty, the relay
     speaks plain HTTP to the masters too. OPEN_PATH redirects to the sign-in `link`, but only once.
     """
@@ -63,7 +59,6 @@ class BrowserRelay(MasterRelay):
             from orchestra.aio.rpc.contract import Tls
             from orchestra.aio.rpc.http2.certificates import new_client_context
 
-            # Every master's certificate has the DNS name CLUSTER_TLS_NAME, whatever the master's address is.
             self._tls = new_client_context(Tls(authorities, server_name=CLUSTER_TLS_NAME))
             self._tls.set_alpn_protocols(["http/1.1"])
 
@@ -81,7 +76,6 @@ class BrowserRelay(MasterRelay):
 
     def _location_for(self, client: socket.socket) -> str:
         """Returns the sign-in link if it is unused and the client has our uid, else the dashboard's path."""
-        # Asks the operating system which local user owns the socket at the other end of the connection.
         owner = peer_socket_owner(client.getsockname(), client.getpeername()) if self._link else None
         if owner is None or owner.uid != os.getuid():
             return "/dashboard/"
@@ -118,5 +112,4 @@ class BrowserRelay(MasterRelay):
                 await loop.sock_sendall(client, data)
 
         with contextlib.closing(writer):
-            # When either direction ends, the other one is cancelled.
             await first_of(to_master(), to_browser())

@@ -24,7 +24,7 @@ def explain_encoding_error(error: Exception) -> Exception:
 
 
 def is_connection_failure(error: Exception) -> bool:
-    """Whether the error means that no connection to any master (API server) could be made."""
+    """Whether the error means that no connection to any master could be made."""
     # The client library words its connection errors this way. They have no exception class of their own.
     return isinstance(error, Unavailable) and error.message.startswith("cannot reach")
 
@@ -40,7 +40,6 @@ def format_error(error: Exception) -> list[str]:
 
 def _unescaped_lines(error: Exception) -> list[str]:
     if isinstance(error, Reported):
-        # A command raises this with error messages that it has already formatted for printing.
         return error.lines
     if isinstance(error, Invalid):
         subject = f'{error.kind} "{error.name}"' if error.kind else error.message.split(" is invalid", 1)[0]

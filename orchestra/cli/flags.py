@@ -194,7 +194,6 @@ class _Parser:
         if flag is None:
             from orchestra.cli.kubectl import FLAGS
 
-            # FLAGS maps each kubectl flag that Orchestra lacks to advice on what to use instead.
             if name in FLAGS:
                 raise UsageError(f"there is no --{name}: {FLAGS[name]}")
             import difflib
@@ -275,7 +274,7 @@ def split_verb(flags: Sequence[Flag], arguments: Sequence[str]) -> tuple[str, li
 
 
 VERBOSITY = Flag("v", "Print the causes of errors. -v=2 also logs requests.", "v", type="level")
-# Every command takes these. A context is an entry of the configuration file, as in a kubeconfig.
+# Every command takes these.
 GLOBAL_FLAGS: tuple[Flag, ...] = (
     Flag(
         "server",
@@ -339,8 +338,7 @@ VALIDATE = Flag(
     default="strict",
     implied_value="strict",
 )
-# The next four flags are for the long-running processes: masters (control plane servers), and agents (the
-# equivalent of kubelets).
+# The next four flags are for the long-running processes: masters and agents.
 IMAGES = Flag(
     "images",
     "auto: containers run from their images if the node can use Linux namespaces. ignore: images are not "
@@ -364,8 +362,7 @@ NETWORK = Flag(
 METRICS_LISTEN = Flag(
     "metrics-listen", "The address on which to serve /metrics for Prometheus (HOST:PORT; default: none)."
 )
-# The remaining flags are for `orchestra master`, and for `orchestra up`, which runs a whole cluster on this
-# machine.
+# The remaining flags are for `orchestra master` and `orchestra up`.
 NODE_LEASE = Flag(
     "node-lease",
     "Replace the StatefulSet pods of a silent node after this time, such as 30s, instead of after about five "

@@ -1,9 +1,9 @@
 """Runs the command of a parsed command line, prints its error if it fails, and defines the exit codes.
 
-`main.py` creates an Invocation and chooses one of three ways to run it: `run_standalone` for a command that
-creates its own event loop, `run_blocking` for a "short read", and `run` on asyncio for everything else. A
-short read is a command that needs only a few requests, one after another, on a blocking socket. It need not
-be read-only: an `exec` without stdin or a terminal can be one too.
+There are three ways to run an Invocation: `run_standalone` for a command that creates its own event loop,
+`run_blocking` for a "short read", and `run` on asyncio for everything else. A short read is a command that
+needs only a few requests, one after another, on a blocking socket. It need not be read-only: an `exec`
+without stdin or a terminal can be one too.
 
 A BrokenPipeError, as with `| head`, is passed on to `main.py`, which exits with PIPE_CLOSED.
 """
@@ -31,7 +31,7 @@ _NON_LINUX_ADVICE = (
 
 
 class Invocation:
-    """A command, and the Session that has its flags, arguments and client. `errors` is standard error."""
+    """A command with its Session. `errors` is standard error."""
 
     def __init__(self, command: Command, session: Session, verbose: bool, errors: TextIO) -> None:
         self.command = command
@@ -48,7 +48,6 @@ class Invocation:
     def is_short_read(self) -> bool:
         """Whether to use `run_blocking`, as for `get pods`."""
         options = self.session.options
-        # A predicate on the session, or None for a command that is never a short read.
         suits_blocking_client = self.command.is_short_read
         # With -v (verbosity) or --request-timeout, a command always runs on asyncio.
         return (
@@ -84,7 +83,6 @@ class Invocation:
             reader = BlockingReader(self.session.settings.server, self.session.credentials)
         except OrchestraError as error:
             return self._report(error)
-        # Inside this block, the session uses `reader` as its client.
         with self.session.blocking(reader):
             request = self.command.run(self.session)
             try:
@@ -130,7 +128,6 @@ def report_error(
 
     `lines` turns the error into the lines to print.
     """
-    # If a command-line argument that is not UTF-8 has caused the error, this turns it into a UsageError.
     error = explain_encoding_error(error)
     if isinstance(error, UsageError):
         errors.write(f"error: {error}{_help_hint(verb, str(error))}\n")

@@ -1,10 +1,7 @@
 """Parses and runs a command line of `orchestra`: imports the verb's module, runs it, and prints errors.
 
-The verb is the first positional argument, such as `get`. `entry.py` calls `main`, and tests and scripts call
-`run`. In the help texts, a "master" is a control plane server, and an "agent" is the equivalent of a kubelet.
-
 Exit codes: 0 success, 1 the request failed, 2 wrong usage, 130 interrupted, 141 the reader of the output has
-exited (PIPE_CLOSED), 143 ended by SIGTERM or SIGHUP (TERMINATED).
+exited, 143 ended by SIGTERM or SIGHUP.
 """
 
 import importlib
@@ -177,7 +174,6 @@ def _run_command_line(arguments: Sequence[str]) -> int:
         invocation = parse_command_line(arguments)
         if isinstance(invocation, int):
             return _flush(invocation)
-        # A "standalone" command, such as `up` or `master`, creates its own event loop.
         code = invocation.run_standalone() if invocation.is_standalone else _run_async_command(invocation)
         return _flush(code)
     except KeyboardInterrupt:
@@ -190,9 +186,6 @@ def _run_command_line(arguments: Sequence[str]) -> int:
 
 def _run_async_command(invocation: Invocation) -> int:
     """Runs a command that is a coroutine, as all but the standalone ones are. Returns the exit code."""
-    # Importing asyncio is slow, so commands that finish quickly, such as `get pods`, are first tried with a
-    # simple blocking API client. `run_blocking` returns None in cases that this client cannot handle, such as
-    # a paginated list. The command is then run from the start with the asyncio client.
     suits_blocking_client = invocation.is_short_read
     code = invocation.run_blocking() if suits_blocking_client else None
     if code is not None:
@@ -301,8 +294,7 @@ def parse_command_line(
         command, rest = _load_command(verb, rest)
         name = command.name
         parsed = parse((*command.flags, *GLOBAL_FLAGS), rest)
-        # `takes_command` is set for verbs such as `exec`, where the arguments after `--` are a program to run
-        # in a container. For other verbs they are ordinary arguments.
+        # Only in verbs such as `exec` are the arguments after `--` a program to run in a container.
         if not command.takes_command:
             parsed.arguments += parsed.trailing_arguments or []
             parsed.trailing_arguments = None

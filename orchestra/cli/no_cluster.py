@@ -1,7 +1,6 @@
 """Advises a user whose command reaches no cluster: how to start the one that is here, or how to get one.
 
-`Session` appends the advice to a failed connection, if no flag, variable or context names a server.
-`orchestra status` and `orchestra down` use this module too.
+The advice follows a failed connection, if no flag, variable or context names a server.
 """
 
 import os

@@ -1,9 +1,7 @@
-"""Relays local TCP connections to whichever master (control plane server) of a cluster is ready.
+"""Relays local TCP connections to whichever master of a cluster is ready.
 
-`MasterRelay` is the base class of three small proxies: the one through which kubectl reaches several masters
-at one local port (`kubeconfig/forwarder.py`), the load balancer of the local cluster that `orchestra up`
-starts (`verbs/up_balancer.py`), and the dashboard's proxy (`dashboard.py`). It accepts connections, chooses a
-master by probing /readyz, and closes the connections to a master that fails.
+`MasterRelay` is a base class that accepts connections, chooses a master by probing /readyz, and closes the
+connections to a master that fails.
 """
 
 import asyncio
@@ -86,7 +84,6 @@ async def relay_bytes(client: socket.socket, first: bytes, master: str) -> None:
             await loop.sock_sendall(client, data)
 
     with contextlib.closing(writer):
-        # Waits until either direction finishes, and cancels the other.
         await first_of(to_master(), to_client())
 
 
@@ -163,7 +160,6 @@ class MasterRelay:
 
         This makes the clients reconnect. Their watches would hang on a connection to a frozen master.
         """
-        # `_probe` returns a non-empty string if it fails.
         if await _probe(master) and await _probe(master):
             other, problem = await self._choose_master(excluded=master)
             if other and not problem:

@@ -1,7 +1,5 @@
 """The Session that every command of the command line receives: flags, arguments, API client and output.
 
-`main.py` creates one Session for each command line. A "master" is a control plane server.
-
 Importing asyncio takes longer than a few API requests. So a quick command such as `get` is first tried on a
 blocking socket, without an event loop. That attempt is called a "short read". If a request fails, needs a
 second page or returns a warning, or the command calls `require_event_loop`, the attempt is abandoned, and the
@@ -51,14 +49,11 @@ class Session:
         self._verb = verb
         # Has an attribute with the value of each of the command's flags and of the global flags.
         self.options: Any = parsed.options
-        # The positional arguments after the command's name.
         self.arguments = parsed.arguments
         # The arguments after `--`, as in `exec POD -- ls -l`. None if there is no `--`, or if the command
         # treats them as positional arguments.
         self.trailing_arguments = parsed.trailing_arguments
-        # The long names of the flags that appear on the command line.
         self.given_flags = parsed.given_flags
-        # The server and the namespace that the command uses.
         self.settings = settings
         self.out = out or sys.stdout
         self.err = err or sys.stderr
@@ -153,7 +148,6 @@ class Session:
         return await asyncio.gather(*map(limited, requests))
 
     async def close(self) -> None:
-        """Closes the connection, if there is one."""
         client, self._client = self._client, None
         if client is not None:
             await client.close()
@@ -214,7 +208,6 @@ class Session:
                 self._hinted.add(text)
 
     def warn_all(self, lines: Iterable[str]) -> None:
-        """Prints lines on standard error."""
         for line in lines:
             self.warn(line)
 

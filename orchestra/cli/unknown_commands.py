@@ -2,7 +2,7 @@
 
 People bring the words of Docker, Compose, systemd, k3s and kubeadm. Those get advice from a table. Any other
 word gets a suggestion only if it is a typing error, because a command that merely looks similar usually does
-something else. `main.py` calls this module.
+something else.
 """
 
 import os
@@ -157,7 +157,6 @@ def _advice_for(word: str, known: list[str], parent: str) -> str:
     for words, advice in ADVICE.items():
         if typed in words.split(", "):
             return advice
-    # `kubectl.VERBS` has the verbs of kubectl that Orchestra lacks.
     if typed in kubectl.VERBS:
         return kubectl.VERBS[typed]
     kind = kind_named(word) if parent in ("", "create") else None

@@ -53,7 +53,6 @@ __all__ = (
     "proxy_request",
 )
 
-# The submodule that defines each public name.
 _MODULES = {
     "Client": "client",
     "CommandResult": "exchange",

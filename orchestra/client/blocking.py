@@ -1,15 +1,10 @@
 """A blocking subset of `Client`: `get`, `list`, `kinds` and a simple `exec`, without asyncio.
 
-`Client` is Orchestra's full, asynchronous gRPC client. Importing asyncio is slow, so the command line first
-tries short commands such as `orchestra get pods` with a `BlockingReader`. It handles only the simple case,
-and the command falls back to `Client` for everything else.
+Importing asyncio is slow, so the command line first tries short commands such as `orchestra get pods` with a
+`BlockingReader`. It handles only the simple case, and the command falls back to `Client` for everything else.
 
-A master is an API server of the cluster. In the gRPC metadata of a response, it sends warnings for the user
-under the key WARNING, and its clock's time under MASTER_TIME.
-
-A kind is given as a `Kind` or as a resource name such as "pods". The type variable `ObjectOrAnyT` is the
-class of a `Kind`'s objects, or `Any` for a name. The `api.Encoded*` messages are wire-compatible with those
-that `Client` uses. They are faster to import, because they do not need the protobuf classes of all kinds.
+The `api.Encoded*` messages are wire-compatible with those that `Client` uses. They are faster to import,
+because they do not need the protobuf classes of all kinds.
 """
 
 import time
@@ -129,7 +124,6 @@ class BlockingReader:
 
             failed = CallError(failure.code, str(failure), trailing_metadata=failure.metadata)
             error = from_call_error(failed, self._target)
-            # `not_done` is true if the server has certainly not executed the request, so it can be repeated.
             if error.not_done and not has_started:
                 raise
             raise error from None
@@ -169,7 +163,6 @@ class BlockingReader:
         for address in self._target.split(","):
             try:
                 tls = self._credentials.tls(address.strip())
-                # With `has_others`, the channel gives up sooner on a master that does not respond.
                 return BlockingChannel(address.strip(), tls, has_others="," in self._target)
             except ConnectionRefusedError:
                 continue
@@ -181,7 +174,6 @@ def _kind_fields(kind: Kind | str) -> dict[str, Any]:
     if isinstance(kind, str):
         return {"resource": kind}
     if kind.is_built_in:
-        # In the gRPC API, each built-in kind has a number.
         return {"kind": kind.number}
     return {"resource": f"{kind.plural}.{kind.version}.{kind.group}"}
 
@@ -197,6 +189,5 @@ def _decode(kind: Kind | str, encoded: api.EncodedObject) -> Any:
     from orchestra.client.custom_forms import from_message
     from orchestra.pb.api_v1_custom_pb2 import CustomObject
 
-    # This is a custom resource. `from_message` returns a dictionary if `kind` is a string, and otherwise an
-    # object that has a `metadata` message, as built-in objects do.
+    # This is a custom resource.
     return from_message(CustomObject.FromString(field.data), kind)

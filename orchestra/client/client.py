@@ -1,13 +1,7 @@
 """`Client`, the public asyncio client of Orchestra's gRPC API.
 
 This module has the methods that get, list, watch, patch, delete and scale objects. The base classes in
-`calls/` add the others. `connection.py` chooses a master, and retries failed calls.
-
-The API has one set of RPCs for all kinds. `kind_fields` returns the request field that names the kind, and
-`from_envelope` takes the object out of `api.Object`, the message that can hold an object of any kind.
-
-The inherited `_call` makes one RPC. Its first argument selects the RPC from an `endpoint`, which has the gRPC
-stubs for one master. `write=True` forbids a retry if the master may already have executed the request.
+`calls/` add the others.
 """
 
 import json
@@ -93,8 +87,6 @@ class Client(
             warn=on_warning,
         )
         self._field_manager = field_manager
-        # The names of the CRDs that this client has just written, by the (apiVersion, kind) that they define.
-        # The base classes use it to wait for a new CRD to be established before they use its kind.
         self._definitions = {}
 
     @property
@@ -361,8 +353,8 @@ class Client(
             lambda endpoint: endpoint.objects.UpdateScale, request, write=True, timeout=timeout
         )
 
-    # The next methods call the Insight service, which diagnoses the cluster's health. They import its
-    # messages at first use, so that commands that do not call them start faster.
+    # The next methods import the Insight service's messages at first use, so that commands that do not call
+    # them start faster.
 
     async def explain(
         self, ref: "insight_pb.Ref", *, timeout: float | None = None

@@ -1,4 +1,4 @@
-"""Chooses one of a cluster's masters (API servers) for the client, fails over to another, and retries calls.
+"""Chooses one of a cluster's masters for the client, fails over to another, and retries calls.
 
 A `Client` has one `Connection`. That has an `Endpoint`, which is the gRPC channel to the master in use. Each
 call has an `Attempts`, which decides whether and when it is retried.
@@ -100,7 +100,6 @@ class Endpoint:
         return endpoint
 
     async def close(self) -> None:
-        """Closes the channel."""
         if self._probe is not None:
             self._probe.cancel()
         await self.channel.close()
@@ -210,7 +209,6 @@ class Connection:
 
     @property
     def closed(self) -> bool:
-        """Whether close() was called."""
         return self._closed
 
     async def endpoint(self, attempts: "Attempts") -> Endpoint:
@@ -246,7 +244,6 @@ class Connection:
         try:
             return await Endpoint.connect(address, self._credentials)
         except ConnectionRefusedError as error:
-            # `causes.advice` returns how to fix a TLS failure, and "" for any other cause.
             cause = str(error).partition(f"{address}: ")[2]
             if advice := causes.advice(cause):
                 self._connect_problem = f"cannot connect to the master at {address}: {advice}"
@@ -257,8 +254,7 @@ class Connection:
         self._connect_problem = ""
         addresses = [*self._addresses[self._address_index :], *self._addresses[: self._address_index]]
         try:
-            # This raises ConnectionRefusedError only if all addresses refuse. If several masters accept, the
-            # fastest is chosen, and `discard` is called for the endpoints of the others.
+            # This raises ConnectionRefusedError only if all addresses refuse.
             index, chosen = await first_to_succeed(
                 [partial(self._connect, address) for address in addresses],
                 failures=(ConnectionRefusedError,),
@@ -332,7 +328,6 @@ class Connection:
                 return answer
             except CallError as error:
                 api_error = self.api_error(error)
-                # If this is false, the request was certainly not processed. If it is true, it may have been.
                 was_sent = error.sent
                 is_interrupted_read = not write and isinstance(api_error, Unavailable)
                 if was_sent and not api_error.not_done and not is_interrupted_read:

@@ -1,7 +1,6 @@
-"""Writes the client's configuration file, Orchestra's counterpart of a kubeconfig.
+"""Writes the client's configuration file.
 
-`contexts.py` reads that file. Writing is a separate module because every command reads the file, but few
-write it.
+Writing is a separate module because every command reads the file, but few write it.
 """
 
 import binascii
@@ -26,7 +25,6 @@ def config_content(config: Config, *, hides_secrets: bool = False) -> dict[str, 
     contexts = {}
     for name, context in config.contexts.items():
         entry = {"server": context.server, "namespace": context.namespace}
-        # The CA certificates, the client certificate and its private key. PEM_KEYS are their YAML keys.
         for key, pem in zip(PEM_KEYS, (context.authorities, context.certificate, context.key), strict=True):
             if pem:
                 entry[key] = (
@@ -41,7 +39,6 @@ def config_content(config: Config, *, hides_secrets: bool = False) -> dict[str, 
 
 
 def config_text(config: Config) -> str:
-    """Returns the text of the configuration's file."""
     from orchestra.objects.syntax.yaml_writer import yaml_text
 
     return yaml_text(config_content(config))

@@ -1,6 +1,6 @@
 """Reads the client's configuration file, Orchestra's counterpart of a kubeconfig.
 
-Each context in the file has the addresses of a cluster's API servers, a default namespace, and a user's
+Each context in the file has the addresses of a cluster's masters, a default namespace, and a user's
 credentials.
 
 The file is $ORCHESTRA_CONFIG or ~/.orchestra/config.yaml:
@@ -46,16 +46,13 @@ class Context(NamedTuple):
     authorities: bytes = b""
     certificate: bytes = b""
     key: bytes = b""
-    # A bearer token.
     token: str = ""
-    # The absolute path of the file with the tokens of `orchestra login` (see `logins.py`). The configuration
-    # file has only its name, under the key `login`.
+    # The absolute path of the file with the tokens of `orchestra login`. The configuration file has only its
+    # name, under the key `login`.
     login_file: str = ""
 
 
 class Config(NamedTuple):
-    """The content of the configuration file."""
-
     path: str
     # The name of the current context.
     current: str = ""
@@ -89,7 +86,6 @@ def load_config(environment: Mapping[str, str] = os.environ) -> Config:
         raise OrchestraError(f"the configuration {path} is larger than {_CONFIG_BYTES_MAX} bytes")
     if (content := read_plain(data)) is not None:
         return _parse_config(path, content)
-    # The full YAML parser. `read_value` returns the value of the file's single document.
     from orchestra.objects.syntax.documents import read_value
     from orchestra.objects.syntax.tree import Unreadable
 

@@ -1,8 +1,8 @@
-"""Finds the address of a cluster's masters (API servers), and the credentials with which a client calls them.
+"""Finds the address of a cluster's masters, and the credentials with which a client calls them.
 
 The sources are, in order of precedence: ORCHESTRA_* environment variables, a context of the configuration
-file, and the ServiceAccount of the pod that the program runs in. The configuration file is like a kubeconfig
-(see `contexts.py`), and ORCHESTRA_CONFIG overrides its path.
+file, and the ServiceAccount of the pod that the program runs in. ORCHESTRA_CONFIG overrides the path of the
+configuration file.
 """
 
 import os
@@ -127,7 +127,6 @@ def credentials_of_context(context: Context) -> Credentials:
 
 def pod_file(name: str, environment: Mapping[str, str]) -> str:
     """Returns the text of one of this pod's ServiceAccount files, or "" outside of pods."""
-    # In a pod, this environment variable has the path of the folder with those files.
     folder = environment.get(service_account_files.FOLDER_VARIABLE)
     return read_text(f"{folder}/{name}") if folder else ""
 

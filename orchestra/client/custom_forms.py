@@ -1,8 +1,6 @@
 """Converts custom resources between the gRPC message `CustomObject` and the two forms that callers use.
 
-Programs that use the client pass and get manifests, as dictionaries. The command line uses `ParsedObject`,
-which has the metadata as a protobuf message and the other fields as JSON (`content`). Its `custom_kind` has
-the object's apiVersion and kind.
+Programs that use the client pass and get manifests, as dictionaries. The command line uses `ParsedObject`.
 
 This module does not import asyncio, so that the client's synchronous variant can use it too.
 """
@@ -31,7 +29,6 @@ def to_message(obj: ParsedObject | Mapping[str, Any]) -> api.CustomObject:
             meta.ObjectMeta, content.pop("metadata", None) or {}, path="metadata"
         )
         if violations:
-            # This builds the API error Invalid, which lists the errors of the fields.
             raise invalid(kind, metadata.name, violations)
     else:
         api_version = obj.custom_kind.api_version

@@ -1,11 +1,6 @@
 """The client side of exec, attach and port-forward: a bidirectional byte stream to a pod.
 
-Each stream is one call of the gRPC method `Streams.Open` at an API server. `Client.exec`, `attach` and
-`connect` return an `Exchange`.
-
-An `endpoint` is the gRPC channel to one API server. `Connection.endpoint` returns the one to use now.
-`Exchange` inherits these members from `Stream`: `_begin` stores a new gRPC call in `_call`, and `close`
-cancels that call and sets `_closed`.
+Each stream is one call of the gRPC method `Streams.Open` at a master.
 """
 
 import asyncio
@@ -70,7 +65,6 @@ class Exchange(Stream):
 
     async def _open(self) -> None:
         """Starts the call. It tries other API servers as long as the request has certainly had no effect."""
-        # Tracks the retries and their deadline. `wait_for_retry` returns False when the time has run out.
         attempts = self._connection.attempts()
         while True:
             endpoint = await self._connection.endpoint(attempts)
@@ -85,14 +79,13 @@ class Exchange(Stream):
                 # The first response only confirms that the stream is open.
                 await self._read()
             except _Failed as failure:
-                # A retry is safe if the request was never sent. It is also safe if the server has set the
-                # flag `not_done` in its error, which guarantees that the request had no effect.
+                # A retry is safe only if the request was never sent, or the master guarantees that it had no
+                # effect.
                 if not (failure.unsent or failure.api_error.not_done):
                     raise failure.api_error from None
-                # The next attempt goes to the next API server.
                 self._connection.fail_over(endpoint)
-                # Orchestra's API servers elect a leader, and one that answers with `not_done` may be waiting
-                # for a new one. With `answered=True`, the retries may last as long as an election takes.
+                # A master that answers with `not_done` may be waiting for a new leader, so the retries may
+                # then last as long as an election takes.
                 if not await attempts.wait_for_retry(answered=not failure.unsent):
                     raise failure.api_error from None
             else:

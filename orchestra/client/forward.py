@@ -1,4 +1,4 @@
-"""Forwards a local TCP port to a port of a pod, through the API server, for `Client.port_forward`."""
+"""Forwards a local TCP port to a port of a pod, through the API server."""
 
 import asyncio
 import contextlib
@@ -15,10 +15,9 @@ CONNECTIONS_MAX: Final = 512
 class PortForward:
     """A context manager that listens on a local port, and forwards each connection to the pod.
 
-    `connect` returns a new `Exchange`: a bidirectional stream to the pod's port, through the API server.
-    Entering the context raises OSError if the local port is unavailable. A connection that fails is closed
-    and reported to `on_error`; it does not affect the others. At most CONNECTIONS_MAX connections are
-    forwarded at once, and further ones wait.
+    `connect` returns a new `Exchange` to the pod's port. Entering the context raises OSError if the local
+    port is unavailable. A connection that fails is closed and reported to `on_error`; it does not affect the
+    others. At most CONNECTIONS_MAX connections are forwarded at once, and further ones wait.
     """
 
     def __init__(self, connect: Callable[[], Exchange], address: str, port: int) -> None:

@@ -1,8 +1,8 @@
 """The tokens that `orchestra login` has saved, and their renewal.
 
 A context of the configuration file names its "login file", which only its owner can read. The file has an
-OpenID Connect ID token, which is the bearer token for the API, and a refresh token. `Credentials.metadata`
-and kubectl's credential plugin call `current_login`, which renews the ID token shortly before it expires.
+OpenID Connect ID token, which is the bearer token for the API, and a refresh token. `current_login` renews
+the ID token shortly before it expires.
 
 The file has no addresses. Each program renews the token at the masters that it calls anyway, so a change of a
 context's addresses or CA certificates also applies to renewals.

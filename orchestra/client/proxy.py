@@ -1,8 +1,7 @@
 """Sends one HTTP request to a pod or a Service, like Kubernetes' `proxy` subresource.
 
 The request is tunneled through the API server as a port-forward, so the caller needs no network route to
-pods. `client.connect` opens the tunnel, an `Exchange`, which is a two-way gRPC stream. PIECE_BYTES is the
-most data that one message of that stream carries.
+pods.
 """
 
 import asyncio
@@ -69,8 +68,8 @@ async def proxy_request(
                 pod = parsed.name
                 port = await pod_port(client, namespace, parsed)
             else:
-                # Orchestra can scale an idle workload to zero. If this Service has such a workload, start it
-                # and keep it running until the request ends.
+                # If this Service's workload can scale to zero, start it and keep it running until the request
+                # ends.
                 await keep_awake(client, namespace, parsed.name, stack)
                 pod, port = await service_endpoint(client, namespace, parsed)
             async with client.connect(namespace, pod, port) as tunnel, _as_socket(tunnel) as sock:
@@ -137,7 +136,6 @@ async def _as_socket(tunnel: Exchange) -> AsyncIterator[socket.socket]:
     http_side, tunnel_side = socket.socketpair()
     with http_side, tunnel_side:
         reader, writer = await asyncio.open_connection(sock=tunnel_side)
-        # `pump` copies data in both directions until the tunnel closes.
         pumping = asyncio.create_task(pump(reader, writer, tunnel))
         pumping.add_done_callback(lambda _: writer.close())
         try:

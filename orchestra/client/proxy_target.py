@@ -1,10 +1,4 @@
-"""Resolves the target of a proxy request, `[SCHEME:]NAME[:PORT]`, to a pod and a port number.
-
-A proxy request is an HTTP request to a pod or a Service through the API server, as with Kubernetes' `proxy`
-subresource. `proxy.py` and the command line's `port-forward` call this module. Orchestra can scale an idle
-workload to zero (it "sleeps"). Entering the context manager `client.use_service` scales it up again, and
-waits for a ready pod.
-"""
+"""Resolves the target of a proxy request, `[SCHEME:]NAME[:PORT]`, to a pod and a port number."""
 
 import random
 from contextlib import AsyncExitStack
@@ -43,7 +37,6 @@ async def keep_awake(client: Client, namespace: str, name: str, stack: AsyncExit
 
     Raises: ApiError.
     """
-    # An annotation on the EndpointSlices marks a Service whose workload can scale to zero.
     if service_may_sleep(await service_slices(client, namespace, name)):
         await stack.enter_async_context(client.use_service(namespace, name))
 

@@ -1,13 +1,8 @@
 """Converts the kinds and objects that callers pass to `Client` to the fields of gRPC requests, and back.
 
 Requests and responses carry an object in an envelope: the message `api.Object`, which has a `oneof` with a
-field for each built-in kind, and the field `custom` for custom resources. `wrap` and `unwrap` put a built-in
-object into an envelope and take it out. `to_message` and `from_message` convert a custom resource to and from
-the message in the field `custom`.
-
-Callers pass a custom resource as a manifest (a dictionary), or as a `ParsedObject`, which has its metadata as
-a protobuf message and its other fields as JSON. A `CustomKind` is one served version of a custom kind.
-`ObjectOrAnyT` is a type variable for an object's class. It is `Any` if the caller names the kind by a string.
+field for each built-in kind, and the field `custom` for custom resources. Callers pass a custom resource as a
+manifest (a dictionary), or as a `ParsedObject`.
 """
 
 from collections.abc import Mapping

@@ -1,8 +1,4 @@
-"""Reads the rollout history of a Deployment, DaemonSet or StatefulSet.
-
-`orchestra rollout` (history, status, undo) uses it, and so does `orchestra why`, which explains a workload's
-problems.
-"""
+"""Reads the rollout history of a Deployment, DaemonSet or StatefulSet."""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
@@ -25,8 +21,7 @@ if TYPE_CHECKING:
     from orchestra.objects.kinds.families import RevisionedObject
     from orchestra.pb import apps
 
-# Annotations that `rollout undo` must not copy from a ReplicaSet to its Deployment. REVISION is the
-# annotation deployment.kubernetes.io/revision.
+# Annotations that `rollout undo` must not copy from a ReplicaSet to its Deployment.
 _NOT_RESTORED_ANNOTATIONS = (
     REVISION,
     "deployment.kubernetes.io/revision-history",
@@ -62,7 +57,6 @@ async def revisions_of(client: Lister, obj: "RevisionedObject") -> list[Revision
     """Returns the revisions of a Deployment, DaemonSet or StatefulSet, oldest first."""
     namespace = obj.metadata.namespace
     labels = str(selector_from(obj.spec.selector))
-    # A kind's `message` is its protobuf class.
     if isinstance(obj, DEPLOYMENT.message):
         sets = owned_replica_sets(obj, (await client.list(REPLICA_SET, namespace, labels=labels)).items)
         return [Revision(revision_of(each), each.spec.template, each) for each in sets]

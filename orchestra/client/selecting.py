@@ -13,7 +13,6 @@ if TYPE_CHECKING:
 
 async def pods_of(client: "Client", obj: ApiObject) -> list[core.Pod]:
     """Returns the object's pods, the ready ones first. Raises: OrchestraError if it has no selector."""
-    # Each kind's strategy object knows which of its fields holds the label selector for pods.
     selector = strategy_of(kind_of(obj)).pod_selector(obj)
     if not selector:
         raise OrchestraError(f'"{obj.metadata.name}" selects no pods')

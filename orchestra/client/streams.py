@@ -1,14 +1,4 @@
-"""The results of `Client.watch` and `Client.logs`: streams that reconnect and resume after a failure.
-
-A master is an API server. It relays a container's log from the agent (Orchestra's kubelet) of the pod's node.
-A revision is a resourceVersion as a number. An `api.Object`, or envelope, is a protobuf oneof that holds an
-object of any kind. `unwrap` returns that object as it is. `from_envelope` does too, except that it converts a
-custom resource to a dictionary or a parsed object.
-
-An `Endpoint` is the gRPC channel to one master. `Connection.fail_over` makes new calls go to the next master.
-`Attempts` is the retry state of one call. With `limited=True`, its `wait_for_retry` returns False once the
-time for retries has run out. With `limited=False`, it retries indefinitely.
-"""
+"""The results of `Client.watch` and `Client.logs`: streams that reconnect and resume after a failure."""
 
 import asyncio
 from collections import deque
@@ -51,7 +41,6 @@ class Stream:
         self._closed = False
 
     def _begin(self, endpoint: Endpoint, call: Any) -> None:
-        # The endpoint counts its calls, so that a channel that is being replaced stays open until they end.
         endpoint.call_began()
         call.add_done_callback(endpoint.call_ended)
         self._endpoint = endpoint
@@ -158,7 +147,6 @@ class Watch(Stream, Generic[ObjectT_co]):
         self._call = None
         if not isinstance(failed, Unavailable | DeadlineExceeded):
             self._closed = True
-            # A master that predates custom resources rejects them with an obscure error, which this rewords.
             raise explain_old_master_error(failed)
         await self._reconnect(failed)
 
@@ -280,8 +268,8 @@ class LogStream(Stream):
         if self._broke_at is None:
             self._broke_at = now
         is_too_late = now - self._broke_at > RESUME_SECONDS
-        # `not_done` means that the request certainly had no effect, so it is safe to send again. A followed
-        # log is also retried after Unavailable, which is often brief, as during the masters' leader election.
+        # A followed log is also retried after Unavailable, which is often brief, as during the masters'
+        # leader election.
         may_retry = (
             unsent or failed.not_done or (resumes and not is_too_late and isinstance(failed, Unavailable))
         )
@@ -293,7 +281,6 @@ class LogStream(Stream):
         assert self._endpoint is not None
         assert self._attempts is not None
         self._connection.fail_over(self._endpoint)
-        # `answered` tells `Attempts` that the request reached a master. It then allows more time for retries.
         if is_too_late or not await self._attempts.wait_for_retry(answered=not unsent):
             raise failed from None
 

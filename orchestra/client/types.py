@@ -1,7 +1,6 @@
-"""Types of the arguments and results of `Client`, the Python client of the cluster's API.
+"""Types of the arguments and results of `Client`.
 
-A revision is a resourceVersion as a number. A `Kind` describes one type of API object, such as Pod, and the
-type variable `ObjectT_co` stands for the class of such objects.
+A revision is a resourceVersion as a number.
 """
 
 from collections.abc import Iterator

@@ -1,6 +1,6 @@
 """This machine's files, from which the conversion of a Compose project copies bind mounts and secrets.
 
-The command line passes a `DiskFiles` in `conversion.Target`. The package `conversion` itself does no I/O.
+The package `conversion` itself does no I/O.
 """
 
 import os

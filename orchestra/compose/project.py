@@ -1,8 +1,4 @@
-"""The result of loading Compose files: a `Project`, or a `ComposeError` that lists the problems.
-
-`loading` creates both. `conversion` reads the project, and uses `Project.locate` to give its own notes and
-errors a file and a line.
-"""
+"""The result of loading Compose files: a `Project`, or a `ComposeError` that lists the problems."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

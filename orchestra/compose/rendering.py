@@ -1,4 +1,4 @@
-"""Prints the model of a Compose project as `docker compose config` does, for `orchestra compose config`.
+"""Prints the model of a Compose project as `docker compose config` does.
 
 The output has the same data as Docker's, but another layout and order of keys. The YAML is itself a
 Compose file, which loads to the same model.

@@ -1,7 +1,4 @@
-"""Durations and sizes as Compose files write them, such as `1m30s` and `512m`.
-
-`loading` reads and prints them with these functions, and `conversion` reads the durations of the model.
-"""
+"""Durations and sizes as Compose files write them, such as `1m30s` and `512m`."""
 
 import re
 

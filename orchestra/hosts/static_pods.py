@@ -1,7 +1,7 @@
 """A helper program that parses and validates the manifests of static pods.
 
-The agent (Orchestra's kubelet) runs it as a subprocess, with `python -m`, so that the YAML parser and the
-validation code never occupy the agent's own memory.
+The agent runs it as a subprocess, with `python -m`, so that the YAML parser and the validation code never
+occupy the agent's own memory.
 
 Standard input is the JSON object `{"node": NODE_NAME, "uids": {MANIFEST_PATH: POD_UID}}`. Standard output is
 `{MANIFEST_PATH: [POD, ERROR]}`, where POD is a protobuf message in base64, and one of the two is empty.
@@ -46,7 +46,6 @@ def read_static_pod(path: Path, uid: str, node: str) -> core.Pod | str:
     meta.generation = 1
     meta.name = f"{meta.name}-{node}"
     meta.namespace = meta.namespace or "default"
-    # These are kubernetes.io/config.hash, and kubernetes.io/config.source with the value "file".
     meta.annotations[HASH] = uid
     meta.annotations[SOURCE] = FROM_FILE
     pod.spec.nodeName = node

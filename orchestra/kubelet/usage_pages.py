@@ -1,11 +1,9 @@
 """Renders the responses ("pages") of a kubelet's endpoints, such as /metrics/cadvisor and /stats/summary.
 
-Orchestra's node agent replaces the kubelet, and reports named integers in a `NodeStats` message. All are
-called "counters", whether they only grow (`cpu_ns`) or are gauges (`rss_bytes`). The message's list
-`counters` has one entry for the node and for each pod, container, interface, block device and volume. An
-entry's `values` maps counter names to integers, and omits the counters that the agent has not measured.
-
-The agent's `server/http/pages.py` calls this module, and so does a master for an older agent. It does no I/O.
+The agent reports named integers in a `NodeStats` message. All are called "counters", whether they only grow
+(`cpu_ns`) or are gauges (`rss_bytes`). The message's list `counters` has one entry for the node and for each
+pod, container, interface, block device and volume. An entry's `values` maps counter names to integers, and
+omits the counters that the agent has not measured.
 """
 
 from collections import defaultdict
@@ -353,7 +351,6 @@ def _images(pod: core.Pod) -> dict[str, str]:
 
 
 def _fields_from_counters(fields: Mapping[str, str], values: Values) -> dict[str, int]:
-    """Returns each field whose counter is in `values`, with that counter's value."""
     return {field: values[key] for field, key in fields.items() if key in values}
 
 

@@ -1,8 +1,6 @@
 """Encodes and decodes ARP and NDP messages as payloads of Ethernet frames. This module does no I/O.
 
-Nodes use it to announce LoadBalancer addresses, and the control plane's servers to announce the virtual IP
-that they share. Addresses are `bytes`: an IPv4 address (ARP) is 4 bytes long, an IPv6 address (NDP) 16, and a
-MAC address 6.
+Addresses are `bytes`: an IPv4 address (ARP) is 4 bytes long, an IPv6 address (NDP) 16, and a MAC address 6.
 
 The byte offsets in the code are those of these formats:
 
@@ -22,7 +20,6 @@ from orchestra.linux.ip import checksum
 # EtherTypes.
 ARP = 0x0806
 IPV6 = 0x86DD
-# The broadcast MAC address.
 BROADCAST: Final = b"\xff" * 6
 # The IP protocol number of ICMPv6, and the ICMPv6 types of NDP's query and reply.
 ICMPV6 = 58

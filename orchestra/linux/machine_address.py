@@ -1,9 +1,7 @@
 """Adds a virtual IP to one of this machine's interfaces, and announces it to the local network.
 
-The virtual IP (flag `--virtual-ip`) is one address for all masters, the control-plane servers. In
-`orchestra/master/virtual_ip.py`, the masters elect one of themselves, which then adds the address to its own
-machine with this module. That machine's kernel then answers ARP and NDP for it. The address has a short
-lifetime, so the kernel removes it if the master is killed or frozen and stops renewing it.
+The kernel then answers ARP and NDP for it. The address has a short lifetime, so the kernel removes it if the
+master is killed or frozen and stops renewing it.
 """
 
 import asyncio
@@ -54,7 +52,6 @@ class LocalVirtualIp:
             raise OrchestraError("--virtual-ip needs root, or the capabilities CAP_NET_ADMIN and CAP_NET_RAW")
         self.remove()
         with Rtnetlink() as kernel:
-            # This is `ip route get`. `route.kind` is the route's type, such as unicast, local or broadcast.
             route = kernel.next_hop(self.ip)
         if route is not None and route.kind != rtnetlink.UNICAST:
             raise OrchestraError(
@@ -68,7 +65,6 @@ class LocalVirtualIp:
         """
         with Rtnetlink() as kernel:
             route = kernel.next_hop(self.ip)
-            # `is_direct` means that the route has no gateway.
             if route is None or route.kind != rtnetlink.UNICAST or not route.is_direct:
                 return None
             interface_index = route.link
@@ -81,7 +77,7 @@ class LocalVirtualIp:
         offset, signature = _REPLY_SIGNATURES[frame.ether_type]
         with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, 0) as prober:
             # Classic BPF: (opcode, instructions to skip if true, instructions to skip if false, operand).
-            # LOAD_HALF loads 16 bits. RETURN's operand is how many bytes of the frame to keep; 0 drops it.
+            # RETURN's operand is how many bytes of the frame to keep; 0 drops it.
             only_replies = [
                 (LOAD_HALF, 0, 0, offset),
                 (JUMP_IF_EQUAL, 0, 1, signature),

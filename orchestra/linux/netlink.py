@@ -1,9 +1,8 @@
 """A small netlink client: sends requests to the kernel, and receives its notifications.
 
 This module handles what all netlink protocols share: message headers, attributes and errors. Its callers
-build the message bodies: `rtnetlink.py` for devices and routes, and the node agent for nftables, connection
-tracking and socket diagnostics. The library pyroute2 is not used, because it would add 12 MB to the agent for
-only a dozen types of messages.
+build the message bodies. The library pyroute2 is not used, because it would add 12 MB to the agent for only a
+dozen types of messages.
 
 A parameter named `kind` is the numeric type of a message or an attribute. Source: netlink(7).
 """
@@ -44,7 +43,7 @@ _ATTRIBUTE: Final = struct.Struct("=HH")
 # The sizes of one read, for replies and for notifications.
 _READ_BYTES: Final = 1 << 16
 _NOTIFICATION_BYTES: Final = 8192
-# The kernel queues all notifications of an nftables transaction at once. Those from loading the node agent's
+# The kernel queues all notifications of an nftables transaction at once. Those from loading the agent's
 # nftables rules always overflow the default buffer, and the kernel then drops further notifications until the
 # socket is read. A large buffer takes memory only for the data that is queued in it.
 _NOTIFICATION_BUFFER_BYTES: Final = 16 << 20
@@ -110,7 +109,6 @@ class Netlink:
         self.close()
 
     def close(self) -> None:
-        """Closes the socket."""
         self._socket.close()
 
     @property
@@ -131,7 +129,6 @@ class Netlink:
         return self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) - _SEND_OVERHEAD_BYTES
 
     def fileno(self) -> int:
-        """Returns the socket's file descriptor."""
         return self._socket.fileno()
 
     def start_receiving(self, buffer_bytes: int) -> None:

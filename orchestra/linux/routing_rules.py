@@ -1,8 +1,6 @@
 """Reads and changes the rules of policy routing, as `ip rule` does. All functions raise OSError.
 
-The node agent uses such rules to send the packets for other nodes' addresses through WireGuard, except for
-WireGuard's own packets, and to stop the VPN's packets if no nftables rule has checked them. Only rules with
-the protocol number ORCHESTRA_PROTOCOL are read or deleted.
+Only rules with the protocol number ORCHESTRA_PROTOCOL are read or deleted.
 
 Source: ip-rule(8), linux/fib_rules.h. The constants have the kernel's names without their prefix.
 """

@@ -1,12 +1,9 @@
 """Reads and changes the links, addresses, routes and neighbours of a network namespace, as `ip` does.
 
-The node agent builds the pod network with it. A master (a control-plane server) uses it for the virtual IP,
-the address that fails over between masters. A link is a network device, and an integer named `link` is the
-device's interface index (ifindex).
+An integer named `link` is the device's interface index (ifindex).
 
-Source: rtnetlink(7), linux/if_link.h, linux/neighbour.h. The private constants have the kernel's names,
-some without their prefix. CREATE, CREATE_OR_REPLACE and DUMP are combinations of the request flags NLM_F_*.
-With CREATE, a request fails if its object exists.
+Source: rtnetlink(7), linux/if_link.h, linux/neighbour.h. The private constants have the kernel's names, some
+without their prefix.
 """
 
 import errno
@@ -45,7 +42,7 @@ UNREACHABLE = 7
 # Routing tables (RT_TABLE_*).
 MAIN_TABLE = 254
 LOCAL_TABLE = 255
-# The protocol number on the routes that the node agent adds: `ip route show proto 79` lists them.
+# The protocol number on the routes that the agent adds: `ip route show proto 79` lists them.
 ORCHESTRA_PROTOCOL: Final = 79
 
 # Message types (RTM_*).
@@ -125,9 +122,8 @@ _NEIGHBOUR: Final = struct.Struct("=BxxxiHBx")
 
 # A BPF filter for notifications. It drops those about neighbours that ARP and NDP have learned, which are
 # frequent: the type (offset 4) is RTM_NEWNEIGH and the state (offset 24) is not NUD_PERMANENT. It truncates
-# all others to 64 bytes, which is enough for `link_of_neighbour` and `is_about_virtual_ip`.
-# Each tuple is a struct sock_filter: the opcode, how many instructions to skip if a test is true and if it is
-# false, and the operand. LOAD_HALF loads 16 bits from an offset as a big-endian number, hence the `htons`.
+# all others to 64 bytes, which is enough for `link_of_neighbour` and `is_about_virtual_ip`. LOAD_HALF loads
+# 16 bits from an offset as a big-endian number, hence the `htons`.
 SKIP_LEARNED_NEIGHBOURS: Final = (
     (LOAD_HALF, 0, 0, 4),
     (JUMP_IF_EQUAL, 0, 2, socket.htons(_NEWNEIGH)),
@@ -155,8 +151,6 @@ class Link(NamedTuple):
 
 
 class AssignedAddress(NamedTuple):
-    """An address of a device."""
-
     ip: Ip
     prefix_length: int
     link: int
@@ -177,8 +171,6 @@ class Neighbour(NamedTuple):
 
 
 class Route(NamedTuple):
-    """An entry of a routing table."""
-
     # The destination.
     to: IpNetwork
     # The ifindex of the outgoing device; 0 for none.
@@ -248,11 +240,9 @@ class Rtnetlink(Netlink):
     # -- links and addresses ---------------------------------------------------------------------
 
     def links(self) -> list[Link]:
-        """Returns all devices."""
         return [_decode_link(body) for body in self.iter_replies(_GETLINK, bytes(_LINK.size), DUMP)]
 
     def link(self, name_or_index: str | int) -> Link:
-        """Returns the device with this name or ifindex."""
         body = (
             _link_by_name(name_or_index)
             if isinstance(name_or_index, str)
@@ -307,7 +297,6 @@ class Rtnetlink(Netlink):
         self.request(_SETLINK, body + (encode_attribute(_IFLA_ADDRESS, mac) if mac else b""))
 
     def set_alias(self, link: int, alias: str) -> None:
-        """Gives a device a description."""
         self.request(_SETLINK, _LINK.pack(0, link, 0, 0) + encode_attribute(_IFLA_IFALIAS, alias))
 
     def delete_link(self, name: str) -> None:
@@ -399,7 +388,6 @@ class Rtnetlink(Netlink):
         self.request(_NEWROUTE, _encode_route(route), CREATE_OR_REPLACE)
 
     def delete_route(self, route: Route) -> None:
-        """Deletes a route."""
         self._delete(_DELROUTE, _encode_route(route))
 
     # -- neighbours ------------------------------------------------------------------------------
@@ -424,7 +412,6 @@ class Rtnetlink(Netlink):
         self.request(_NEWNEIGH, _encode_neighbour(neighbour), CREATE_OR_REPLACE)
 
     def delete_neighbour(self, neighbour: Neighbour) -> None:
-        """Undoes `set_neighbour`."""
         self._delete(_DELNEIGH, _encode_neighbour(neighbour))
 
     def _delete(self, request_type: int, body: bytes) -> None:

@@ -1,7 +1,5 @@
 """Attaches classic BPF filters to sockets, so that unwanted packets do not wake the reading process.
 
-The node agent and the control plane server use such filters on their raw, packet and netlink sockets.
-
 Source: the kernel's Documentation/networking/filter.rst.
 """
 

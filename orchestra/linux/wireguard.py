@@ -1,8 +1,6 @@
 """The configuration of a WireGuard device, and the interface through which it is read and changed.
 
-There are two implementations of WireGuard. `wireguard_kernel.py` controls the kernel's, and
-`wireguard_userspace.py` controls wireguard-go. The node agent uses them for the mesh between sites. This
-module does no I/O.
+This module does no I/O.
 """
 
 from collections.abc import Mapping, Sequence

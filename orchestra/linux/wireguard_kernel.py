@@ -1,7 +1,5 @@
 """Reads and changes a WireGuard device of the kernel over generic netlink, as the program `wg` does.
 
-The node agent uses it through the interface `wireguard.Control`.
-
 Source: linux/wireguard.h and linux/genetlink.h. The constants have the kernel's names without their prefix.
 """
 
@@ -67,12 +65,10 @@ class KernelControl:
         self._name = name
 
     def read(self) -> DeviceState:
-        """Returns the device's configuration and counters. Raises: OSError."""
         with Netlink(_NETLINK_GENERIC) as kernel:
             return decode_device(kernel.request(_family_id(kernel), self._head(_GET_DEVICE), DUMP))
 
     def change(self, peers: Sequence[PeerChange], private_key: bytes = b"", port: int = 0) -> None:
-        """Sets the private key and the port, if they are given, and changes the peers. Raises: OSError."""
         own = encode_attribute(_PRIVATE_KEY, private_key) if private_key else b""
         own += encode_attribute(_LISTEN_PORT, _U16.pack(port)) if port else b""
         bodies = [own] if own else []

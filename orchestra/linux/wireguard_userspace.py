@@ -1,7 +1,6 @@
 """Starts and controls wireguard-go, the userspace implementation of WireGuard, for kernels that lack one.
 
-The node agent uses it through the interface `wireguard.Control`. The process serves one TUN device, and
-outlives the agent. It exits when its device is deleted.
+The process serves one TUN device, and outlives the agent. It exits when its device is deleted.
 
 Source: https://www.wireguard.com/xplatform/
 """
@@ -50,11 +49,9 @@ class UserspaceControl:
         self._path = f"{_SOCKET_FOLDER}/{name}.sock"
 
     def read(self) -> DeviceState:
-        """Returns the device's configuration and counters. Raises: OSError."""
         return decode_device(self._call(["get=1"]))
 
     def change(self, peers: Sequence[PeerChange], private_key: bytes = b"", port: int = 0) -> None:
-        """Sets the private key and the port, if they are given, and changes the peers. Raises: OSError."""
         lines = ["set=1"]
         if private_key:
             lines.append(f"private_key={private_key.hex()}")

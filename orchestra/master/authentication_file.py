@@ -1,8 +1,6 @@
 """Reloads the file of `--authentication-config` when it changes, as kube-apiserver does.
 
-`run.py` starts `follow_authentication_file` in the main process of a master (a control plane server), which
-passes new settings on to its other processes. If the new content is invalid, the previous one stays in
-effect.
+If the new content is invalid, the previous one stays in effect.
 """
 
 import asyncio

@@ -1,10 +1,7 @@
 """The interface between a master and its key-value store, with leader election and the list of masters.
 
-A master is a control plane server. The masters elect one of themselves as the leader, which runs the
-controllers. If the masters form a Raft group, the leader is the master that leads that group.
-
-`run.py` assembles a master on top of a `StoreBackend`. There are two implementations: `embedded_backend.py`
-(the masters form a Raft group) and `etcd_backend.py` (an external etcd).
+The store is the masters' own Raft group or an external etcd. With a Raft group, the leader is the master that
+leads that group.
 """
 
 from typing import TYPE_CHECKING, Protocol
@@ -31,7 +28,7 @@ class StoreBackend(Protocol):
 
     @property
     def gate(self) -> Gate:
-        """This master's access control, which authenticates and authorizes every API call."""
+        """This master's gate."""
         ...
 
     @property
@@ -69,7 +66,7 @@ class StoreBackend(Protocol):
         ...
 
     def image_replica_count(self) -> int:
-        """Returns how many masters should have a copy of each image in Orchestra's built-in image registry.
+        """Returns how many masters should have a copy of each image in the image registry.
 
         These are all members of the Raft group or, on etcd, the running masters that have the registry. A
         pushed blob is acknowledged only when a majority of them has it.
@@ -79,16 +76,15 @@ class StoreBackend(Protocol):
     async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
         """Starts background tasks, and enters the leader election.
 
-        `supervisor` runs the tasks, and restarts one that crashes. `api_address` is this master's own.
-        `objects` reads and writes the API objects in the key-value store.
+        `api_address` is this master's own.
         """
         ...
 
     def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupsService | None = None) -> None:
         """Starts tasks that only the leader runs. The supervisor stops them when the leadership ends.
 
-        `recorder` records Kubernetes Events. One task takes scheduled backups, and uses `items` to read the
-        data outside the store: the built-in registry's images, and PersistentVolumes on the nodes' disks.
+        One task takes scheduled backups, and uses `items` to read the data outside the store: the built-in
+        registry's images, and PersistentVolumes on the nodes' disks.
         """
         ...
 

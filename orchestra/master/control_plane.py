@@ -82,7 +82,7 @@ class ControlPlane:
         api_endpoints: ApiEndpoints | None = None,
         authority: Authority | None = None,
     ) -> None:
-        # The guards NO_TERM never hold, so every write fails until `catch_up` sets those of a real term.
+        # Every write fails until `catch_up` sets those of a real term.
         self.objects = objects.guarded(NO_TERM)
         # Whether the masters create the default ServiceCIDR, which holds the cluster's address ranges.
         self._needs_ranges = settings.default_objects
@@ -192,9 +192,8 @@ class ControlPlane:
                 # The CustomResourceDefinition may be deleted meanwhile, so this wait has a deadline.
                 with contextlib.suppress(DeadlineExceeded):
                     await informer.wait_revision(revision)
-        # The leader grants each node a lease (not a Lease object), during which it does not replace the
-        # node's StatefulSet pods. This leader must honor the leases that earlier leaders have granted, so it
-        # reads from the store how long those may last.
+        # This leader must honor the node leases that earlier leaders have granted, so it reads how long those
+        # may last.
         await self._retry(self.lease_duration.load, "the duration of node leases")
         await self._retry(self.hub.lease_extension.load, "the extension of node leases")
 

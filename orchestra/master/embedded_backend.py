@@ -1,13 +1,7 @@
-"""Runs the embedded store, where each master (control plane server) is a member of one Raft group.
+"""Runs the embedded store, where each master is a member of one Raft group.
 
-`StoreBackend` is the interface through which a master uses either this store or an external etcd. `run.py`
-calls `open_embedded` unless the master is configured to use etcd. The backend wraps the Raft `Member`, its
-gRPC transport to the other masters, the optional etcd-compatible API, and scheduled backups.
-
-An insecure cluster has no TLS, authentication or encryption of Secrets. The "gate" is the master's access
-control, and `gate.keys` is this master's copy of the cluster's cryptographic keys. "Hello" is the RPC with
-which one master asks another for its view of the cluster. A Supervisor runs named background tasks, and
-restarts those that crash.
+The backend wraps the Raft `Member`, its gRPC transport to the other masters, the optional etcd-compatible
+API, and scheduled backups.
 """
 
 import asyncio
@@ -78,21 +72,15 @@ class EmbeddedBackend:
         self._started_insecure = gate is not None and not gate.keys.is_secure
         self._settings = settings
         self._member = member
-        # Tracks whether this member is cut off from the Raft leader or far behind it. If so, the master sends
-        # its clients to other masters.
         self.contact = member.contact
-        # Maintains this master's own membership: its published addresses, its promotion and its removal.
         self._own_member = OwnMember(settings, member, ask_hello)
         self._transport = transport
         self._etcd: EtcdServer | None = None
         self._health = MemberHealth(member, ask_hello)
-        # Serves the API calls that list, add and remove members.
         self.members: Members | None = Members(
             member,
             member.election,
-            # Returns what is wrong with each unhealthy member.
             conditions=self._health.conditions,
-            # Returns the ids of the members to which this one has a connection.
             connected=transport.connected if transport else None,
         )
         self._backups = self._scheduled_backups()
@@ -122,27 +110,23 @@ class EmbeddedBackend:
 
     @property
     def store(self) -> Store:
-        """The store that this member replicates."""
         return self._member.store
 
     @property
     def gate(self) -> Gate:
-        """The access control of this master."""
         assert self._gate is not None
         return self._gate
 
     @property
     def election(self) -> LeaderElection:
-        """The election of the "leading master", which runs the controllers. It follows Raft's election."""
+        """The election of the leader, which follows Raft's election."""
         return self._member.election
 
     @property
     def disk_bytes_written(self) -> int:
-        """How many bytes this member has written to its disk."""
         return self._member.disk_bytes_written
 
     def cluster_id(self) -> str:
-        """Returns the id of the Raft group."""
         return self._member.cluster_id
 
     def addresses(self) -> tuple[str, ...]:
@@ -181,9 +165,7 @@ class EmbeddedBackend:
 
             self._etcd = EtcdServer(
                 self._member,
-                # The interval of progress notifications on an idle watch.
                 progress_seconds=settings.progress_seconds,
-                # With these, the server authenticates and authorizes its callers.
                 access=(self.gate, objects),
             )
             etcd_port = await self._etcd.start(settings.etcd_listen)
@@ -200,7 +182,7 @@ class EmbeddedBackend:
         keys = self.gate.keys
         marker = self._settings.data_dir / _UNENCRYPTED_FILES_MARKER
         if self._started_insecure:
-            # Wait until `orchestra cluster secure` has begun. Until then, the cluster's stage is OPEN.
+            # The stage is OPEN until `orchestra cluster secure` begins.
             await keys.wait_until(lambda: keys.trust.stage != trust_v1_pb2.OPEN)
             await asyncio.to_thread(marker.touch)
             await asyncio.to_thread(sync_directory, marker.parent)
@@ -215,11 +197,7 @@ class EmbeddedBackend:
         log.info("replaced the files that held Secrets in plain text")
 
     def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupsService | None = None) -> None:
-        """Starts the leading master's tasks: it watches the others' health, and takes scheduled backups.
-
-        `recorder` records Events. A backup can also include the built-in registry's container images and the
-        data of persistent volumes, which it reads from `items`.
-        """
+        """Starts the leader's tasks: it watches the other masters' health, and takes scheduled backups."""
         supervisor.start("masters", lambda: self._health.run(recorder))
         if self._backups is not None:
             supervisor.start("backups", partial(self._backups.run, recorder, items))
@@ -245,7 +223,6 @@ class EmbeddedBackend:
             self._backups.add_metrics(metrics)
 
     async def etcd_metrics(self) -> "Metrics":
-        """Returns the metrics of this master's member of the store, under etcd's names."""
         from orchestra.master.store_metrics import store_metrics
 
         return store_metrics(self._member, self._transport)
@@ -255,10 +232,7 @@ class EmbeddedBackend:
         await first_of(self._member.failed(), self._own_member.watch_removal())
 
     def set_cold(self, cold: bool) -> None:
-        """Sets whether the informer caches of this master's control plane are still being filled ("cold").
-
-        A cold member waits longer than the others to start an election.
-        """
+        """A cold member waits longer than the others to start an election."""
         self._member.set_cold(cold)
 
     async def transfer_leadership(self) -> None:
@@ -287,7 +261,6 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
 
     Raises: OrchestraError when the data directory, the other masters or the settings do not allow it.
     """
-    # A master is new if no member has run on its data directory before.
     is_new = not await asyncio.to_thread(has_run, settings.data_dir)
     responder = HelloResponder(is_new=is_new)
     gate = await open_gate(settings, is_new=is_new)
@@ -296,14 +269,11 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
     if settings.peer_listen:
         from orchestra.store.replication.network.grpc_transport import GrpcTransport
 
-        # The guard enforces the rules on incoming calls. `dial_tls` gives the TLS settings for outgoing ones.
         transport = GrpcTransport(responder.hello, guard=PortGuard(gate, _PEER_RULES), tls=keys.dial_tls)
         keys.subscribe(transport.tls_changed)
     try:
         if transport is not None:
             await transport.listen(settings.peer_listen)
-        # For a new data directory, this has the cluster's id, this member's id and the initial members.
-        # Otherwise it is None.
         bootstrap = await prepare_bootstrap(settings, keys)
         if is_new:
             # Save the keys before the store is created. After a crash in between, a store without keys would

@@ -1,11 +1,9 @@
 """The `StoreBackend` for an external etcd cluster (`--store=etcd://...`).
 
-A `StoreBackend` gives a master (a control plane server) its key-value store and the election of the leader,
-the master that runs the controllers. `run.py` calls `open_etcd`. All objects are in etcd. A master's own disk
-holds only its cryptographic keys and the images that were pushed to Orchestra's built-in image registry.
+All objects are in etcd. A master's own disk holds only its cryptographic keys and the registry's images.
 
-With the embedded store, the masters form a Raft group. On etcd they do not: they elect the leader through a
-key in etcd, and each running master announces its API address in another key (`MasterPresence`).
+The masters form no Raft group: they elect the leader through a key in etcd, and each running master announces
+its API address in another key.
 """
 
 import asyncio
@@ -41,13 +39,8 @@ UNREACHABLE_HINT = "; check that etcd runs, and that these are its client addres
 
 
 class EtcdBackend:
-    """A StoreBackend on an external etcd.
+    """A StoreBackend on an external etcd. `stack` owns the connection to etcd and the election."""
 
-    stack: owns the connection to etcd and the election.
-    gate: the master's access control, which also holds the master's name and cryptographic keys.
-    """
-
-    # With the embedded store, this lists and changes the members of the masters' Raft group. Here it is None.
     members: Members | None = None
     # etcd writes the store's data, not the master.
     disk_bytes_written = 0
@@ -61,8 +54,7 @@ class EtcdBackend:
         presence: MasterPresence,
     ) -> None:
         self.gate = gate
-        # With the embedded store, this tells whether the master is cut off from its Raft leader. Masters on
-        # etcd form no Raft group, so it never reports a problem.
+        # Masters on etcd form no Raft group, so this never reports a problem.
         self.contact = GroupContact()
         self._store = store
         self._election = election
@@ -71,16 +63,13 @@ class EtcdBackend:
 
     @property
     def store(self) -> Store:
-        """The store, which is kept in etcd."""
         return self._store
 
     @property
     def election(self) -> LeaderElection:
-        """The election of the leading master, which is held through a key in etcd."""
         return self._election
 
     def cluster_id(self) -> str:
-        """The id of etcd's cluster."""
         return f"{self._store.cluster_id:x}"
 
     def addresses(self) -> tuple[str, ...]:
@@ -90,23 +79,20 @@ class EtcdBackend:
     def image_replica_count(self) -> int:
         """Returns how many running masters store images. This master counts even before it is announced."""
         own_name = self.gate.keys.name
-        # `masters` maps API addresses to the masters' names. The name is "" for a master of an older version,
-        # which has no image registry.
+        # The name is "" for a master of an older version, which has no image registry.
         return len({own_name, *filter(None, self._presence.masters.values())})
 
     async def live_addresses(self) -> list[str]:
         """Like `addresses()`, but asks etcd now instead of using the result of the background watch."""
-        # This converts the store's exceptions to ApiErrors.
         with as_api_errors():
             return await self._presence.addresses()
 
     def names(self) -> tuple[str, ...]:
-        """Would return the names of the members of the masters' Raft group. On etcd there are none."""
+        """Returns no names, because masters on etcd form no Raft group."""
         return ()
 
     async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
         """Announces this master's API address in etcd, and makes it a candidate in the election."""
-        # `keep` writes this master's etcd key and renews its lease. `follow` watches the keys of all masters.
         supervisor.start("presence", lambda: self._presence.keep(api_address))
         supervisor.start("masters", self._presence.follow)
         await self._stack.enter_async_context(self._election)
@@ -114,10 +100,7 @@ class EtcdBackend:
         supervisor.adopt(self._election.supervisor)
 
     def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupsService | None = None) -> None:
-        """Starts the leader's task that compacts etcd's history, which etcd by default never does.
-
-        `recorder` (for Kubernetes Events) and `items` (the data for scheduled backups) are not needed here.
-        """
+        """Starts the leader's task that compacts etcd's history, which etcd by default never does."""
         supervisor.start("compactor", EtcdCompactor(self._store).run)
 
     def add_metrics(self, metrics: "Metrics") -> None:
@@ -134,7 +117,7 @@ class EtcdBackend:
         await asyncio.get_running_loop().create_future()
 
     def set_cold(self, cold: bool) -> None:
-        """Does nothing. On etcd, the election ignores whether a master is `cold` (syncing informers)."""
+        """Does nothing. On etcd, the election ignores whether a master is cold."""
 
     async def transfer_leadership(self) -> None:
         """Withdraws this master's address, which removes it from the Service `kubernetes`.
@@ -152,7 +135,6 @@ async def open_etcd(settings: MasterSettings) -> EtcdBackend:
     """Connects to the etcd cluster. Raises: OrchestraError when no member answers."""
     async with AsyncExitStack() as stack:
         try:
-            # `etcd` is the list of etcd's client addresses. `etcd_access` has TLS settings and credentials.
             store = await stack.enter_async_context(
                 await EtcdStore.open(settings.etcd, access=settings.etcd_access)
             )

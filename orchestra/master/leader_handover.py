@@ -1,9 +1,8 @@
-"""Transfers leadership away from a master (a control plane server) that no node can reach directly.
+"""Transfers leadership away from a master that no node can reach directly.
 
-The leader of the masters' Raft group also runs the controllers. Each node's agent (its kubelet) keeps a
-connection to it, called a session. An agent that cannot reach the leader connects to another master, which
-relays its session. If every session is relayed, the leader hands over to one of the relaying masters. If
-there are no sessions at all, it remains the leader. `control_plane.py` runs this check at the leader.
+An agent that cannot reach the leader connects to another master, which relays its session. If every session
+is relayed, the leader hands over to one of the relaying masters. If there are no sessions at all, it remains
+the leader.
 """
 
 import asyncio
@@ -24,14 +23,11 @@ log = get_logger("master")
 
 
 async def transfer_when_unreachable(hub: AgentHub, members: Members) -> None:
-    """Checks periodically whether all sessions are relayed, and then transfers leadership. Never returns.
-
-    `hub` tracks the agents' sessions with this master. `members` manages the masters' Raft group.
-    """
+    """Checks periodically whether all sessions are relayed, and then transfers leadership. Never returns."""
     checks = 0
     while True:
         await asyncio.sleep(CHECK_SECONDS)
-        # The masters that relay sessions. The list is empty if any node can reach this master directly.
+        # The list is empty if any node can reach this master directly.
         relays = hub.reachability.relaying_masters()
         checks = checks + 1 if relays else 0
         if checks < _CHECKS_REQUIRED:

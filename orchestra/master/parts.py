@@ -23,18 +23,12 @@ if TYPE_CHECKING:
 
 
 class MasterParts:
-    """The components of a master.
-
-    `backend` is the open key-value store, with the leader election among the masters that share it. `live`
-    holds the current settings, which change when the configuration is reloaded. An actor is a task that runs
-    under a `Supervisor`, which restarts it after a crash.
+    """The components of a master. `live` holds the current settings, which change when the configuration is
+    reloaded.
     """
 
-    # Reads and writes the API objects.
     objects: ObjectStore
-    # The cluster's pod and Service address ranges.
     network: MasterNetwork
-    # The built-in image registry.
     registry: RegistryService
     # Dispatches the HTTP requests on the API port that are not gRPC, such as those of the REST API.
     web: HttpDispatcher

@@ -1,9 +1,9 @@
-"""Compiles and matches regular expressions in a child process of the master (a control plane server).
+"""Compiles and matches regular expressions in a child process of the master.
 
 The patterns come from users, for example in CEL rules. Even a short pattern can take minutes to compile. RE2
-holds the GIL meanwhile, so a thread would not protect the event loop. `objects.cel.patterns` therefore passes
-each pattern that may be slow to `compile_and_match`, from the threads that validate objects. The first call
-starts the child process, which exits when it has been idle for a while.
+holds the GIL meanwhile, so a thread would not protect the event loop. So the threads that validate objects
+pass each pattern that may be slow to `compile_and_match`. The first call starts the child process, which
+exits when it has been idle for a while.
 
 This module is also the child's program. Requests and responses are tuples, marshalled over stdin and stdout.
 """

@@ -1,14 +1,11 @@
 """Remembers across a restart that a master was stopped gracefully, by a marker file in its data directory.
 
-A master is a control plane server. One master at a time is elected to lead, which means to run the
-controllers. If a gracefully stopped master is the first to lead after its restart, the whole cluster was
-probably shut down on purpose. A node that has not reconnected then counts as shut down, and not as crashed.
+If a gracefully stopped master is the first to lead after its restart, the whole cluster was probably shut
+down on purpose. A node that has not reconnected then counts as shut down, and not as crashed.
 
 This matters for an Orchestra feature that Kubernetes lacks: a volume on a node's disk can be copied to
 another node periodically. If the volume's node has crashed, the copy replaces the volume, and the writes that
 the copy lacks are lost. If the node was shut down, the volume waits for the node to return.
-
-`run.py` calls `record` at a graceful stop. `consume` is called whenever this master becomes the leader.
 """
 
 import contextlib
@@ -24,10 +21,7 @@ _MARKER_FILE: Final = "stopped"
 
 
 class PlannedStop:
-    """The marker of a graceful stop. The constructor reads and deletes it. Run `watch` as a task.
-
-    `name` is the name of this master.
-    """
+    """The marker of a graceful stop. The constructor reads and deletes it. Run `watch` as a task."""
 
     def __init__(self, data_dir: Path, name: str, election: LeaderElection) -> None:
         self._path = data_dir / _MARKER_FILE

@@ -1,14 +1,6 @@
 """Runs a master: its store, its API server and, while it is the elected leader, the control plane.
 
-The control plane here is the controllers and the scheduler. `orchestra master` calls `run_master`, which
-opens the store and calls `serve`. `_assemble` creates the components and connects them.
-
-`backend` is the open key-value store (the embedded Raft store, or etcd), with the masters' leader election.
-`backend.gate` authenticates, rate-limits and authorizes every API call, and `gate.keys` has the cluster's
-cryptographic keys. `live` holds the current settings, which change when the configuration is reloaded. An
-actor is a background task that a `Supervisor` restarts after a crash. `registry` is the built-in registry for
-container images, and `network` has the cluster's address ranges for pods and Services. An agent is a node
-daemon, like the kubelet.
+`run_master` opens the store and calls `serve`. `_assemble` creates the components and connects them.
 """
 
 import asyncio
@@ -79,9 +71,8 @@ async def run_master(
     if live.value.virtual_ips:
         from orchestra.master.virtual_ip import prepare_machine
 
-        # A virtual IP address is held by one ready master at a time. Check that this machine can hold one.
+        # Checks that this machine can hold the virtual IPs.
         prepare_machine(live.value)
-    # The collector schedules Python's garbage collections.
     with CycleCollector() as collector:
         backend = await _open_unless_stopped(live.value, stop)
         if backend is None:
@@ -89,7 +80,7 @@ async def run_master(
         store = backend.store
         if isinstance(store, LocalStore):
             # The collector runs a full collection when the heap is larger than expected. The expected size
-            # depends on the in-memory store's current keys (`machine`) and their past changes (`history`).
+            # depends on the in-memory store's current keys and their past changes.
             collector.count_records = lambda: len(store.machine) + len(store.machine.history)
         try:
             with (
@@ -167,16 +158,13 @@ async def serve(
         start_access_actors(parts)
         await _wait_writable(parts.objects, backend.gate.keys, network)
         start_api_actors(parts)
-        # Pods cannot reach a master at 127.0.0.1. For such a master, `further_hosts` adds 127.77.255.1.
-        # Although that is a loopback address too, Orchestra gives pods a route that sends it to their node.
         port = parts.port = await server.start(settings.listen, settings.further_hosts)
         try:
             await start_member_actors(parts)
             log.info("serving", master=settings.name, listen=settings.listen, port=port)
             async with _serve_metrics(settings.metrics_listen, server):
                 notify.report_ready("serving")  # To systemd, like sd_notify.
-                # `failed` raises if the store fails. `keep_initializing` retries creating the address ranges,
-                # and raises if it has to give up. Neither of them ever returns.
+                # `failed` and `keep_initializing` never return, and end only by raising.
                 await first_of(stop.wait(), backend.failed(), network.keep_initializing())
                 if stop.is_set():
                     parts.planned_stop.record()
@@ -198,8 +186,6 @@ async def _assemble(
     async with Supervisor("master") as supervisor, contextlib.AsyncExitStack() as stack:
         parts = MasterParts(backend, live, supervisor)
         started_seconds = clock.wall_ns() // NS_PER_SECOND
-        # `objects` stores API objects. It writes through `secrets`, a layer over the key-value store that
-        # encrypts. `changes` records which user has changed which object, for the dashboard's history.
         objects, secrets, changes = await connect_gate(backend, settings, clock)
         election = backend.election
         gate = backend.gate
@@ -223,28 +209,22 @@ async def _assemble(
             leader_changed=election.changed,
             members=backend.members,  # Manages the masters' Raft group. None on etcd.
             node_ping_timeout_ms=settings.node_ping_timeout_ms,
-            # PortGuard authenticates gRPC callers, and authorizes them by each method's rule. FailoverGuard
-            # sends them to other masters while this one is cut off from its Raft leader (`backend.contact`).
             guard=FailoverGuard(PortGuard(gate, rules_for(objects.kinds)), backend.contact),
             tls=gate.keys.dial_tls,  # The TLS settings for calls to other masters.
             web=web.answer,
             registry=registry,
         )
-        # Provides the client certificate for calls to aggregated API servers.
         server.outbound.front_proxy = gate.keys.front_proxy_client
         # The OpenID Connect providers follow the settings, and are called with the same HTTPS client.
         gate.sign_in.transport = server.outbound
         stack.enter_context(contextlib.closing(gate.sign_in))
         stack.enter_context(live.subscribe(lambda new: gate.sign_in.configure(new.authentication)))
         services = {**access.DESCRIPTOR.services_by_name, **identity.DESCRIPTOR.services_by_name}
-        # Identity issues the certificates of nodes and the tokens of ServiceAccounts. `hub` manages the
-        # agents' sessions, and is None unless this master is the leader.
+        # `hub` is None unless this master is the leader.
         issuer = IdentityService(gate, objects, lambda: server.hub, backend.addresses, settings.shared_hosts)
         server.add(services["Identity"], issuer)
         # The leader sends a new pod to its node with a signed ServiceAccount token, to save the node a call.
         server.token_signer = partial(first_token_signer, gate, objects)
-        # Reviews is the gRPC form of TokenReview and the access reviews. Access lets administrators manage
-        # users, join tokens and the cluster's keys.
         server.add(services["Reviews"], ReviewsService(gate))
 
         def addresses() -> list[str]:
@@ -274,9 +254,7 @@ def _open_registry(
         # image folder, or their garbage collections would delete each other's blobs.
         folder=settings.data_dir / (f"{FOLDER}-{settings.name}" if settings.etcd else FOLDER),
         masters=backend,  # Provides the addresses of all masters.
-        # The DNS names that the registry accepts in the Host header of a plain HTTP request.
         hosts=(host_of(settings.listen), host_of(settings.advertise), *settings.tls_names),
-        # Why this master is cut off from the others, or "".
         unavailable_reason=lambda: backend.contact.problem,
     )
     stack.push_async_callback(registry.close)
@@ -317,10 +295,9 @@ async def _wait_writable(objects: ObjectStore, keys: MasterKeys, network: Master
     """
     try:
         async with asyncio.timeout(WRITABLE_SECONDS):
-            # The keyring has the secret keys. A cluster without access control ("not secure") needs none.
+            # A cluster without access control needs no keyring.
             await keys.wait_until(lambda: keys.has_keyring or not keys.is_secure)
             await network.initialize()
-            # `guarded` returns the ObjectStore for Orchestra's own writes, here without extra preconditions.
             await objects.guarded(guards=()).ensure_namespaces()
     except (ApiError, TimeoutError) as error:
         why = str(error) or "no majority of masters answers, or this one is still applying its log"

@@ -1,14 +1,8 @@
-"""Assembles the access control of a master (a control plane server), in two steps.
+"""Assembles the access control of a master, in two steps.
 
-1. A store backend (the embedded Raft store, or etcd) calls `open_gate` while it opens, because the
-   connections between masters already need TLS. `open_gate` loads the master's key file, and creates the
-   `Gate`, which authenticates, limits and authorizes calls.
-2. `run.py` calls `connect_gate` once the store is open. It connects the gate to the credentials
-   and roles in the store, and creates the object store with admission and encryption at rest.
-
-The keyring holds the cluster's secret keys. Each master has its own copy, whose `version` is 0 until the
-master has the keys. Public data such as the CA certificates is in the Trust record, a protobuf message in the
-store. An open cluster is one without TLS and authentication (`--insecure`).
+1. A store backend calls `open_gate` while it opens, because the connections between masters already need TLS.
+2. Once the store is open, `connect_gate` connects the gate to the credentials and roles in the store, and
+   creates the object store with admission and encryption at rest.
 """
 
 import asyncio
@@ -64,13 +58,11 @@ async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
             f"{path}: has the keys of an earlier cluster: move it away, or restore that cluster's data"
         )
     # Collect the hosts for the serving certificate.
-    # `etcd_listen` is the address at which the embedded store serves etcd's API, if it does.
     addresses = [each for each in (settings.advertise, settings.listen, settings.etcd_listen) if each]
     hosts = [host_of(each) for each in addresses if not is_wildcard(each)]
     # Pods connect to a master by IP address. If the settings have a host name or a wildcard such as 0.0.0.0
-    # instead, the certificate gets all of the machine's IPs. `ip_problem` is truthy for a host name.
+    # instead, the certificate gets all of the machine's IPs.
     has_unknown_ip = any(map(is_wildcard, addresses)) or any(ip_problem(host.strip("[]")) for host in hosts)
-    # A master that listens on 127.0.0.1 also listens on LOCAL_API_HOST, which pods route to their node.
     hosts += ("localhost", "127.0.0.1", "::1", LOCAL_API_HOST, os.uname().nodename, *settings.tls_names)
     if has_unknown_ip:
         hosts += machine_addresses()
@@ -86,9 +78,7 @@ def _belongs_to_cluster(stored: pb.MasterKeys, settings: MasterSettings) -> bool
     because it is damaged, not because it is new.
     """
     if settings.join_string is not None:
-        # The join string is the value of --join. Its `pin` is the public key of the cluster's CA.
         return key_id(settings.join_string.pin) in stored.keyring.authority_keys
-    # `settings.join` has the addresses of the running masters whose cluster this one joins.
     return bool(settings.join or settings.etcd) or (settings.data_dir / WAL).exists()
 
 
@@ -98,15 +88,12 @@ def _initial_keys(settings: MasterSettings) -> pb.MasterKeys:
     The cluster's certificate authority is created once the store works. Until then, masters that start a new
     cluster together trust a temporary authority, which each derives from the same --token (`founding_token`).
     """
-    # The stage SECURE means that every caller needs credentials. `initial_cluster` maps the names of the
-    # masters that start the cluster together to their addresses. `awaited` lists those that do not have the
-    # keyring yet, which at first is all of them.
+    # `awaited` lists the initial masters that do not have the keyring yet, which at first is all of them.
     keys = pb.MasterKeys(trust=pb.Trust(stage=pb.SECURE, awaited=sorted(settings.initial_cluster)))
     peers = settings.initial_cluster.values()
     if len(peers) > 1 and settings.founding_token:
         key = derived_key(settings.founding_token, ",".join(keys.trust.awaited))
         trust_record.add_authority(keys.trust, keys.keyring, now_seconds=int(time.time()), founding_key=key)
-    # With `trusts_local`, programs of root and of the master's user on this machine need no credentials.
     elif len(peers) > 1 and not (settings.trusts_local and all(map(is_loopback, peers))):
         raise UsageError(
             "masters that begin together need a secret to know each other by: give each the same --token "
@@ -130,8 +117,6 @@ async def connect_gate(
     encrypted_store = EncryptedStore(backend.store, keys)
     # The lambda selects the kinds whose field values must be kept out of the history.
     changes = ChangeRecorder(clock, lambda kind: kind is SECRET or encrypted_store.encrypts(kind))
-    # Admission plugins. `controller_plugins` add the not-ready taint to new Nodes, and protection finalizers
-    # to objects such as PersistentVolumeClaims. `caller_plugins`, such as NodeRestriction, check the caller.
     plugins = (*controller_plugins(), *caller_plugins(gate, encrypted_store), changes)
     objects = ObjectStore(
         encrypted_store,
@@ -139,17 +124,14 @@ async def connect_gate(
         rng=random.Random(),
         plugins=plugins,
         encrypts=encrypted_store.encrypts,
-        # Webhooks and admission policies check permissions with `authorize`. `author` gives them the caller.
         authorize=partial(authorize, gate),
         author=partial(calling_author, gate, encrypted_store),
         bundled_definitions=bundled_definitions(),
     )
-    # This also caches the Trust record. `backend.names` returns the names of the masters in the Raft group.
     credentials = CredentialCache(backend.store, keys, clock, backend.names)
     authorizer = CachingAuthorizer(objects)
     await credentials.load()
-    # The Trust record's `keyring_version` is that of the newest keyring, or 0 if the cluster never had one.
-    # `has_keyring` says whether this master's copy is that new.
+    # `keyring_version` is 0 if the cluster never had a keyring.
     if keys.trust.keyring_version and not keys.has_keyring and len(backend.names()) == 1:
         raise OrchestraError(
             f"{keys.path}: the cluster's keys are not there, and no other master has them: "

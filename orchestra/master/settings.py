@@ -1,9 +1,4 @@
-"""The settings of a master (a control plane server), and the addresses derived from them.
-
-`cli/daemons/master_flags.py` creates them from the flags of `orchestra master`. Addresses are HOST:PORT.
-The "embedded store" is the one that the masters replicate among themselves with Raft, unless they use an
-external etcd. The "leader" is the master that runs the controllers. With Raft, it is the Raft leader.
-"""
+"""The settings of a master, and the addresses derived from them. Addresses are HOST:PORT."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -27,7 +22,7 @@ if TYPE_CHECKING:
 
 # The interval of progress notifications on an idle watch of the etcd API. It is etcd's default.
 PROGRESS_SECONDS = 600.0
-# The default interval at which resource usage is sampled for the charts of Orchestra's web dashboard.
+# The default interval at which resource usage is sampled for the charts of the dashboard.
 HISTORY_SECONDS = 30.0
 # These can be listened on, but not connected to from other machines.
 _WILDCARDS = ("0.0.0.0", "[::]", "::", "*")
@@ -63,8 +58,6 @@ class MaintenanceSettings:
 
 @dataclass(frozen=True, slots=True)
 class MasterSettings:
-    """All settings of a master."""
-
     name: str
     data_dir: Path
     # The address on which the API listens.

@@ -1,7 +1,7 @@
 """Reports a master's member of the store under the metric names of etcd, for etcd's alerts and dashboards.
 
-`EmbeddedBackend.etcd_metrics` calls it for each scrape of the port 2381. That port needs no credentials, as
-with kubeadm, so these metrics must reveal no key and no value of the store.
+The port 2381, which serves them, needs no credentials, as with kubeadm, so these metrics must reveal no key
+and no value of the store.
 """
 
 from orchestra.aio.prometheus import Metrics, add_process_metrics

@@ -1,9 +1,8 @@
 """Assigns the address of `--virtual-ip` to one ready master, so that a kubeconfig survives a master's loss.
 
-A master is a control plane server. The masters that have the flag elect a holder through the cluster's
-key-value store, which has etcd's API. The winner writes its name to a key, and attaches the key to a lease
-(etcd's kind, not a Kubernetes Lease), so that the store deletes the key when the lease expires. The holder
-need not be the leader (the master that runs the controllers), so a new leader does not move the address.
+The masters that have the flag elect a holder through the store. The winner writes its name to a key, and
+attaches the key to a lease (etcd's kind, not a Kubernetes Lease), so that the store deletes the key when the
+lease expires. The holder need not be the leader, so a new leader does not move the address.
 
 No two machines have the address at once. Linux removes an address whose lifetime (`valid_lft` in `ip addr`)
 has ended, and after each renewal of the lease the holder sets a lifetime that ends before the lease can
@@ -70,9 +69,9 @@ class _Ownership(NamedTuple):
 class VirtualIp:
     """Takes part in the election for one address, and holds the address while this master is the winner.
 
-    `address` adds the IP to this machine's interface, announces it and removes it. `candidate` is the value
-    that this master writes to the key. It is the same after a restart, so that the master recognizes its own
-    key. `problem` returns why this master is not ready to serve, or "" if it is ready.
+    `candidate` is the value that this master writes to the key. It is the same after a restart, so that the
+    master recognizes its own key. `problem` returns why this master is not ready to serve, or "" if it is
+    ready.
     """
 
     def __init__(
@@ -126,13 +125,11 @@ class VirtualIp:
 
     async def _usable_link(self) -> Link | None:
         """Returns the interface for the address. Otherwise it logs why not, pauses, and returns None."""
-        # This is the running Ethernet interface whose subnet contains the address, if there is one.
         link = self._address.find_link()
         reason = "" if link else _NO_LINK
         # Ask by ARP or NDP whether another machine has the address. Skip that once a holder has been seen: a
         # probe would delay a failover, and a switch that caches ARP might answer for the failed holder.
         if link and not self._has_seen_holder:
-            # The owner is the MAC address of the machine that answers the probe, or "".
             owner = await self._address.find_other_owner(link)
             if owner:
                 if (await self._store.range(Range(self._key))).kvs:
@@ -231,13 +228,8 @@ def prepare_machine(settings: MasterSettings) -> None:
 
 
 async def listen_on_virtual_ips(parts: MasterParts) -> dict[str, VirtualIp]:
-    """Makes the API listen on the virtual IPs, and returns an election for each. Raises: OrchestraError.
-
-    `parts` are the components of this master's process, such as its API server and its access to the store.
-    """
-    # `parts.live.value` is the master's current MasterSettings.
+    """Makes the API listen on the virtual IPs, and returns an election for each. Raises: OrchestraError."""
     settings = parts.live.value
-    # The backend has this master's client for the store, and knows the API addresses of all masters.
     backend = parts.backend
     candidate = f"{settings.name} {settings.api_address(parts.port)}"
     elections = {}
@@ -247,13 +239,11 @@ async def listen_on_virtual_ips(parts: MasterParts) -> dict[str, VirtualIp]:
         if not is_wildcard(settings.listen):
             await _listen(parts, text)
         address = LocalVirtualIp(ip_address(text))
-        # `contact.problem` says why this master cannot use the store, as when it is cut off from the others.
         elections[text] = VirtualIp(address, backend.store, candidate, lambda: backend.contact.problem)
     return elections
 
 
 async def _listen(parts: MasterParts, host: str) -> None:
-    # The engine implements the gRPC server: Orchestra's own Http2Server, or the library grpcio.
     engine = parts.server.rpc.engine
     if not isinstance(engine, Http2Server):
         raise UsageError("--virtual-ip with the engine grpcio needs --listen=0.0.0.0:PORT")

@@ -1,7 +1,4 @@
-"""Routes each non-gRPC request on a master's port to the image registry, the dashboard or the REST API.
-
-A master is a control plane server. `run.py` registers `HttpDispatcher.answer` with the master's API server.
-"""
+"""Routes each non-gRPC request on a master's port to the image registry, the dashboard or the REST API."""
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING
@@ -20,9 +17,7 @@ if TYPE_CHECKING:
 class HttpDispatcher:
     """Dispatches HTTP requests by path. The REST API and the dashboard are imported at their first request.
 
-    `backend` has the master's key-value store, and a `gate` that authenticates and authorizes requests.
-    `registry` is the image registry that is built into each master. `server` is a function because the API
-    server is created after this object.
+    `server` is a function because the API server is created after this object.
     """
 
     def __init__(
@@ -41,7 +36,7 @@ class HttpDispatcher:
 
     async def answer(self, request: HttpRequest) -> HttpResponse | None:
         """Returns the response to a request, or None if the handler has already streamed its response."""
-        # `target` is the path with the query. Paths under /v2 belong to the OCI distribution API.
+        # Paths under /v2 belong to the OCI distribution API.
         if request.target.startswith("/v2"):
             return await self._registry.answer(request)
         if request.target.startswith("/dashboard"):
@@ -76,9 +71,6 @@ class HttpDispatcher:
         await import_in_thread("orchestra.api.rest.assembly")
         from orchestra.api.rest.assembly import rest_api
 
-        # `contact` tracks whether this master is cut off from the Raft leader. Its `problem` is an error
-        # message while this master cannot reach a majority of the masters, or its copy of the store does not
-        # keep up with the leader's. Otherwise it is "".
         contact = self._backend.contact
         # A concurrent request may have set `_rest` during the import.
         if self._rest is None:

@@ -1,4 +1,4 @@
-"""The table of modules that have moved since a release. The import hook in this package reads it."""
+"""The table of modules that have moved since a release."""
 
 # Old path: today's path. A package takes its modules along, unless a longer row names them.
 MOVED = {

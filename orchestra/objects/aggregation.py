@@ -1,9 +1,7 @@
 """Shared rules of API aggregation, by which an APIService hands an API group version to another server.
 
-An APIService is named VERSION.GROUP. It is aggregated if it names a Service, to which the masters (the
-control plane servers) then proxy the requests; otherwise it is local. This module tells the two apart, gives
-the priorities that order groups and versions in discovery, and parses an aggregated server's discovery
-document. The REST API and the aggregation controllers use it.
+An APIService is named VERSION.GROUP. It is aggregated if it names a Service, to which the masters then proxy
+the requests; otherwise it is local.
 """
 
 import json
@@ -99,7 +97,6 @@ def is_aggregated(service: "apiregistration.APIService") -> bool:
 def available_condition(
     service: "apiregistration.APIService",
 ) -> "apiregistration.APIServiceCondition | None":
-    """Returns the condition Available, or None."""
     return next((each for each in service.status.conditions if each.type == AVAILABLE), None)
 
 

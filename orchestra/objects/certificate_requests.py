@@ -1,7 +1,5 @@
-"""Parses the PEM data in CertificateSigningRequests and ClusterTrustBundles.
-
-Orchestra's masters (the control plane servers) can sign client certificates themselves. `client_refusal`
-decides which requests they sign. Validation, admission and authorization use this module.
+"""Parses the PEM data in CertificateSigningRequests and ClusterTrustBundles, and decides which requests for
+client certificates the masters sign.
 """
 
 from collections.abc import Sequence

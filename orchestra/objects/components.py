@@ -3,7 +3,7 @@
 A stack such as kube-prometheus-stack creates a Service in kube-system for each of them, which selects
 kubeadm's pods by their labels. Orchestra has no such pods. While such a *metrics Service* exists, masters and
 agents serve the component's metrics at its usual port, and a controller lists them as the Service's
-endpoints. They all use `component_of` to recognize these Services.
+endpoints.
 """
 
 from collections.abc import Mapping

@@ -1,7 +1,7 @@
 """Kubernetes' defaults for pods, and for other parts of objects that several kinds share.
 
-Defaults are stored in the object, so that every reader sees the same values. Each kind sets its defaults in
-its module in `orchestra.objects.strategies`, which calls these functions. They modify their argument.
+Defaults are stored in the object, so that every reader sees the same values. The functions modify their
+argument.
 
 In most string fields, "" counts as unset and gets the default. So does 0 in fields where Kubernetes cannot
 tell 0 from unset (an `int32` in Go, not an `*int32`), such as a probe's `periodSeconds`.
@@ -81,8 +81,6 @@ def _set_pod_resource_defaults(spec: core.PodSpec) -> None:
     from orchestra.objects.quantity import quantity_of_bytes, quantity_of_milli
 
     try:
-        # By resource, the largest total of the containers that run at the same time, including init
-        # containers. CPU is in millicores.
         request_sums = containers_amounts(spec, "requests")
         limit_sums = containers_amounts(spec, "limits")
     except ValueError:
@@ -90,7 +88,6 @@ def _set_pod_resource_defaults(spec: core.PodSpec) -> None:
         return
     requests = spec.resources.requests
     limits = spec.resources.limits
-    # A Quantity message holds its text, such as "500m", in the field `string`.
     for name, amount in limit_sums.items():
         if name.startswith("hugepages-") and name not in requests and name not in limits:
             limits[name].string = str(quantity_of_bytes(amount))
@@ -187,7 +184,6 @@ def _set_volume_defaults(source: core.VolumeSource) -> None:
     for projection in source.projected.sources:
         items.extend(projection.downwardAPI.items)
         if projection.HasField("serviceAccountToken"):
-            # TOKEN_SECONDS is one hour.
             set_if_absent(projection.serviceAccountToken, "expirationSeconds", TOKEN_SECONDS)
     for item in items:
         if item.HasField("fieldRef"):

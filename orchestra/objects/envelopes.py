@@ -1,8 +1,7 @@
 """Wraps an encoded object in the gRPC message `api.Object`, without decoding and encoding it again.
 
 `api.Object`, the envelope, is a protobuf oneof with a field for each kind. Its wire format is that field's
-tag, the length and the object's bytes. The control plane uses these functions to send stored objects over
-gRPC.
+tag, the length and the object's bytes.
 
 Source: https://protobuf.dev/programming-guides/encoding
 """
@@ -14,7 +13,7 @@ from orchestra.objects.kinds import KINDS, ApiObject, Kind, kind_of
 
 # Protobuf's wire type for embedded messages.
 _LENGTH_DELIMITED: Final = 2
-# The tag of each built-in kind's field in api.Object, in one or two bytes. `kind.number` is the field number.
+# The tag of each built-in kind's field in api.Object, in one or two bytes.
 _TAGS: Final = {kind: varint(kind.number << 3 | _LENGTH_DELIMITED) for kind in KINDS}
 # Field 1000 holds the custom resources of all CRDs.
 _CUSTOM_TAG: Final = varint(1000 << 3 | _LENGTH_DELIMITED)

@@ -1,11 +1,9 @@
 """Parses and evaluates field selectors, such as `spec.nodeName=n1,status.phase!=Running`.
 
-List and watch requests use them to filter objects. Unlike in Kubernetes, any field with a single value can be
-selected here; the module `selectable_fields` restricts the REST API to the fields that Kubernetes supports.
+Unlike in Kubernetes, any field with a single value can be selected here; the module `selectable_fields`
+restricts the REST API to the fields that Kubernetes supports.
 
-Objects are protobuf messages, but a selector names their fields as in JSON. `schema_of` describes the JSON
-fields of a message type. A field's `shape` is the type of its JSON value, and its `schema` describes its own
-fields if it is an object.
+Objects are protobuf messages, but a selector names their fields as in JSON.
 """
 
 from collections.abc import Callable, Iterable
@@ -289,17 +287,13 @@ def _field_reader(message_type: type[Message], path: str) -> _FieldReader:
             schema = field.schema
         found = schema.by_name.get(name)
         if found is None:
-            # The suggestion is the field name with the most similar spelling, if there is one.
             suggestion = nearest(name, list(schema.by_name))
             hint = f', did you mean "{suggestion}"?' if suggestion else ""
             raise _no_such_field(message_type, path, f'there is no "{name[:64]}"{hint}')
         if found.is_list or found.is_map:
             raise _no_such_field(message_type, path, f'"{name}" is not a single value')
         field = found
-        # JSON may show the fields of a protobuf sub-message directly in its parent, like those of an embedded
-        # Go struct. `inline_path` names such sub-messages on the way to the field, and is usually empty.
         steps.extend((*field.inline_path, name))
-    # RAW is arbitrary JSON, and JSON_SCHEMA is the OpenAPI schema in a CustomResourceDefinition.
     if field is None or field.schema is not None or field.shape in (Shape.RAW, Shape.JSON_SCHEMA):
         raise _no_such_field(message_type, path, f'"{names[-1]}" is an object: name one of its fields')
     return _new_field_reader(tuple(steps), field)

@@ -1,13 +1,8 @@
 """Loads manifests: decodes YAML or JSON text into objects, and reports every problem with its line number.
 
 Objects of built-in kinds are validated here as the API server would validate a create, so that a user sees
-all problems of a file before anything is sent. `load_documents` is called for the files that commands are
-given, for the folder that `orchestra up --watch` applies, and for static pods. It takes bytes, does no I/O,
-and accepts at most BYTES_MAX of them.
-
-A `TreeNode` is one value of a document, with its line. `value` is the plain Python value, and `text` is an
-unquoted scalar as it was written. Its children are in `members` for a mapping, and in `items` for a list.
-`at` returns the node at a `TreePath`, a tuple of keys and indexes, or None if there is none.
+all problems of a file before anything is sent. `load_documents` takes bytes, does no I/O, and accepts at most
+BYTES_MAX of them.
 """
 
 import json
@@ -46,7 +41,7 @@ MESSAGE_LENGTH_MAX = 1024
 # One step of a field path: a name, or an index or a map key in brackets.
 _STEP = re.compile(r"([^.\[\]]+)|\[([^\]]*)\]")
 _QUOTES_HINT = "put it in quotes"
-# These kinds contain CEL expressions, which only a master (a server that runs the API) compiles and checks.
+# These kinds contain CEL expressions, which only a master compiles and checks.
 _WITH_CEL = (
     kinds.CUSTOM_RESOURCE_DEFINITION,
     kinds.MUTATING_WEBHOOK_CONFIGURATION,
@@ -127,18 +122,17 @@ def load_documents(
 ) -> ManifestResult:
     """Loads all objects of a text with any number of documents. Problems are returned, never raised.
 
-    source: the name of the input, for messages.
-    by_name: the caller needs only kinds, namespaces and names, so problems elsewhere are not reported.
-    strict: an unknown field is an error. Otherwise the field is left out, with a warning.
-    partial: an object may be incomplete, as for server-side apply. The rules of its kind are not checked.
-    custom: a kind of an API group that is not built in is accepted. Its `obj` is a plain JSON value, which
-        the API client takes as it is. Only its metadata is checked.
+    - `source`: the name of the input, for messages.
+    - `by_name`: the caller needs only kinds, namespaces and names, so problems elsewhere are not reported.
+    - `strict`: an unknown field is an error. Otherwise the field is left out, with a warning.
+    - `partial`: an object may be incomplete, as for server-side apply. The rules of its kind are not checked.
+    - `custom`: a kind of an API group that is not built in is accepted. Its `obj` is a plain JSON value,
+      which the API client takes as it is. Only its metadata is checked.
 
     Limits: 16 MiB of text, 64 levels of nesting, 250,000 values in a document, and 200 problems. Expanding
     YAML aliases may add at most 100,000 values to the whole text.
     """
     loader = _Loader(source, by_name, strict, partial, custom)
-    # Counts values against the limits above. `is_used_up` means that aliases have expanded to too much.
     budget = Budget()
     is_whole = True
     try:
@@ -233,9 +227,7 @@ class _Loader:
         if not isinstance(items_node.value, list):
             self._add_problem(item.node.line_at(("items",)), render_path(path), "expected a list of objects")
             return []
-        # The items may leave out apiVersion and kind, and then inherit the list's. `kinds.BY_NAME` has only
-        # each kind's main API version, such as autoscaling/v2. `view_for` returns another version, such as
-        # autoscaling/v1, or None.
+        # The items may leave out apiVersion and kind, and then inherit the list's.
         resource = kind and (view_for(item.data.get("apiVersion"), kind.kind) or kind)
         implied = {"apiVersion": resource.api_version, "kind": resource.kind} if resource else {}
         if is_custom_list:
@@ -292,12 +284,12 @@ class _Loader:
             return
         undecoded = [(*item.path, *problem.path) for problem in problems]
         if self._expects_complete_objects:
-            # `compiles=False` skips the compilation of CEL expressions, which is left to the master.
+            # The compilation of CEL expressions is left to the master.
             all_violations = validate_create(_as_created(obj), compiles=False)
         else:
             all_violations = _check_name(obj)
-        # A `lenient` violation breaks a rule that an earlier release of Orchestra did not check. Orchestra's
-        # gRPC API, which the `orchestra` command uses, only warns about it, so it is a warning here too.
+        # The gRPC API, which the `orchestra` command uses, only warns about a `lenient` violation, so it is a
+        # warning here too.
         errors = [each for each in all_violations if not each.lenient]
         for violation in errors:
             path = (*item.path, *_parse_path(violation.path))
@@ -364,7 +356,7 @@ def _as_created(obj: kinds.ApiObject) -> kinds.ApiObject:
     """Returns a copy of the object as a create would store it, for validation."""
     trial = copy_of(obj)
     set_defaults(trial)
-    # These are placeholders for what the server would choose. `name_suffix` completes a generateName.
+    # These are placeholders for what the server would choose.
     return prepare_create(trial, now_ns=0, uid="0", name_suffix="00000")
 
 
@@ -387,10 +379,7 @@ def with_quoting_hint(message: str, node: TreeNode | None) -> str:
 
 
 def _parse_path(path: str) -> TreePath:
-    """Parses a violation's path, such as `spec.containers[0].limits[cpu]`.
-
-    A map key such as `cpu` becomes a `MapKey`, a subclass of str that `render_path` prints as `[cpu]`.
-    """
+    """Parses a violation's path, such as `spec.containers[0].limits[cpu]`."""
     steps: list[str | int] = []
     for found in _STEP.finditer(path):
         name, bracket = found.groups()

@@ -1,15 +1,15 @@
 """Checks the syntax of names, label keys and values, paths and ports.
 
 Each check is named after the syntax that it checks. It returns an error message, mostly in Kubernetes' words,
-or None if the value is valid. The API server uses them for objects, and the command line for its flags.
+or None if the value is valid.
 
 Source: Kubernetes, apimachinery/pkg/util/validation and api/validate/content.
 """
 
 import re
 
-# The node label that selects the nodes on which Orchestra runs its built-in proxy for Ingresses and Gateways.
-# If any node has the value "true", only such nodes run the proxy. A node with "false" never does.
+# The node label that selects the nodes that run the proxy. If any node has the value "true", only such nodes
+# run the proxy. A node with "false" never does.
 PROXY_LABEL = "orchestra.dev/proxy"
 # The Node annotation that lists the extended resources of the node's device plugins, separated by commas.
 DEVICE_RESOURCES = "orchestra.dev/device-resources"
@@ -217,7 +217,7 @@ def is_restricted_node_label(key: str) -> bool:
 
 
 def self_assigned_node_label(key: str) -> str | None:
-    """Checks the key of a label that a node's agent (our kubelet) gives its own node when it registers.
+    """Checks the key of a label that an agent gives its own node when it registers.
 
     It rejects labels under node-restriction.kubernetes.io, and PROXY_LABEL. With those, a compromised node
     could attract sensitive pods, or the ingress proxy and with it the Ingresses' TLS keys.

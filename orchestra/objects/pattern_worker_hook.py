@@ -1,9 +1,7 @@
 """The hook by which CEL's regular expressions reach a master's pattern worker.
 
-A master is a control-plane process, which includes the API server. Its pattern worker
-(`orchestra.master.pattern_worker`) is a child process for regular expressions that may be slow to compile.
-`orchestra.objects.cel.patterns` needs the worker, but code in `orchestra.objects` must not do I/O itself. So
-it calls `PatternWorker.ask`, which `orchestra.master.run` sets at startup.
+Code in `orchestra.objects` must not do I/O itself. So it calls `PatternWorker.ask`, which a master sets at
+startup.
 """
 
 from collections.abc import Callable

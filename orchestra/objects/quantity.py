@@ -148,7 +148,6 @@ def canonical(text: str) -> str:
 
 
 def _divide_away_from_zero(amount: int, by: int) -> int:
-    """Divides, and rounds away from zero."""
     return -(-amount // by) if amount >= 0 else amount // by
 
 

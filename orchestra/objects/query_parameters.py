@@ -1,4 +1,4 @@
-"""Parses an HTTP request's query as Kubernetes does, for the REST API and the kubelet's API."""
+"""Parses an HTTP request's query as Kubernetes does."""
 
 import re
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,6 @@
 """Parses cron schedules as Kubernetes does, and finds their next times in a time zone.
 
-CronJobs use them, and so do Orchestra's scheduled backups and its time windows for rebooting nodes. Times are
-whole seconds since the epoch.
+Times are whole seconds since the epoch.
 
 The cronsim library is used without time zones: it only finds the matching wall-clock times. This module
 converts those to timestamps, and handles clock changes (daylight saving time) itself, as `Schedule` explains.

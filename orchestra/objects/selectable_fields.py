@@ -1,7 +1,6 @@
 """The fields that Kubernetes 1.34 supports in field selectors, for each kind.
 
-Our REST API calls `check_selectable` to reject other fields as Kubernetes does. Our gRPC API accepts any
-field.
+The REST API rejects other fields, as Kubernetes does. The gRPC API accepts any field.
 """
 
 from typing import Final
@@ -65,11 +64,7 @@ _ERROR_MESSAGES: Final = {
 
 
 def check_selectable(resource: Resource, selector: FieldSelector) -> None:
-    """Raises BadRequest, in Kubernetes' wording, for the first field that the resource does not support.
-
-    For a custom resource, `resource.selectable` has the CRD's selectableFields for the requested API version.
-    """
-    # The resource's kind, in its storage version. `kind.resource` is a name like "jobs.batch".
+    """Raises BadRequest, in Kubernetes' wording, for the first field that the resource does not support."""
     kind = resource.stored
     fields: tuple[str, ...] | None
     if kind.is_built_in:

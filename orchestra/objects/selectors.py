@@ -1,8 +1,7 @@
 """Parses and evaluates label selectors.
 
 A `Selector` is made from text (`app=web,tier in (a,b)`), from a LabelSelector message, or from a map of
-labels. The API server, the controllers, the scheduler and the command line all use it. For convenience, the
-module also re-exports the field selectors of `field_selectors`.
+labels. For convenience, the module also re-exports the field selectors of `field_selectors`.
 """
 
 import re
@@ -149,7 +148,6 @@ class Selector:
             object.__setattr__(self, "_index", _Index(self.requirements))
 
     def matches(self, labels: Mapping[str, str]) -> bool:
-        """Whether the labels match."""
         if self.nothing:
             return False
         if self._index is not None:
@@ -180,10 +178,9 @@ NOTHING: Final = Selector(nothing=True)
 def requirement(key: str, operator: str, values: Iterable[str] = ()) -> Requirement:
     """Validates the arguments, and returns them as a Requirement.
 
-    operator: In, NotIn, Exists, DoesNotExist, Gt or Lt. Raises: BadRequest.
+    `operator` is In, NotIn, Exists, DoesNotExist, Gt or Lt. Raises: BadRequest.
     """
     distinct = tuple(sorted(set(values)))
-    # `qualified_name` and `label_value` return what is wrong with a string, or None if it is valid.
     problem = qualified_name(key)
     if problem:
         raise BadRequest(f'label key "{key[:64]}": {problem}')

@@ -46,7 +46,6 @@ def without_large_crd_schemas(kind: Kind, encoded: bytes) -> bytes:
 @cache
 def _schema_remover() -> Callable[[bytes], bytes]:
     """Returns a function that keeps all fields of an encoded definition except `spec.versions[].schema`."""
-    # A path is a tuple of field names. A kind's `message` is the protobuf class of its objects.
     paths: list[Path] = []
     message: Any = CUSTOM_RESOURCE_DEFINITION.message
     descriptor = message.DESCRIPTOR
@@ -55,12 +54,10 @@ def _schema_remover() -> Callable[[bytes], bytes]:
         paths += [(*parents, field.name) for field in descriptor.fields if field.name != name]
         descriptor = descriptor.fields_by_name[name].message_type
         parents += (name,)
-    # `excerpter` builds a function that removes all fields but those in `paths` from an encoded message.
     return excerpter(message, frozenset(paths))
 
 
 def _metadata_only(obj: "custom.CustomObject") -> "custom.CustomObject":
-    # An empty object of the same kind.
     outline = kind_of(obj).new()
     outline.apiVersion = obj.apiVersion
     outline.metadata.CopyFrom(obj.metadata)

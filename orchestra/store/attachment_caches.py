@@ -1,8 +1,4 @@
-"""The informers of `volume_caches.py` and those of VolumeAttachments and CSINodes, indexed by CSI volume.
-
-The attach/detach controller and the scheduler's volume limits use them. A volume's *unique name* consists of
-its driver and its handle (see `objects/volumes/csi.py`).
-"""
+"""The informers of `VolumeCaches` and those of VolumeAttachments and CSINodes, indexed by CSI volume."""
 
 from typing import TYPE_CHECKING
 

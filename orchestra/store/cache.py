@@ -1,10 +1,8 @@
 """An in-memory, indexed cache of the objects of one kind, like client-go's `Indexer`.
 
-`Informer` (in `store/informer`) is a subclass that keeps the cache current with a watch.
-
 A decoded pod takes five times the memory of its serialized bytes. So a large cache keeps only the most
 recently decoded or changed objects in decoded form, and decodes the others on demand. Their bytes cost no
-extra memory, because the cache shares them with Orchestra's key-value store, which runs in the same process.
+extra memory, because the cache shares them with the store, which runs in the same process.
 
 Methods that are "time-sliced" yield to the event loop regularly, so that a large cache does not block it.
 """
@@ -45,7 +43,7 @@ class _Entry(Generic[ObjectT]):
         # The serialized object. Empty if `put` got no bytes, or the cache has no `decode` function. The
         # object must then stay decoded.
         self.stored = b""
-        # The store's revision (as in etcd, a counter of all changes) at the object's last change.
+        # The store's revision at the object's last change.
         self.revision = 0
         # The union of `_Index.bit` of all indexes that list this entry.
         self.index_bits = 0
@@ -213,7 +211,6 @@ class ObjectCache(Generic[ObjectT_co]):
         return tuple(self._entries.get(namespace, ()))
 
     def all_keys(self) -> Sequence[Key]:
-        """The namespace and the name of every object."""
         return [(namespace, name) for namespace, entries in self._entries.items() for name in entries]
 
     def by_index(self, index: str, value: str) -> Objects[ObjectT_co]:

@@ -1,8 +1,7 @@
 """Detects which parts of an object (metadata, spec, status) an update has changed, from its protobuf bytes.
 
-Most updates change only the status, which most of an informer's handlers and indexes ignore. The informer's
-cache (`cache.py`) calls `changed_parts` once for each update, which is cheaper than if each handler compared
-decoded messages.
+Most updates change only the status, which most of an informer's handlers and indexes ignore. Calling
+`changed_parts` once for each update is cheaper than if each handler compared decoded messages.
 """
 
 from typing import Final
@@ -31,7 +30,6 @@ def _split(stored: bytes) -> tuple[bytes, bytes, bytes] | None:
     """
     if stored[0] != _METADATA_TAG:
         return None
-    # `read_varint` returns the number at a position, and the position after it.
     metadata_size, metadata_start = read_varint(stored, 1)
     metadata_end = metadata_start + metadata_size
     if stored[metadata_end] != _SPEC_TAG:
@@ -43,7 +41,6 @@ def _split(stored: bytes) -> tuple[bytes, bytes, bytes] | None:
         status_size, status_start = read_varint(stored, spec_end + 1)
         if status_start + status_size != len(stored) or stored[spec_end : spec_end + 1] != _STATUS_TAG_BYTE:
             return None
-    # Orchestra stores metadata.managedFields compressed, at the end of the metadata. This cuts them off.
     metadata = without_pack(stored[metadata_start:metadata_end])
     return metadata, stored[spec_start:spec_end], stored[spec_end:]
 

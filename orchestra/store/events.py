@@ -42,8 +42,8 @@ MESSAGE_LENGTH_MAX = 1024
 # have separate limits, so that the restarts of a container do not hide why it fails.
 BURST = 25
 REFILL_SECONDS = 300
-# Orchestra records an event when a NetworkPolicy drops packets, which may go on for days. Such events use a
-# separate token bucket of the object, so that they do not crowd out its other events.
+# A NetworkPolicy may drop packets for days. The events about that use a separate token bucket of the object,
+# so that they do not crowd out its other events.
 REFILL_SECONDS_BY_REASON = {POLICY_DROPPED_REASON: 10}
 # The refill interval for a group of objects that share their limits (see `EventRecorder.rate_limit_group`).
 SHARED_REFILL_SECONDS = 30
@@ -174,7 +174,6 @@ class EventRecorder:
         self.rate_limit_group: Callable[[ApiObject], str] = lambda obj: ""
 
     def status(self) -> RecorderStatus:
-        """Returns how many events have been written or lost, and how many are waiting."""
         return RecorderStatus(**self._counts, queued=len(self._queue))
 
     def release(self) -> None:
@@ -344,7 +343,6 @@ class EventRecorder:
             await self._wake.wait()
             self._wake.clear()
             while self._queue:
-                # Lets other tasks run first if this event loop iteration has already taken too long.
                 await yield_if_due()
                 await self._write_batch()
             self._idle.set()
@@ -357,7 +355,6 @@ class EventRecorder:
         backoff = Backoff(RETRY_DELAY_INITIAL_MS, RETRY_DELAY_MAX_MS, rng=self._rng)
         for _ in range(WRITE_TRIES):
             try:
-                # This creates each Event, or overwrites it if it exists.
                 await self._objects.put_events(namespace, batch)
             except (Unavailable, DeadlineExceeded) as error:
                 log.debug("cannot write events now, retrying", why=error, events=len(batch))

@@ -1,11 +1,8 @@
-"""The metadata of the built-in container image registry, as records in the replicated key-value store.
+"""The metadata of the built-in container image registry, as records in the store.
 
-The masters (control plane servers) run the registry and the store, which has etcd's API. Each tag, manifest
-and blob of a repository has one record: a JSON object under the key `PREFIX + "KIND/REPOSITORY@NAME"`. The
-contents of manifests and blobs are not in the store, but in files on the masters' disks.
-
-`images/registry` writes the records. Backups read them, and so does `feeds/image_tags.py`, which sends the
-nodes the current digest of each tag.
+Each tag, manifest and blob of a repository has one record: a JSON object under the key `PREFIX +
+"KIND/REPOSITORY@NAME"`. The contents of manifests and blobs are not in the store, but in files on the
+masters' disks.
 """
 
 import asyncio
@@ -59,11 +56,9 @@ class ImageRecord(NamedTuple):
 
     @property
     def key(self) -> bytes:
-        """The key under which the record is stored."""
         return key_of(self.kind, self.repository, self.name)
 
     def put(self) -> Put:
-        """Returns the operation that stores the record."""
         return Put(self.key, json.dumps(self._asdict()).encode())
 
 

@@ -1,7 +1,6 @@
 """Tracks the disk space on each node, so that the scheduler places pods where their new volumes fit.
 
-A "claim" is a PersistentVolumeClaim, and the "agent" is a node's kubelet. Unlike Kubernetes, Orchestra has a
-built-in provisioner. It creates each volume as a subdirectory of a "folder" on the pod's node. The folder is
+The built-in provisioner creates each volume as a subdirectory of a "folder" on the pod's node. The folder is
 VOLUMES_FOLDER inside the agent's data directory, or an absolute path that the StorageClass names. The tracker
 assumes that no two folders share a disk. A StorageClass of this provisioner has one of three space rules:
 
@@ -146,11 +145,11 @@ class CapacityTracker:
         for volume, sign in ((new, 1), (old, -1)):
             if volume is not None:
                 _add(self._claims_with_volumes, volume.spec.claimRef.uid, sign)
-                # For a volume of the built-in provisioner, this is `FOLDER/VOLUME_NAME`.
                 volume_directory = volumes.home_of(volume)
                 folder = volume_directory.rpartition("/")[0]
                 capacity = volume.spec.capacity
-                # This is empty for all other volumes, which are therefore not counted.
+                # This is empty unless the built-in provisioner has created the volume, so others are not
+                # counted.
                 nodes_with_data = volumes.holders(volume)
                 is_new_mirror = (
                     volumes.is_mirrored(volume) and volumes.PROVIDED not in volume.metadata.annotations
@@ -172,7 +171,6 @@ class CapacityTracker:
     def _claim_changed(
         self, old: storage.PersistentVolumeClaim | None, new: storage.PersistentVolumeClaim | None
     ) -> None:
-        # The scheduler sets this annotation to the node that it has chosen for the claim's first pod.
         node = None if new is None else new.metadata.annotations.get(volumes.SELECTED_NODE)
         if new is not None and node:
             # If the claim is bound already, change nothing: `_volume_changed` stops counting the claim when

@@ -1,7 +1,6 @@
 """The informers of pods, PersistentVolumeClaims, PersistentVolumes and StorageClasses, with indexes.
 
-The indexes follow the references between these objects backwards, for example from a claim to its pods. The
-storage controllers, the scheduler and the code that sends volumes to node agents use them.
+The indexes follow the references between these objects backwards, for example from a claim to its pods.
 """
 
 from typing import TYPE_CHECKING
@@ -33,9 +32,7 @@ class VolumeCaches:
         self.volumes = informers.of(PERSISTENT_VOLUME)
         self.classes = informers.of(STORAGE_CLASS)
         self.informers = (self.pods, self.claims, self.volumes, self.classes)
-        # `sparse` lets the informer skip `claim_keys` for a pod without claims, until the pod's spec changes.
         self.pods.add_index(_BY_CLAIM, _pod_index_values, sparse=True)
-        # `reservation_key` returns the key of the claim in a volume's spec.claimRef, or UNBOUND.
         self.volumes.add_index(_BY_CLAIM, lambda volume: [matching.reservation_key(volume)])
         self.volumes.add_index(
             _FREE_BY_CLASS,

@@ -25,7 +25,6 @@ class BackgroundHandler(logging.Handler):
         self._thread.start()
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Queues a record without waiting."""
         if self._records.qsize() >= RECORDS_MAX:
             self._dropped += 1
         else:

@@ -1,8 +1,5 @@
-"""Cleans up after a node agent that was killed: stops its containers and removes its network configuration.
-
-The agent is Orchestra's kubelet. Its containers are children of the spawner, a separate process that outlives
-the agent, so the spawner is stopped too. `orchestra agent --reset` calls this module. So does `orchestra up`,
-which runs a cluster on this machine, when it shuts that cluster down.
+"""Cleans up after an agent that was killed: stops its spawner and containers, and removes its network
+configuration.
 """
 
 import asyncio
@@ -32,8 +29,7 @@ async def stop_leftovers(data_dir: Path) -> int:
     It also takes the node's mirrored volumes down.
     Returns how many processes it killed. Raises: OrchestraError.
     """
-    # Orchestra can copy a PersistentVolume that is in use, and pauses its containers meanwhile with the
-    # cgroup freezer. Resume them if the agent died during a copy. Their cgroups are recorded in LOCK_FILE.
+    # Containers are frozen while their volume is copied. Thaw them if the agent died during a copy.
     thaw_abandoned(data_dir / LOCK_FILE)
     stopping = asyncio.create_task(_stop_containers(data_dir))
     try:
@@ -52,7 +48,6 @@ async def stop_leftovers(data_dir: Path) -> int:
 
 
 async def _stop_containers(data_dir: Path) -> int:
-    # Connect to the spawner if it still runs, and ask it to end all containers and then itself.
     connection = await LocalRuntime.connect(data_dir)
     if connection is not None:
         await connection.close(stop=True)
@@ -64,8 +59,8 @@ def remove_network(data_dir: Path) -> None:
     """Removes a node's network interfaces, routes and nftables rules. Blocks. Raises: OrchestraError."""
     files = SpawnerFiles(data_dir)
     try:
-        # The names of the interfaces and nftables tables derive from the "tag", a random number that the
-        # agent chose at its first start. It is stored twice among the spawner's files, in case of damage.
+        # The names of the interfaces and nftables tables derive from the node's tag, which is stored twice in
+        # case of damage.
         if files.tag.exists() or files.tag_copy.exists():
             names = KernelNames(files.node_tag())
             devices.remove_mesh(names)

@@ -1,13 +1,12 @@
-"""The node agent's on-disk copy of its pods, their ConfigMaps and Secrets, Services, and network settings.
+"""The agent's on-disk copy of its pods, their ConfigMaps and Secrets, Services, and network settings.
 
-A node that boots while no master (control plane server) is reachable starts its pods from this copy.
-`persistence.py` restores the copy and keeps it current. To limit the wear of SD cards, a file is written only
-when its content has changed, and fields that change often, such as readiness, are left out. Writes are
-atomic. The folder has mode 0700, because it contains Secrets. Those are also encrypted. The key is stored
-with the node's credentials, elsewhere in the agent's data directory (`folder.parent`).
+A node that boots while no master is reachable starts its pods from this copy. To limit the wear of SD cards,
+a file is written only when its content has changed, and fields that change often, such as readiness, are left
+out. Writes are atomic. The folder has mode 0700, because it contains Secrets. Those are also encrypted. The
+key is stored with the node's credentials, elsewhere in the agent's data directory (`folder.parent`).
 
-Each pod has its own file. Most other files hold a group of objects, such as all Services and EndpointSlices.
-Their format is `Orders`, the protobuf message in which a master sends lists of objects to a node agent.
+Each pod has its own file. Most other files hold a group of objects, such as all Services and EndpointSlices,
+as an `Orders` message.
 """
 
 import asyncio
@@ -64,19 +63,17 @@ class StoredState(NamedTuple):
     rebooted: bool
     # A message for each file that could not be read.
     damaged: tuple[str, ...] = ()
-    # The node's IP address.
     address: str = ""
     # The Services and EndpointSlices.
     services: bytes = b""
     # The address ranges of the cluster and its nodes.
     network: bytes = b""
-    # The loopback address (127.x.y.z) of each Service. Some nodes cannot give pods their own IP addresses,
-    # and run all pods in the host's network. There, pods reach a Service at this address instead of its
-    # cluster IP.
+    # The loopback address (127.x.y.z) of each Service, on a node that cannot give pods their own IP
+    # addresses.
     loopback: bytes = b""
     # The PersistentVolumes and PersistentVolumeClaims.
     volumes: bytes = b""
-    # The routes and certificates of the node's reverse proxy for Ingresses and Gateways.
+    # The proxy's routes and certificates.
     ingress: bytes = b""
     # The NetworkPolicies. None if the file is damaged. Pods then wait to start until a master has sent the
     # policies again.
@@ -171,7 +168,6 @@ class NodeStateStore:
                     _validate(name, content)
             except (OSError, ValueError, DecodeError) as error:
                 why = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
-                # `move_aside` renames the file, and returns a message for the user.
                 damaged[name] = move_aside(self._folder / name, why)
             else:
                 self._written[name] = content
@@ -213,18 +209,15 @@ class NodeStateStore:
         return content
 
     def save_pod(self, pod: core.Pod, status: core.PodStatus) -> None:
-        """Stores a pod with its newest status."""
         self._queue(
             _POD_PREFIX + pod.metadata.uid,
             without_transient_fields(pod, status).SerializeToString(deterministic=True),
         )
 
     def delete_pod(self, uid: str) -> None:
-        """Deletes a pod."""
         self._queue(_POD_PREFIX + uid, None)
 
     def delete_other_pods(self, uids: set[str]) -> None:
-        """Deletes all pods except those with these uids."""
         for name in (*self._written, *self._changed, *self._last_batch):
             if name.startswith(_POD_PREFIX) and name.removeprefix(_POD_PREFIX) not in uids:
                 self._queue(name, None)
@@ -234,7 +227,6 @@ class NodeStateStore:
         self._queue(_CONFIGS, dump)
 
     def save_address(self, address: str) -> None:
-        """Stores the node's address."""
         self._queue(_ADDRESS, address.encode())
 
     def save_services(self, dump: Callable[[], bytes]) -> None:

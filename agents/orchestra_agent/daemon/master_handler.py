@@ -31,15 +31,14 @@ class MasterHandler:
         if parts.ingress.actor is not None:
             parts.ingress.actor.pieces.start_list()
         parts.waker.start_session()
-        # `instance` identifies this run of the agent, and `reports()` has the current status of each pod.
         register = parts.status.register(parts.instance, parts.registry.reports())
         register.has_vpn_config = parts.vpn.actor is not None and parts.vpn.actor.has_config
         if parts.csi.actor is not None:
             register.volumes_in_use.CopyFrom(parts.csi.actor.start_session())
         # Even an empty list tells the master that this agent mounts CSI volumes.
         register.volumes_in_use.SetInParent()
-        # A bookmark is an opaque value from the master, like a resourceVersion. Sending back the last one
-        # lets the master send only the Services and EndpointSlices that have changed since.
+        # Sending back the last bookmark lets the master send only the Services and EndpointSlices that have
+        # changed since.
         register.bookmark = self._shared.start_session()
         return register
 
@@ -56,26 +55,20 @@ class MasterHandler:
         None if they already have.
         """
         parts = self._parts
-        # Applying a batch allocates memory. This sets a timer that returns the process's free memory to the
-        # operating system.
         parts.memory_trimmer.schedule()
         received = orders
         orders = self._shared.unpack(received)
-        # Orchestra has a built-in image registry. These are its tags that now point to another image.
         retagged = parts.images.apply_tag_updates(orders)
         if retagged:
             from orchestra.objects.pods.images import images_of
 
-            # Containers that are waiting for one of these images retry at once.
+            # Containers that are waiting for a retagged image retry at once.
             for worker in parts.registry.active_workers():
                 if not retagged.isdisjoint(images_of(worker.pod.spec)):
                     worker.retry_blocked_starts()
         for order in orders.orders:
             if order.object.HasField("node_resources"):
-                # `extended` has the extended resources that users or controllers set in the Node's status.
                 parts.allocatable.set_extended(order.object.node_resources.extended)
-                # In Orchestra, a StorageClass can have a parameter `folder`: the directory on the nodes in
-                # which its volumes are created. The node reports the free space of these directories.
                 parts.disks.set_folders(order.object.node_resources.folders)
                 parts.disk_monitor.set_volume_folders(order.object.node_resources.folders)
         services_caught_up = await parts.updates.handle(orders)
@@ -84,7 +77,6 @@ class MasterHandler:
                 (await parts.vpn.get()).configure(None if order.removed else order.object.vpn)
         # `synced` marks the last batch of a session's initial snapshot.
         if orders.synced:
-            # `store` is the on-disk copy of the node's objects. Delete the pods that have no worker from it.
             parts.store.delete_other_pods(parts.registry.uids())
             await parts.devices.release_others()
             if parts.csi.actor is not None:
@@ -138,7 +130,7 @@ class MasterHandler:
         """Opens or closes a stream for logs, exec, attach or port forwarding.
 
         A message with the field `measure` asks instead for the pods' resource usage, which `usage_reporter`
-        measures and sends. `stub` is the gRPC client for calls to the master.
+        measures and sends.
         """
         parts = self._parts
         if order.HasField("measure"):

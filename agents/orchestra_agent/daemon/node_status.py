@@ -1,11 +1,4 @@
-"""Builds the messages that describe this node to the master, which updates the Node object.
-
-`master_handler.py` asks for the Register message that opens a session (the agent's stream to the master), and
-for heartbeats. `reporter.py` asks for a NodeReport when something has changed. `agent_v1.proto` explains the
-fields. The module `facts` reads the machine's properties, and builds labels and conditions from them.
-
-The "spawner" is the separate process that starts the node's containers. It keeps running if the agent dies.
-"""
+"""Builds the messages that describe this node to the master, which updates the Node object."""
 
 from collections.abc import Callable, Iterable, Mapping
 
@@ -65,10 +58,8 @@ class NodeStatus:
         """Returns the first message of a session. `instance` is a random id of this agent process."""
         settings = self.settings
         now_ns = self._clock.wall_ns()
-        # "namespaces" (NAMESPACES) if containers get Linux namespaces, or "host" if they are plain processes.
         isolation = self._runtime.isolation
         cgroups = self._runtime.cgroups
-        # A random number that identifies the data directory. It is stored there, so it survives restarts.
         data_dir_id = SpawnerFiles(settings.data_dir).node_tag()
         message = wire.Register(
             name=settings.name,
@@ -107,14 +98,11 @@ class NodeStatus:
             images=self._images(self._address.value),
             disk_free_bytes=facts.disk_free_bytes(settings.data_dir),
         )
-        # This label says whether the node has a pod network. Without one, all pods use the node's IP address.
         message.labels[NETWORK_LABEL] = self._network.label
         if self._network.pods.host_namespace is not None:
             message.labels[HOST_NETWORK_LABEL] = HOST_NAMESPACE
-        # `unsupported.user_namespaces` is the reason why pods cannot get user namespaces, or "" if they can.
         if not self._runtime.unsupported.user_namespaces:
             message.labels[USER_NAMESPACES_LABEL] = "true"
-        # The conditions PodsIsolated and LimitsEnforced (whether cgroups enforce resource limits).
         message.conditions.append(facts.isolation_condition(isolation, now_ns))
         message.conditions.append(
             limit_support.condition(cgroups, limit_support.why_not_enforced(cgroups), now_ns)
@@ -161,7 +149,6 @@ class NodeStatus:
         address = self._address
         # NetworkUnavailable is true while the node's IP address is not assigned to this machine.
         network = facts.network_condition(address.value, address.assigned.is_set(), self._clock.wall_ns())
-        # These say whether the pod network works, and whether NetworkPolicies are enforced.
         pod_network_conditions = self._network.condition(), self._network.policies_condition()
         for each in pod_network_conditions:
             each.lastHeartbeatTime.CopyFrom(network.lastHeartbeatTime)

@@ -95,34 +95,23 @@ class AgentParts:
         self.crash_loops = CrashLoopMonitor(self.root.status, crashed, self.reporter.node_changed)
         # Set once the agent has taken over the running pods and their stored routes.
         self.has_recovered = asyncio.Event()
-        # Holds the pod workers, each of which runs one pod.
         self.registry = PodRegistry()
-        # The node's ports that are reserved for pods, such as their hostPorts.
         self.ports = PortReservations(settings.port_range)
-        # A userspace proxy for Services. Its `catalog` is the node's copy of all Services and EndpointSlices.
         self.node_port_proxy = NodePortProxy(settings.name, settings.address or LOOPBACK)
-        # The node's credentials, with which it connects to the masters.
         self.identity = identity = NodeIdentity(settings)
-        # The pods' ServiceAccount tokens.
         self.tokens = NodeTokens(identity)
-        # The gRPC stream to the leading master. Its `outbox` queues everything that the agent reports.
         self.session = MasterSession(
             (settings.local_master, *settings.masters) if settings.local_master else settings.masters,
             make_handler(self),
-            # The masters' addresses that an earlier agent process on this node has saved.
             stored_masters=identity.masters,
             on_unauthorized=identity.on_unauthorized,
             dial=identity.dial,
-            # Returns once the master has stopped answering pings.
             wait_until_silent=lambda stub: channel_of(stub).wait_until_unresponsive(),
             # Whether the connection also carries logs or exec, which a switch to another master would end.
             has_streams=lambda: self.streams.is_busy,
         )
-        # Calls the cluster's API with the node's credentials.
         self.api = NodeApi(identity, self.session)
-        # Waits for CSI drivers, device plugins and DRA drivers.
         self.plugins = NodePlugins(KubeletRoot.of(settings.data_dir))
-        # Gives pods the devices of device plugins and of DRA drivers.
         self.devices = NodeDevices(
             settings.name,
             settings.data_dir,
@@ -132,36 +121,24 @@ class AgentParts:
             is_ending=self.registry.is_ending,
             node_changed=self.reporter.node_changed,
         )
-        # Asks the master to start a workload that is scaled to zero when traffic arrives for it.
         self.waker = ServiceWaker(self.node_port_proxy.catalog, self.session.outbox)
         self.node_port_proxy.enable_scale_to_zero(self.waker)
-        # The node's image store, which also shares images with other nodes.
         self.images = ClusterImages(settings, self.session, identity, self.reporter.node_changed)
-        # Serves the kubelet's API, at the node's own port and through the masters.
         self.kubelet_api: KubeletApi = KubeletApi(self)
-        # Serves logs, exec, attach and port-forward, and requests to manage images or to copy volumes' files.
         self.streams: StreamServer = StreamServer(
             self.registry.get, self.images, lambda: self.context, self.kubelet_api.relay
         )
-        # The on-disk copy of the node's pods, Services and so on. With it, the agent can start the pods even
-        # if no master is reachable.
         self.store = NodeStateStore(settings.data_dir / "kept")
-        # If hostNetwork pods cannot reach cluster IPs, this gives each Service a loopback address instead,
-        # and writes the Services' names into those pods' /etc/hosts.
         self.fallback = Fallback(
             settings,
             self.node_port_proxy,
-            # Returns the pods that have no network namespace of their own.
             self.registry.on_host_network,
             self.reporter.record,
             self.store.save_loopback,
         )
-        # Returns this process's free memory to the operating system.
         self.memory_trimmer = memory.MemoryTrimmer()
-        # Reports whether the machine has what mirrored volumes need.
         self.mirror_support = MirrorSupport(self.reporter.node_changed)
         self.disk_monitor = DiskMonitor(settings.data_dir, self.reporter.node_changed)
-        # Reboots the machine on the master's request.
         self.rebooter = Rebooter(settings.reboot_command, boot_id(), self.reporter.node_changed)
 
     def assemble(
@@ -174,13 +151,11 @@ class AgentParts:
         capacity = facts.capacity(settings.capacity, settings.data_dir)
         self.allocatable = Allocatable(capacity, settings.reserved, self.registry)
         self.allocatable.device_resources = lambda: self.devices.capacity
-        # The values from which the environment variables of containers are computed.
         node_facts = NodeFacts(
             settings.name,
             self.address.value,
             cpu_millis=self.allocatable.amounts["cpu"],
             memory_bytes=self.allocatable.amounts["memory"],
-            # The variables that containers inherit from the agent, such as PATH.
             base=facts.base_environment(),
             storage_bytes=self.allocatable.amounts["ephemeral-storage"],
             memory_capacity_bytes=amount_of("memory", capacity["memory"]),
@@ -197,7 +172,6 @@ class AgentParts:
         self.network = NodeNetwork(
             settings, runtime, self.address, self.node_port_proxy, self.fallback, listener
         )
-        # Makes this node the gateway of the VPN for laptops and phones, if the leading master chooses it.
         self.vpn = OnDemand(partial(features.vpn, settings, self.network, self.session.synced))
         self.sites = OnDemand(partial(features.sites, settings, self.session, self.network))
         self.component_metrics = OnDemand(
@@ -221,8 +195,6 @@ class AgentParts:
             settings.backoff_max_ms * NS_PER_MS,
             settings.backoff_reset_ms * NS_PER_MS,
         )
-        # What all pod workers share. Its attribute `configs` has the pods' ConfigMaps and Secrets, and
-        # `volumes` has their PersistentVolumes.
         self.context: WorkerContext = WorkerContext(
             settings,
             runtime,
@@ -237,7 +209,6 @@ class AgentParts:
             pod_resized=self.allocatable.retry_resizes,
             wait_for_lease=lease.wait_until_held,
             wait_for_long_lease=self._wait_for_long_lease,
-            # An asyncio.Event that is set while this machine has the node's IP address.
             address_assigned=self.address.assigned,
             tokens=self.tokens,
             devices=self.devices,
@@ -245,7 +216,6 @@ class AgentParts:
             mount_namespace=runtime.mount_namespace,
             volume_views=KubeletViews(settings.data_dir, runtime.mount_namespace),
             network=self.network.pods,
-            # Returns the loopback address and port at which pods reach each port of a Service.
             loopback_addresses=self.fallback.places,
             write_service_names=self.fallback.write_names,
             keep_logs=self._keep_logs,
@@ -269,11 +239,8 @@ class AgentParts:
         )
         self.csi = self.context.csi = OnDemand(partial(features.csi, csi))
         self.plugins.handlers["CSIPlugin"] = self._csi_drivers
-        # Restarts containers after the node's IP address has changed.
         self.address_change = AddressChangeHandler(self.address, self.registry, self.reporter.record)
         self.lease = lease
-        # Keeps on disk a copy of the PersistentVolume object of each volume on this node. If the cluster is
-        # restored from a backup that lacks an object or has an older version, it sends the master its copy.
         self.known_volumes = KnownVolumes(
             settings.name, settings.data_dir, self.context.volumes, self.session.outbox.report_volume
         )
@@ -288,20 +255,15 @@ class AgentParts:
             send_reports=self.session.outbox.report_mirrors,
             accept_packets=partial(self.network.firewall.accept, "mirrors"),
         )
-        # Replicates volumes synchronously to other nodes.
         self.mirrors = self.context.mirrors = OnDemand(partial(features.mirrors, mirrors))
-        # `spawner_root` is a path prefix that leads into the mount namespace of the spawner, the parent
-        # process of all containers. It is "" if the spawner shares the agent's mount namespace. Otherwise
-        # containers get their volumes by bind mounts.
+        # `spawner_root` is "" if the spawner shares the agent's mount namespace. Otherwise containers get
+        # their volumes by bind mounts.
         folders = DiskFolders(settings.data_dir, are_mounted=bool(runtime.spawner_root), mirrors=self.mirrors)
         self.provisioner = VolumeProvisioner(
             settings.name, self.context.volumes, folders, self.session.outbox.report_volume
         )
-        # Reports the size and the free space of the disks that hold PersistentVolumes.
         self.disks = DiskMeter(self.session.outbox.report_disks)
-        # Starts and stops pods as the master's updates demand, and passes Services on to the network.
         self.updates = UpdateHandler(self.context, self.registry, self.network, self.session.outbox.report)
-        # The node serves Ingresses and Gateways with HAProxy, which runs in a static pod.
         self.ingress = OnDemand(
             partial(
                 features.ingress,
@@ -326,13 +288,11 @@ class AgentParts:
             report=self.session.outbox.report_published_ports,
             save_taken_ports=self.store.save_taken_ports,
         )
-        # Serves the ports of Services that ask for their own port numbers on every node.
         self.published_ports = OnDemand(
             partial(features.published_ports, publisher_sources, stored.taken_ports)
         )
         self.context.free_published_ports = self.update_published_ports
         self.network.catalog.subscribe(self._service_changed)
-        # `updates.stored(uid)` returns a pod that was loaded from `self.store` and is not started yet.
         self.static_pods = StaticPodManager(
             settings.manifest_dir or settings.data_dir / "manifests",
             settings.name,
@@ -341,7 +301,6 @@ class AgentParts:
             self.updates.start_static,
             partial(self.reporter.record, None),
         )
-        # Measures the pods' resource usage.
         self.pod_meter: PodMeter = PodMeter(self)
         self.usage_reporter: UsageReporter = UsageReporter(self, self.root.status)
         self.evictions = EvictionManager(
@@ -367,7 +326,6 @@ class AgentParts:
             self.devices,
             self.kubelet_api.listen,
         )
-        # Saves the state of these components in `store`, and loads it when the agent starts.
         self.persistence = Persistence(
             self.store,
             self.updates,

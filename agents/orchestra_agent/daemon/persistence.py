@@ -24,13 +24,6 @@ _SERVICES_INTERVAL_S: Final = 30.0
 class Persistence:
     """Connects the local store to the components whose state it holds.
 
-    A component's `dump` method serializes its state. The store calls it only when it writes the file.
-
-    updates: applies the masters' updates of pods, by starting and stopping the pods.
-    configs: the ConfigMaps and Secrets that the node's pods use.
-    volumes: the node's PersistentVolume and PersistentVolumeClaim objects.
-    catalog: the Services and their endpoints.
-    session: the connection to a master. Its event `synced` is set once a master has sent the node's objects.
     master_wait_seconds: how long to wait for a master before stored pods start without one.
     """
 
@@ -45,8 +38,6 @@ class Persistence:
 
     def restore(self, stored: StoredState) -> None:
         """Restores `stored`, except for the Services, and subscribes to the changes that must be stored."""
-        # The termination reason to record for the stored pods' containers: either the machine has rebooted,
-        # or the spawner, the process that starts containers, has died and taken them with it.
         exit_reason = REBOOTED if stored.rebooted else SPAWNER_LOST
         # This only remembers the pods and reserves their IP addresses. It starts none of them.
         self.updates.restore(stored.pods, exit_reason)
@@ -73,7 +64,7 @@ class Persistence:
         """Starts the stored pods if no master has sent the node's pods within `master_wait_seconds`.
 
         The wait is repeated as long as a master is connected, or the node's name is contested: a master has
-        reported within the last minute that another node agent is registered under the same name.
+        reported within the last minute that another agent is registered under the same name.
         """
         session = self.session
         while not session.synced.is_set():

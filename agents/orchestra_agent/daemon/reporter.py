@@ -1,9 +1,4 @@
-"""Reports what happens to the node and its pods, both to the master and to the node's on-disk store.
-
-Each pod has a "worker", which starts and stops its containers. The workers and the node agent's other
-components call `NodeReporter`. The "session" is the agent's gRPC stream to a master (a control plane server),
-and its `outbox` queues the reports until they are sent.
-"""
+"""Reports what happens to the node and its pods, both to the master and to the node's on-disk store."""
 
 from typing import Protocol
 
@@ -37,7 +32,7 @@ class ReporterDependencies(Protocol):
 
 
 class NodeReporter:
-    """Implements the `Reporter` protocol, through which each pod's worker publishes its status and Events."""
+    """Implements the `Reporter` protocol."""
 
     def __init__(self, parts: ReporterDependencies) -> None:
         self._parts = parts
@@ -47,23 +42,16 @@ class NodeReporter:
 
     @property
     def connected(self) -> bool:
-        """Whether a master is connected.
-
-        Before a worker stops a deleted pod, it waits for the master to confirm that no node routes traffic to
-        the pod any more. It skips that wait if this is False.
-        """
+        """Whether a master is connected. If not, a deleted pod stops without waiting to be drained."""
         return self._parts.session.connected and not self.is_stopping
 
     def report(self, report: wire.PodReport) -> None:
         """Sends a pod's new status. Also stores the pod, to start it after a reboot without a master."""
         parts = self._parts
-        # When the node's IP address changes, `address_change` restarts the containers that used the old one,
-        # and waits for those restarts. This call makes it check again whether they are done.
         parts.address_change.pod_changed()
         if not self.is_stopping:
             parts.session.outbox.report(report)
             worker = parts.registry.get(report.uid)
-            # `report.finished` says that all of the pod's processes have ended and its resources are freed.
             if worker is not None and not report.finished:
                 parts.store.save_pod(worker.pod, report.status)
         if report.status.phase in FINISHED:
@@ -93,7 +81,6 @@ class NodeReporter:
         parts.session.outbox.record(build_event(service, event, parts.settings.name))
 
     def node_changed(self) -> None:
-        """Sends the node's new status."""
         self._parts.session.outbox.report_node(self._parts.status.report())
 
     def finished(self, uid: str) -> None:
@@ -101,8 +88,6 @@ class NodeReporter:
         parts = self._parts
         parts.registry.remove(uid)
         parts.allocatable.retry_resizes()
-        # A static pod is defined by a manifest in a folder on the node. This schedules a scan of that folder,
-        # which starts and stops static pods to match the manifests.
         parts.static_pods.schedule_sync()
         if not self.is_stopping:
             parts.store.delete_pod(uid)

@@ -1,7 +1,7 @@
 """Implements `orchestra agent --reset`: removes everything that an agent has left on a machine.
 
-The agent is the node daemon, like the kubelet. A reset removes its containers and their parent process (the
-spawner), its network devices, mounts, cgroups and files. The data of persistent volumes is kept.
+That is its containers and spawner, network devices, mounts, cgroups and files. The data of persistent volumes
+is kept.
 """
 
 import asyncio
@@ -41,16 +41,15 @@ _FOLDERS: Final = (
     "log",
     DELETED_PODS_FOLDER,
     "images",
-    # The folder "held" has the node's copies of its PersistentVolume objects.
+    # The node's copies of its PersistentVolume objects.
     "held",
-    # The folder "kept" has copies of the node's pods and their configuration, to start them while offline.
+    # Copies of the node's pods and their configuration.
     "kept",
     HOST_FOLDERS_FOLDER,
     # The records of mounted CSI volumes.
     "csi",
     # The manifests of static pods.
     "manifests",
-    # The files of the Ingress and Gateway proxy.
     "proxy",
     # The mount point of the spawner's tmpfs, which has files such as the pods' ServiceAccount tokens.
     "spawner",
@@ -61,18 +60,18 @@ _FOLDERS: Final = (
     "identity.damaged",
     # The node's WireGuard keys.
     MESH_FOLDER,
-    # The key and the clients of the gateway of the VPN for laptops and phones.
+    # The key and the clients of the VPN gateway.
     VPN_FOLDER,
 )
 _FILES: Final = (
     "spawner.sock",
-    # The node's tag (see `plan_reset`), and its copy.
+    # The node's tag, and its copy.
     "spawner.tag",
     "spawner.tag.copy",
     "spawner.log",
     # The temporary file for writing the tag.
     "spawner.partial",
-    # Locked while containers are paused, which is done to take a consistent copy of a volume.
+    # Locked while containers are paused for a copy of a volume.
     "pause.lock",
     "agent.lock",
     DEVICES_FILE,
@@ -102,17 +101,12 @@ def _mirror_steps(data_dir: Path) -> Iterator[str]:
 
 def plan_reset(data_dir: Path) -> list[str]:
     """Returns a description of each step of a reset, for users. It is empty if nothing is left."""
-    # Gives access to the spawner's socket, and to the files with the node's tag.
     files = SpawnerFiles(data_dir)
     steps = []
-    # The node's tag is a random number that identifies its containers' processes and its network devices. It
-    # is stored in two files, so that a damaged one can be repaired.
     if files.tag.exists() or files.tag_copy.exists():
-        # `leftovers` finds the running processes that have this tag.
         container_pids = process_tags.leftovers(files.node_tag())
         if container_pids:
             steps.append(f"kill {len(container_pids)} processes of its pods")
-        # The names of the node's network devices and of its nftables table.
         names = KernelNames(files.node_tag())
         if devices.exists(names):
             steps.append(f"delete its network devices, its routes and the nftables table {names.table}")
@@ -143,7 +137,6 @@ async def reset(data_dir: Path, print_line: Callable[[str], None], node_log_dir:
     with locked(data_dir):
         for step in plan_reset(data_dir):
             print_line(step)
-        # Stops the spawner and the containers, and removes the node's network devices and rules.
         await stop_leftovers(data_dir)
         for left in await asyncio.to_thread(_remove, data_dir):
             is_data = Path(left).name == VOLUMES_FOLDER
@@ -163,7 +156,7 @@ def _remove(data_dir: Path) -> Sequence[str]:
                 f"{point} cannot be unmounted ({error.strerror}): run this as root"
             ) from None
     # Unlike deleting the folder `pods`, this also removes the pods' logs outside the data directory.
-    # `uids` is called to get the uids of the pods to keep. `set()` is empty, so no pod is kept.
+    # `uids=set` keeps no pod.
     remove_orphaned_directories(data_dir, uids=set)
     KubeletRoot.of(data_dir).remove()
     if (data_dir / FOLDER_NAME).is_symlink():

@@ -2,11 +2,9 @@
 
 A restored store lists pods that ended long ago, and lacks the pods that serve now. Applying it at once would
 interrupt every Service. So the node keeps a Service's EndpointSlices from before the restore (the "old"
-slices) until the master (the control plane) sends a ready endpoint for that Service. The pods behind the old
-slices keep running. The node agent's `updates.py`, which applies the master's messages, calls this module.
+slices) until the master sends a ready endpoint for that Service. The pods behind the old slices keep running.
 
-The "catalog" (`ServiceCatalog`) is the node's cache of Services and EndpointSlices. A `ServiceKey` is a
-(namespace, name) pair. Despite its name, this file also uses it to identify EndpointSlices.
+Despite its name, a `ServiceKey` also identifies EndpointSlices here.
 """
 
 import asyncio
@@ -126,13 +124,10 @@ class RestoreGracePeriod:
         uid = pod.metadata.uid
         spec = pod.spec
         # A pod with host ports must stop, because the pods that the master now lists may need these ports.
-        # `long_running_ports` are the ports of regular containers and sidecars.
         has_host_ports = spec.hostNetwork or any(port.hostPort for port in long_running_ports(spec))
-        # A pod that is "fenced" must never run on two nodes at once. StatefulSet pods are fenced by default.
         must_be_unique = is_fenced(pod) or bool(claim_names(pod))
         used_volumes = self._volumes.used_by(uid)
-        # `used_volumes` names the PersistentVolumes that the pod may have open. `last_known` names the
-        # PersistentVolumes whose data is on this node's disk, or was until recently.
+        # `last_known` also names the volumes whose data was on this node's disk until recently.
         has_local_data = not used_volumes.isdisjoint(self._volumes.last_known)
         # A pod that must be unique has to stop, because the master may start a replacement on another node.
         # A pod with local data is exempt, because its replacement has to run where the data is.

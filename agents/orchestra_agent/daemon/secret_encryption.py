@@ -1,9 +1,8 @@
 """Encrypts the Secrets that a node saves on disk.
 
-The node agent (Orchestra's kubelet) saves the objects that its pods need with `local_store.py`, which calls
-this module. The key is on the same disk, since the node has to boot without the control plane. But it is in
-another folder, with the node's credentials (`IdentityFiles`), which only the agent's user can read. So a
-backup of only the saved objects reveals no Secret.
+The key is on the same disk, since the node has to boot without the control plane. But it is in another
+folder, with the node's credentials, which only the agent's user can read. So a backup of only the saved
+objects reveals no Secret.
 
 Both functions do blocking I/O.
 """
@@ -21,11 +20,9 @@ _KEY_FILE: Final = "secrets.key"
 
 
 def encrypt_if_secret(dump: bytes, data_dir: Path) -> bytes:
-    """Returns the bytes to store for `dump`, which is encrypted only if it may have secret data.
+    """Returns the bytes to store for a serialized `Orders`, encrypted only if it may have secret data.
 
-    `dump` is a serialized `Orders`: the protobuf message in which the control plane sends objects to a node.
-    Secret data is in Secrets, and in "routes": the proxy configuration that is derived from Ingresses and
-    Gateways, which may contain a TLS key. Raises: OSError.
+    Secret data is in Secrets, and in routes, which may contain a TLS key. Raises: OSError.
     """
     files = IdentityFiles(data_dir)
     kinds = (each.object.WhichOneof("object") for each in wire.Orders.FromString(dump).orders)
@@ -36,7 +33,6 @@ def encrypt_if_secret(dump: bytes, data_dir: Path) -> bytes:
     path = files.folder / _KEY_FILE
     if not path.is_file() or path.stat().st_size != KEY_BYTES:
         files.write(path, os.urandom(KEY_BYTES))
-    # `seal` encrypts, and authenticates its last argument as associated data.
     return _ENCRYPTED_PREFIX + seal(path.read_bytes(), dump, _ENCRYPTED_PREFIX)
 
 

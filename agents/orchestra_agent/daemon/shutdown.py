@@ -1,9 +1,8 @@
-"""Shuts the node agent down, and decides what happens to its pods. `agent.py` calls it after a stop signal.
+"""Shuts the agent down, and decides what happens to its pods.
 
-The node agent is Orchestra's kubelet, and a master is a control plane server. There are three cases. If the
-machine is shutting down, the master replaces the pods on other nodes ("moves" them). With --stop-pods, they
-stop with the agent. Otherwise they keep running until the next agent takes them over. That is possible
-because their containers are children of a separate process, the "spawner", which outlives the agent.
+There are three cases. If the machine is shutting down, the master replaces the pods on other nodes ("moves"
+them). With --stop-pods, they stop with the agent. Otherwise they keep running until the next agent takes them
+over.
 """
 
 import asyncio
@@ -60,20 +59,13 @@ def _unready_report(worker: "PodWorker") -> wire.PodReport:
 
 @dataclass(frozen=True, slots=True)
 class AgentShutdown:
-    """The shutdown procedure, with the agent's components that it needs."""
-
     settings: AgentSettings
     session: MasterSession
-    # The pods of this node. Iterating over it yields their workers, the tasks that run them.
     registry: PodRegistry
-    # The node's PersistentVolumes.
     volumes: VolumeCatalog
     csi: "OnDemand[CsiManager]"
     mirrors: "OnDemand[MirrorManager]"
-    # The files in which the agent keeps its state across restarts.
     store: NodeStateStore
-    # Prepares the "death notice": a gRPC request that the spawner sends to a master after the agent has
-    # exited, to report that the node's containers are still running.
     death_notice: DeathNoticeUpdater
     # Called before the agent stops its pods. From then on, the agent starts no pod and reports no pod's
     # status, so that the stopped pods do not look failed.
@@ -131,8 +123,8 @@ class AgentShutdown:
         notify.extend_stop_timeout(seconds + critical_s)
         has_move_begun = await node_shutdown.move_pods(self.session, self.registry, seconds, critical_s)
         left_s = seconds - critical_s - (loop.time() - began)
-        # Orchestra periodically copies a "replicated" volume to other nodes. Wait for a final copy of each
-        # such volume whose pods have stopped, so that their replacements start without losing data.
+        # Wait for a final copy of each replicated volume whose pods have stopped, so that their replacements
+        # start without losing data.
         await node_shutdown.wait_for_last_copies(
             self.session, self.registry, self.volumes, self.settings.name, left_s
         )
@@ -168,7 +160,6 @@ class AgentShutdown:
         return self.csi.actor is not None and self.csi.actor.has_volumes(worker.uid)
 
     async def _flush(self) -> None:
-        """Writes the changes that the on-disk store has queued."""
         with contextlib.suppress(OSError):
             await self.store.flush()
 

@@ -1,10 +1,9 @@
 """Keeps a node working while its site is cut off from the masters or from the other sites.
 
-A *site* is a group of nodes on one private network. `parts.py` imports this module once the cluster has
-several sites. It connects the session with the masters, the network probes and the Service catalog:
+A *site* is a group of nodes on one private network. Once the cluster has several sites:
 
-- Services prefer the endpoints at this site, and avoid unreachable nodes (`network/services/sites.py`).
-- The node renews its own lease during a cut, and is a witness for others (`masters/session/site_lease.py`).
+- Services prefer the endpoints at this site, and avoid unreachable nodes.
+- The node renews its own lease during a cut, and is a witness for others.
 - The leader is told which nodes of this site do not answer, so that it can tell a dead node from a bad link.
 
 Two small files let a restarted agent continue in the middle of a cut. They are written only during faults.

@@ -1,25 +1,11 @@
-"""Applies the updates that the master (the control plane) sends to the node agent: pods, Services and more.
+"""Applies the master's updates: pods, Services and more.
 
-`master_handler.py` calls `UpdateHandler` with each batch. In `agent_v1.proto`, an `Order` is one changed or
-removed object, and `Orders` is a batch of them. Each session (the agent's stream to the master) begins with a
-snapshot of all objects that the node needs, which ends with the batch marked `synced`. An object is "listed"
-if it is in that snapshot. A pod is "unlisted" if it is on the node, but the master no longer has it.
+Each session begins with a snapshot of all objects that the node needs, which ends with the batch marked
+`synced`. An object is "listed" if it is in that snapshot. A pod is "unlisted" if it is on the node, but the
+master no longer has it.
 
-Each pod on the node has a worker, an actor in the `PodRegistry` that runs the pod's state machine. `tell`
-sends it a message, and `worker.title` is the pod's namespace/name. `worker.state` is that machine's state:
-`deleted` is true once it has got a `PodDeleted`, and `plan.grace_ns` is the pod's termination grace period.
-
-The `WorkerContext` has what all workers share, such as the node's volumes and its `configs` (ConfigMaps and
-Secrets). In the `NodeNetwork`, `catalog` has the Services and EndpointSlices, `topology` the address ranges
-of the cluster and its nodes, `policies` the NetworkPolicies, and `pods.pool` the pod IPs.
-
-After the cluster's database was restored from a backup, the master's objects are outdated, and applying them
-at once would interrupt the Services. `RestoreGracePeriod` softens this for a short time after a restore:
-
-- It holds back the master's EndpointSlices, so that traffic still goes to the pods that got it before. At
-  other times, its `set_slice` and `remove_slice` pass each change straight to the `catalog`.
-- It lets the pods that get this traffic keep running although they are unlisted (`keep_if_serving`).
-- It delays the start of pods with PersistentVolumeClaims. Its dictionary `deferred` has them by uid.
+For a short time after a restore from a backup, `RestoreGracePeriod` holds back the master's EndpointSlices,
+lets unlisted pods that get traffic keep running, and delays the start of pods with PersistentVolumeClaims.
 """
 
 import asyncio
@@ -90,7 +76,6 @@ class UpdateHandler:
         # after a reboot. Each is kept until it starts again, or the first snapshot is complete.
         self._stored: dict[str, core.Pod] = {}
         # The exit status to report for a container that is gone, although its pod's status shows it running.
-        # The default says that it was killed when the spawner, the parent process of all containers, died.
         self._unknown_exit = SPAWNER_LOST
         self._restore_grace = RestoreGracePeriod(network.catalog, context.volumes)
         # By uid: the tasks that wait for a CSI driver before they report a deleted pod without a worker.
@@ -117,7 +102,7 @@ class UpdateHandler:
         return self._stored.get(uid)
 
     def start_static(self, pod: core.Pod) -> None:
-        """Starts a static pod, which comes from a manifest file or runs the node's HAProxy for Ingresses."""
+        """Starts a static pod, which comes from a manifest file or runs the proxy."""
         if not self.closed:
             self._start(pod)
 
@@ -145,7 +130,6 @@ class UpdateHandler:
                     "give this agent its own --name and --data-dir",
                     pod=worker.title,
                 )  # fmt: skip
-                # `skip_drain` means not to wait until other nodes have stopped routing to the pod.
                 await self._registry.tell(
                     worker, events.PodDeleted(worker.state.plan.grace_ns, skip_drain=True)
                 )
@@ -161,7 +145,7 @@ class UpdateHandler:
             status = checkpoint.later_status(stored.status, pod.status)
             with_status = core.Pod(metadata=pod.metadata, spec=pod.spec, status=status)
         now_ns = self._context.clock.wall_ns()
-        # This rebuilds the pod's state machine from its status, or returns None if the pod has never run.
+        # None if the pod has never run.
         machine = checkpoint.machine_from_status(
             with_status, self._context.backoff, now_ns, self._unknown_exit
         )
@@ -196,7 +180,6 @@ class UpdateHandler:
         """Prepares for the initial snapshot of a new session."""
         self._restore_grace.deferred.clear()
         self._initial = _InitialSnapshot()
-        # `start_list` tells each of these caches that a complete list of its objects follows.
         self._context.configs.start_list()
         self._context.volumes.start_list()
         self._network.topology.start_list()
@@ -216,7 +199,6 @@ class UpdateHandler:
             self._context.configs.end_list()
         for order in orders.orders:
             match order.object.WhichOneof("object"):
-                # The cluster's database was restored from a backup, `age_ms` ago.
                 case "restored":
                     self._restore_grace.begin(order.object.restored.age_ms / 1000)
                 # The master knows that the node's pods are up to date, and sends this marker instead of them.
@@ -235,11 +217,9 @@ class UpdateHandler:
             # A `resumed` snapshot has only the Services and slices that changed since the last session, so
             # the node has to keep the Services and slices that the snapshot omits.
             if not orders.resumed:
-                # `kept_slices` are the keys of the EndpointSlices from before a restore from a backup.
                 self._network.catalog.keep_only(
                     initial.services, initial.slices | self._restore_grace.kept_slices()
                 )
-        # This applies the changes of CIDRs and of other nodes, and returns whether there were any.
         needs_network_sync |= await self._network.handle(orders)
         await self._network.policies.handle(orders)
         for order in orders.orders:
@@ -248,7 +228,6 @@ class UpdateHandler:
                 if order.token:
                     uid = order.object.pod.metadata.uid
                     if self._registry.get(uid) is None:
-                        # Caches the token until the pod's worker asks for it.
                         self._context.tokens.offer(uid, order.token)
                 await self._update_pod(order.object.pod, order.removed)
         if initial is not None:
@@ -289,8 +268,7 @@ class UpdateHandler:
 
     async def _finish_snapshot(self, initial: _InitialSnapshot) -> None:
         """Stops the pods that are missing from a complete snapshot, then starts the snapshot's new pods."""
-        # To save memory, the registry replaces the workers of ended pods with compressed ("packed") records.
-        # This recreates the workers of the unlisted ones, so that the loop below removes these pods too.
+        # Unlisted pods that have ended need workers again, so that the loop below removes them too.
         self._registry.unpack(except_uids=initial.pods)
         for worker in self._registry:
             if worker.uid not in initial.pods and not is_static(worker.pod):
@@ -316,8 +294,6 @@ class UpdateHandler:
         )
 
     def _update_mirror_pod(self, pod: core.Pod) -> None:
-        """Handles a mirror pod, which shows a static pod in the API."""
-        # This returns the static pod's worker, or None if the node has no such static pod.
         worker = self._registry.add_mirror(pod.metadata.uid, mirrored_hash(pod))
         if worker is not None and not pod.metadata.HasField("deletionTimestamp"):
             return
@@ -347,11 +323,9 @@ class UpdateHandler:
 
     async def _update_pod(self, pod: core.Pod, removed: bool) -> None:
         uid = pod.metadata.uid
-        # `mirrored_hash` is the hash of a mirror pod's static pod, and "" for any other pod.
         if mirrored_hash(pod):
             self._update_mirror_pod(pod)
             return
-        # This is the static pod's worker if `uid` is that of a mirror pod, otherwise None.
         static = self._registry.remove_mirror(uid) if removed else None
         if static is not None:
             # A mirror pod was removed. Its static pod keeps running, and this report creates a new mirror.

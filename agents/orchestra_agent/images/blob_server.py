@@ -1,9 +1,8 @@
 """Serves image layers to other nodes, so that not every node has to download them from the masters.
 
-The masters are the cluster's control plane servers. They have a built-in image registry, and only its images
-are shared this way. The node agent starts this server, and reports its port and a random secret to the
-masters, which pass both on to the nodes that pull. The only request is `GET /SECRET/DIGEST`, optionally with
-a Range header.
+Only images of the masters' registry are shared this way. The agent reports this server's port and a random
+secret to the masters, which pass both on to the nodes that pull. The only request is `GET /SECRET/DIGEST`,
+optionally with a Range header.
 
 Each connection carries one request and has its own thread, so that neither disk reads nor TLS block the
 event loop.

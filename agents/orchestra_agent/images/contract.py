@@ -1,11 +1,6 @@
 """The interface through which pods and the rest of the agent use the node's container images.
 
-The agent is the node's daemon, like the kubelet. This module has only types and functions without I/O. The
-node's image store in `store.py` implements `Images`.
-
-Orchestra's masters (the control plane) run a built-in registry, to which users upload images with
-`orchestra push`. The names of these images have no registry host. A *pushed folder* is such an image without
-a base image: it contains only /app, and its containers get all other files from the node's root file system.
+The names of images in the masters' registry have no registry host.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -126,7 +121,7 @@ class ListedImage:
     # The image's names, each with its tag.
     names: tuple[str, ...]
     size_bytes: int
-    # When the image was last pulled, held or released (see `Images` below), in Unix nanoseconds.
+    # When the image was last pulled, held or released, in Unix nanoseconds.
     used_ns: int
     # Whether a caller of `Images` is using the image, so that it cannot be removed.
     is_held: bool
@@ -178,9 +173,7 @@ class Images(Protocol):
         """
         ...
 
-    def list_images(self) -> list[ListedImage]:
-        """Returns all images of the node."""
-        ...
+    def list_images(self) -> list[ListedImage]: ...
 
     def subscribe(self, changed: Callable[[], None]) -> None:
         """Calls `changed` whenever an image or an image name is added or removed."""

@@ -1,16 +1,7 @@
-"""Adds the features that need the control plane to the node's image store. `daemon/parts.py` creates it.
+"""Adds the features that need the masters to the node's image store.
 
-The masters (the control plane servers) run a built-in registry for the images of `orchestra push`. The names
-of these images have no registry host. `ClusterImages` reports the node's images to the masters, shares the
-layers of that registry's images with other nodes (peers), and notices when a tag there moves to a new image.
-
-A *pushed folder* is an image that `orchestra push` has built from a user's source folder, without a base
-image. Its container gets /app from the image, and all other files, such as Python, from the node.
-
-The base class `NodeImages` provides `_layout` (the image store's folders), `_puller` (the child process that
-downloads images), `_pulls` (the pulls in progress), `_find` (the local record for an image name),
-`_is_outdated` (whether a tag has moved since it was pulled) and `_masters` (returns the masters' addresses,
-and the TLS files with which the node connects to them).
+It reports the node's images, shares the layers of the built-in registry's images with other nodes (peers),
+and notices when a tag there moves to a new image.
 """
 
 import asyncio
@@ -39,10 +30,7 @@ _RESOLVE_TIMEOUT_S: Final = 20.0
 
 
 class ClusterImages(NodeImages):
-    """The node's image store, with reports to the masters, sharing with peers, and tracking of moved tags.
-
-    `changed` is called whenever the result of `report` may have changed.
-    """
+    """`changed` is called whenever the result of `report` may have changed."""
 
     def __init__(
         self,
@@ -54,13 +42,12 @@ class ClusterImages(NodeImages):
         super().__init__(
             settings.data_dir, settings.registries, lambda: (session.masters, identity.tls_files())
         )
-        # The node's eviction thresholds. The base class fails a pull rather than fill the disk up to them.
+        # The base class fails a pull rather than fill the disk up to these thresholds.
         self.eviction = settings.eviction
         self._session = session
         self._identity = identity
         self._server: BlobServer | None = None
         self._is_closed = False
-        # The base class calls this during a pull, to find other nodes that have the layers.
         self.peers = self._find_peers
         self.subscribe(changed)
 
@@ -76,10 +63,9 @@ class ClusterImages(NodeImages):
         It also starts, restarts or stops the `BlobServer` on the node's IP `address`, because the report
         contains that server's port. The server runs only while the node has images of the masters' registry.
         """
-        # An image's `id` is REPOSITORY@DIGEST, and `used_ns` is the Unix time of its last pull or use.
         listed = sorted(self.list_images(), key=lambda each: -each.used_ns)
-        # The report's field `largest` becomes Node.status.images. Its field `shared` lists the images that
-        # peers may download: the most recently used ones from the masters' registry.
+        # `largest` becomes Node.status.images. `shared` lists the images that peers may download: the most
+        # recently used ones from the masters' registry.
         report = wire.ImageReport(
             largest=largest_images(
                 core.ContainerImage(names=[each.id, *each.names], sizeBytes=each.size_bytes)
@@ -101,8 +87,7 @@ class ClusterImages(NodeImages):
     def apply_tag_updates(self, orders: wire.Orders) -> set[str]:
         """Marks moved tags as outdated, so that new containers get the current digest from the masters.
 
-        `orders` is a batch of updates from the master. An update with an `image_tag` has the name of a tag,
-        and the digest to which it now points. Returns the image names by which pods may refer to these tags.
+        Returns the image names by which pods may refer to these tags.
         """
         tags = [order.object.image_tag for order in orders.orders if order.object.HasField("image_tag")]
         if not tags:
@@ -127,7 +112,6 @@ class ClusterImages(NodeImages):
             if wanted.host or (record is not None and not self._is_outdated(record, wanted)):
                 return record is not None and is_pushed_folder(record.image)
             addresses, tls_files = self._masters()
-            # Creates the store's folders if they are missing.
             self._layout.create()
             async with (
                 asyncio.timeout(_RESOLVE_TIMEOUT_S),
@@ -135,14 +119,12 @@ class ClusterImages(NodeImages):
                     pull=str(wanted),
                     masters=list(addresses),
                     tls_files=list(tls_files),
-                    # Ask only the masters' registry.
                     only_masters=True,
                     # Resolve the name whether or not the image is a pushed folder.
                     only_folders=False,
                 ) as job,
             ):
-                # The puller's first reply describes the image. "base" is the value of the image's label
-                # orchestra.dev/base, which is "node" for a pushed folder. Returning cancels the download.
+                # The puller's first reply describes the image. Returning cancels the download.
                 return bool((await job.receive()).get("base") == labels.NODE)
         except (OSError, FormatError, ImageFailure) as error:
             # The pull will fail in the same way, and that error appears in the pod's status.
@@ -164,7 +146,7 @@ class ClusterImages(NodeImages):
 
     async def _find_peers(self, image_id: str) -> Sequence[str]:
         """Asks the master for the base URLs of other nodes that serve the layers of an image."""
-        # The gRPC stub is None while the node agent has no connection to a master.
+        # No master is connected.
         if self._session.stub is None:
             return ()
         try:

@@ -1,7 +1,5 @@
 """The directory layout of the node's image store, DATA_DIR/images, and its crash safety.
 
-Both the node agent (in `store.py`) and the child process in which it pulls images use this module.
-
 A folder, such as an unpacked layer, is built in staging/ and then *published*: it gets a file with the
 kernel's boot id, and is renamed into place. The data is synced to disk only later, so that no pod waits for
 the disk, and the folder then gets the marker file `synced`. A folder that has no marker and is from an

@@ -1,9 +1,7 @@
-"""The node agent's side of the puller, the child process that downloads and unpacks images.
+"""The agent's side of the puller.
 
 The puller runs only while there is work, so that its memory is returned to the operating system afterwards.
-The image store (`store.py`) gives it jobs. The two processes exchange lines of JSON over the puller's
-standard input and output, and each line has the number of its job. `puller/jobs.py` is the other side, and
-describes the messages.
+`puller/jobs.py` is the other side, and describes the messages.
 """
 
 import asyncio

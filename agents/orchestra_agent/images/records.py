@@ -1,10 +1,10 @@
-"""The metadata of one image in the node's image store (`store.py`), in memory and on disk.
+"""The metadata of one image in the node's image store, in memory and on disk.
 
-Each image has a folder below DATA_DIR/images/records, with two JSON files. The process that pulls the image
-writes facts.json (METADATA_FILE) once: the image's id, which is REPOSITORY@DIGEST, its config and its layers.
-The node agent writes use.json, and keeps updating it: the image's names, the time of its last use, the
-pull secrets that give access to it, and its health check. That is not in facts.json, because images from
-earlier releases get it later, and because these releases discard an image whose config has an unknown key.
+Each image has a folder below DATA_DIR/images/records, with two JSON files. The puller writes facts.json
+(METADATA_FILE) once: the image's id, which is REPOSITORY@DIGEST, its config and its layers. The agent writes
+use.json, and keeps updating it: the image's names, the time of its last use, the pull secrets that give
+access to it, and its health check. That is not in facts.json, because images from earlier releases get it
+later, and because these releases discard an image whose config has an unknown key.
 """
 
 import json
@@ -83,7 +83,7 @@ class LocalImageRecord:
         partial = self.folder / f"{_USAGE_FILE}.partial"
         with partial.open("w") as file:
             json.dump(usage, file)
-            # The first version needs no fsync: `store.py` later syncs the whole folder of a new image.
+            # The first version needs no fsync: the store later syncs the whole folder of a new image.
             if (self.folder / _USAGE_FILE).exists():
                 file.flush()
                 os.fsync(file.fileno())

@@ -1,21 +1,7 @@
 """The node's image store: tracks which images are present, their names, and which of them are in use.
 
 It applies a container's imagePullPolicy, shares a pull between concurrent callers, and removes unused images.
-The terms:
-
-- The *puller* is the child process that downloads and unpacks; `puller/jobs.py` describes its messages.
-- An image's *id* has the form REPOSITORY@DIGEST.
-- A caller that uses an image *holds* it, under a string of its choice, the `holder`. A held image is not
-  removed.
-- The *masters* (control plane servers) run a built-in registry, which is asked first for names without a
-  registry host. The layers of its images can also be downloaded from other nodes, the *peers*.
-- A *pushed folder* is an image that `orchestra push` has built from a user's folder. It has only /app and no
-  base image, so its containers use the programs and libraries that are installed on the node.
-- A tag has *moved* when the masters have told the node that it now names another image in their registry.
-- A *record* is the metadata of one local image. Its `names` map each name to the sequence number of the pull
-  that has set it. Its `parts` name the files and folders that the image needs in the store, such as layers.
-- An image name is *qualified* as Docker does it: nginx:1 becomes docker.io/library/nginx:1. The method
-  `record.full_name(name)` qualifies a name, unless the image is from the built-in registry.
+A tag has *moved* when the masters have told the node that it now names another image in their registry.
 """
 
 import asyncio
@@ -92,8 +78,6 @@ class NodeImages:
         # Takes the id of an image in the masters' registry, and returns the base URLs of the peers that serve
         # its layers.
         self.peers: Callable[[str], Awaitable[Sequence[str]]] = _no_peers
-        # The paths of the store's directories. Its `discard` moves files and folders to the directory
-        # `trash`, from which they are deleted later.
         self._layout = ImageStoreLayout(data_dir.resolve() / "images")
         self.registries = registries
         self._masters = masters
@@ -124,13 +108,12 @@ class NodeImages:
     async def open(self, id_maps: str | None = None) -> None:
         """Loads the images that are on disk. Raises: OSError.
 
-        `id_maps` are the uid and gid maps of a rootless node agent. Images that were unpacked with other maps
-        have the wrong file owners, and are discarded. Pass None to skip this check if the agent is root, or
-        if running containers may still use the images.
+        `id_maps` are the uid and gid maps of a rootless agent. Images that were unpacked with other maps have
+        the wrong file owners, and are discarded. Pass None to skip this check if the agent is root, or if
+        running containers may still use the images.
         """
         if id_maps is not None and self._layout.adopt_id_maps(id_maps):
             log.warning("images will be pulled again, because the agent's uid and gid maps have changed")
-        # This discards unfinished folders, and folders that a power cut may have damaged.
         self._layout.recover()
         for folder in list_entries(self._layout.records):
             try:
@@ -169,7 +152,6 @@ class NodeImages:
         wanted = _parse(reference)
         record = self._find(wanted) or (self._find(wanted.qualified()) if policy == "Never" else None)
         problem = "is not present"
-        # `record.secrets` has the hashes of the pull secrets that the registry has accepted for this image.
         # The entry "" means that no secret is needed.
         if record and "" not in record.secrets and not any(digest_of(s) in record.secrets for s in secrets):
             record = None
@@ -218,7 +200,6 @@ class NodeImages:
         return str(folder / FILES_FOLDER)
 
     def list_images(self) -> list[ListedImage]:
-        """Returns all images of the node."""
         held = set(self._by_holder.values())
         return [_to_listed_image(record, record in held) for record in self._records.values()]
 
@@ -292,7 +273,6 @@ class NodeImages:
             self._pulls.append(pull)
         pull.callers.append(progress)
         try:
-            # (0 bytes downloaded, 0 in total) tells the caller that a pull has begun.
             progress(0, 0)
             return await asyncio.shield(pull.task)
         finally:
@@ -324,7 +304,7 @@ class NodeImages:
         available bytes, none is removed, unless the disk has run out of inodes.
         """
         budget = DiskBudget(self._layout.root, disk_thresholds(self._layout.root, self.eviction))
-        # This is what may still be used before the disk reaches the eviction thresholds.
+        # What may still be used before the disk reaches the eviction thresholds.
         bytes_before, inodes_before = budget.remaining()
         unused = sum(each.image.size_bytes for each in self._records.values() if not self._is_needed(each))
         if inodes_before and unused < bytes_before:
@@ -487,8 +467,6 @@ class NodeImages:
         async with self._folders_lock:
             needed = {part for record in self._records.values() for part in record.parts}
             needed.update(*(pull.parts for pull in self._pulls))
-            # These directories hold unfinished downloads, compressed layers, records, the results of
-            # `flatten`, and unpacked layers.
             found = list_entries(layout.partial, layout.blobs, layout.records, layout.flat, layout.layers)
             layout.discard(path for path in found if path.name not in needed)
             if list_entries(layout.trash):

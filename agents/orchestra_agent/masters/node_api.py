@@ -50,6 +50,5 @@ class NodeApi:
         return client
 
     async def close(self) -> None:
-        """Closes the connection, because the agent stops."""
         if self._client is not None:
             await self._client.close()

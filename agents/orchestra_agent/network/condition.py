@@ -1,14 +1,4 @@
-"""Builds the Node conditions PodNetwork and PoliciesEnforced, which describe how a node's pods are connected.
-
-Kubernetes does not have these conditions. `node_network.py` calls the functions, and the node agent reports
-the results in the Node's status. A node has a pod network if its pods get addresses of their own. Otherwise,
-all its pods run in the node's network namespace, even pods that do not set `hostNetwork`.
-
-A `NetworkLayout` has the node's pod CIDR in each IP family. A `RoutingState` says how the pods of other nodes
-are reached: by direct routes or through the VXLAN tunnel. Its `error` is why these could not be set up, if
-they could not. The agent sends test packets ("probes") to other nodes. If they are lost, it may switch a
-route to the tunnel or lower its MTU, and `RoutingState.overrides` has these corrections.
-"""
+"""Builds the Node conditions PodNetwork and PoliciesEnforced, which Kubernetes does not have."""
 
 from collections.abc import Sequence
 
@@ -31,8 +21,7 @@ def host_network(why: str) -> core.NodeCondition:
 def rootless_network(layout: NetworkLayout) -> core.NodeCondition:
     """Returns the condition PodNetwork of a node with a working pod network whose agent is not root.
 
-    In Orchestra, a pod without an image runs programs that are installed on the node. On a node whose agent
-    is not root, such a pod runs in the node's network namespace. The message calls these "other pods".
+    There, a pod without an image runs in the node's network namespace. The message calls these "other pods".
     """
     message = (
         f"pods with an image get addresses of {_pod_cidrs(layout)} in a user namespace, which slirp4netns "

@@ -1,22 +1,12 @@
 """Creates and removes the network devices of a node's pod network. All functions block, and raise OSError.
 
 The gateway device holds the node's own addresses in its pod CIDRs. Each pod has a veth pair, whose end
-outside the pod is the "host end", and the node has a route to each pod. A pod's addresses and the name of its
-host end follow from its pod number, the offset of its address in the node's CIDR. There is no bridge between
-pods: every packet is routed, so that replies from a Service pass through connection tracking without the
-kernel module br_netfilter.
+outside the pod is the "host end", and the node has a route to each pod. There is no bridge between pods:
+every packet is routed, so that replies from a Service pass through connection tracking without the kernel
+module br_netfilter.
 
-Several nodes may share a machine. So each node has a "tag", a random number, from which `KernelNames` derives
-the names of its devices and nftables tables, and the metric of its routes. A `NetworkLayout` has a node's
-`KernelNames`, and its addresses for each IP version (`families`). `layout.family(6)` is None if pods have no
-IPv6 addresses. `mac_of` derives a MAC address from an IP address, so that no ARP or NDP is needed.
-
-`NodeNetwork` creates and removes the whole network, `PodLinks` connects pods, and `routing/device_repair.py`
-repeats single steps when another program has undone them.
-
-`@netns.in_pod_network` runs a function in the network namespace that contains the pod network. That is the
-machine's own namespace if the node agent (Orchestra's kubelet) runs as root, and a separate one if it is
-rootless. An `Rtnetlink` is a netlink socket that configures the network namespace in which it was opened.
+`@netns.in_pod_network` runs a function in the machine's own network namespace if the agent runs as root, and
+in a separate one if it is rootless.
 """
 
 import array
@@ -88,7 +78,7 @@ def make_gateway(layout: NetworkLayout) -> None:
         kernel.set_up(link)
         for family in layout.families:
             kernel.add_address(link, family.gateway)
-            # The node's proxy for Ingress traffic connects to pods from this second address.
+            # The proxy connects to pods from this second address.
             kernel.add_address(link, family.proxy_address)
     start_forwarding(layout)
 
@@ -145,7 +135,7 @@ def set_checksum_offload(name: str, is_enabled: bool) -> None:
     """Turns a device's checksum and segmentation offload on or off, like `ethtool -K NAME tx on|off`.
 
     With offload, a packet that passes only through virtual devices never gets a checksum. Linux accepts that,
-    but slirp4netns, which relays the packets of a rootless node agent's pods, needs valid checksums.
+    but slirp4netns, which relays the packets of a rootless agent's pods, needs valid checksums.
     """
     # struct ethtool_value, and a struct ifreq that points to it.
     value = array.array("I", (_ETHTOOL_STXCSUM, is_enabled))
@@ -197,7 +187,7 @@ def connect_pod(layout: NetworkLayout, number: int, namespace: int, mtu: int) ->
 def connect_host_namespace(layout: NetworkLayout, namespace: int, mtu: int) -> None:
     """Connects the namespace of the node's hostNetwork pods like a pod, and gives it the node's address.
 
-    `namespace` is its file descriptor. `pod_network/host_namespace.py` explains it.
+    `namespace` is its file descriptor.
     """
     family = layout.family(4)
     assert family is not None
@@ -260,17 +250,14 @@ def remove(names: KernelNames) -> None:
     remove_vpn(names)
     with Rtnetlink() as kernel:
         for link in kernel.links():
-            # The tunnel device is the VXLAN device for traffic to other nodes.
             if link.name.startswith((names.pod_device_prefix, names.tunnel_device)):
                 kernel.delete_link(link.name)
         for route in kernel.routes():
-            # ORCHESTRA_PROTOCOL is the routing protocol number on the routes that node agents add.
             is_own = (route.protocol, route.metric) == (ORCHESTRA_PROTOCOL, names.route_metric)
             if is_own and route.table == MAIN_TABLE:
                 kernel.delete_route(route)
         if versions := [version for version in (4, 6) if nftables.has_table(version, names.table)]:
             nftables.commit(table_removal_commands(names, versions))
-        # These tables enforce NetworkPolicies.
         nftables.delete_policy_tables(names)
         try:
             iptables.remove_rules(names)
@@ -324,8 +311,8 @@ def remove_vpn(names: KernelNames) -> None:
 def remove_abandoned(own_names: KernelNames) -> None:
     """Removes the pod networks that other nodes have left behind on this machine.
 
-    Each node has a "spawner", the parent process of all its containers. If no spawner runs for the node whose
-    tag is in a gateway device's alias, that node has no pods, and its network is abandoned.
+    If no spawner runs for the node whose tag is in a gateway device's alias, that node has no pods, and its
+    network is abandoned.
     """
     with Rtnetlink() as kernel:
         gateways = [link for link in kernel.links() if link.name.startswith(GATEWAY_DEVICE_PREFIX)]

@@ -1,8 +1,5 @@
-"""Creates a node's pod network in the kernel, takes over an existing one, or finds out why there can be none.
-
-The layout is the node's address ranges and device names. It follows from the topology, the address ranges of
-the cluster and of all nodes. `node_network.py` calls `establish` whenever the topology or the node's address
-has changed.
+"""Creates a node's pod network in the kernel, takes over an existing one, or finds out why there can be
+none.
 """
 
 from dataclasses import replace
@@ -56,7 +53,6 @@ class LayoutSetup:
         self._mesh = mesh
         self._why_unsupported = why_unsupported
         # Why the node has no pod network now. Meaningful only while `pods.layout` is None.
-        # NO_RANGE is the message that no master has given the node a pod CIDR yet.
         self.why_no_pod_network = why_unsupported or NO_RANGE
         # The address ranges with which the setup has failed on this machine. They are not tried again.
         self.failed_ranges: tuple[FamilyRanges, ...] = ()
@@ -97,7 +93,6 @@ class LayoutSetup:
 
     async def _set_up(self, layout: NetworkLayout) -> str:
         """Creates the pod network in the kernel. Returns what prevents that, or "". Raises: OSError."""
-        # The pods' gateway is a network device with the node's own address in its pod CIDR.
         gateway = str(layout.families[0].gateway)
         is_assigned_in_pod_namespace = netns.in_pod_network(is_assigned)
         has_gateway = devices.exists(self._names) and is_assigned_in_pod_namespace(gateway)
@@ -111,7 +106,6 @@ class LayoutSetup:
         if not has_gateway:
             # This node may still have devices for an earlier pod CIDR.
             await in_thread(devices.remove, self._names)
-        # This removes the unused pod networks of other nodes that once ran on this machine.
         await in_thread(devices.remove_abandoned, self._names)
         if overlap := await in_thread(prerequisites.check_overlap, layout):
             return overlap
@@ -126,10 +120,7 @@ class LayoutSetup:
         return f"{problem}, and restart the agent" if problem else ""
 
     async def _configure_services(self, layout: NetworkLayout, *, sync: bool) -> None:
-        """Passes the layout to the DNS server, the announcer and the rules. `sync` writes the rules now.
-
-        The announcer answers ARP and NDP for the addresses of LoadBalancer Services.
-        """
+        """Passes the layout to the DNS server, the announcer and the rules. `sync` writes the rules now."""
         # Only these addresses may send VXLAN packets to this node.
         encrypted = self._mesh.encrypted_nodes()
         plain_nodes = (node for node in self._topology.nodes.values() if node.name not in encrypted)
@@ -141,8 +132,6 @@ class LayoutSetup:
         if sync:
             await self._rules.sync()
         if not self._rules.error:
-            # The kernel forgets a half-closed TCP connection after a minute, and would then not translate the
-            # address of a late response. This raises that time to at least an hour, as kube-proxy does.
             devices.track_half_closed_connections()
 
     async def remove(self, *, with_mesh: bool = False) -> None:

@@ -1,21 +1,13 @@
-"""Decides how a node's pods are connected, and coordinates all networking parts of the node agent.
+"""Decides how a node's pods are connected, and coordinates all networking parts of the agent.
 
 A node is in one of two modes. With a pod network, each pod has addresses of its own, and nftables serves
 Services. Without one, all pods use the node's network as if they had `hostNetwork`, and a userspace proxy in
 the agent serves Services. Cluster IPs do not work then, so the "fallback" gives each Service a loopback
-address, and lists it in the pods' /etc/hosts. A rootless agent (one that is not root) combines both modes:
-its pod network is in a separate network namespace, while the proxy and the fallback serve Services in the
-host's network namespace.
+address, and lists it in the pods' /etc/hosts. A rootless agent combines both modes: its pod network is in a
+separate network namespace, while the proxy and the fallback serve Services in the host's network namespace.
 
-The layout is the node's address ranges and device names, and is None without a pod network. Its `families`
-have the ranges of each IP family. It follows from the topology: the address ranges of the cluster and of all
-nodes, which a master (a control-plane server) sends. `daemon/updates.py` passes those updates to `handle`,
-and calls `sync` when Services have changed. Devices, routes and rules live in the kernel, so they keep
-working while the agent restarts.
-
-The global object `netns.pod_network` describes the network namespace that holds the pod network. A *path* is
-the way to another node's pods, directly or through a VXLAN tunnel. The agent checks each path with ICMP
-probes. It reports the network's state in two Node conditions of Orchestra's: PodNetwork and PoliciesEnforced.
+The layout is None without a pod network. Devices, routes and rules live in the kernel, so they keep working
+while the agent restarts.
 """
 
 import asyncio
@@ -92,27 +84,21 @@ class NodeNetwork:
         listener: NetworkListener,
     ) -> None:
         self._node = settings.name
-        # The node's tag is a random number, stored among the files of the container runtime (the "spawner").
-        # It makes the names of the node's devices and nftables tables unique, as nodes may share a machine.
+        # The tag makes the names of the node's devices and nftables tables unique, as nodes may share a
+        # machine.
         self._names = KernelNames(tag=SpawnerFiles(settings.data_dir).node_tag())
         self._address = address
         self._proxy = proxy
         self._runtime = runtime
         self._fallback = fallback
         self._listener = listener
-        # The cluster's Services and their EndpointSlices.
         self.catalog = proxy.catalog
-        # Returns the Service of each TCP port that is published on this node.
         self.published_tcp_ports = proxy.published_tcp_ports
         self.topology = Topology()
-        # The pods' network devices and addresses, and the current layout.
         self.pods = PodLinks(self.catalog, proxy)
-        # The nftables rules for Services. Their `error` says why they could not be written, or is "".
         self._rules = self.pods.rules
         self._rules.on_error = self._report_condition
-        # Tests whether the machine's firewall lets the pods' packets pass, and sets `problem` if it does not.
         self.firewall = FirewallMonitor(self.pods, self._report_condition)
-        # Enforces NetworkPolicies.
         self.policies = self.pods.policies
         self.policies.save = listener.save_policies
         self.policies.record = listener.record_event
@@ -131,10 +117,9 @@ class NodeNetwork:
             self.pods.enable_host_namespace()
         # Held while the layout changes, and by the background tasks that need it to stay the same.
         self.layout_lock = asyncio.Lock()
-        # The WireGuard network between sites. It needs no pod network, because masters may depend on it.
+        # The mesh needs no pod network, because masters may depend on it.
         mesh_context = MeshContext(settings, self._names, self.topology, address, self._on_mesh_change)
         self.mesh = MeshMembership(mesh_context, self.firewall.accept)
-        # `PeerRoutes` writes the routes to other nodes. `NodeRoutes` keeps them current and checks the paths.
         peers = PeerRoutes(always_vxlan=self.label == VXLAN)
         self.routes = NodeRoutes(
             peers,
@@ -146,7 +131,6 @@ class NodeNetwork:
             self.mesh.encrypted_nodes,
             listener.answer_as_witness,
         )
-        # The DNS server, and the server that answers ARP and NDP for the addresses of LoadBalancer Services.
         self.servers = NetworkServers(
             self._node,
             runtime,
@@ -158,14 +142,12 @@ class NodeNetwork:
             on_peer_silent=self.routes.probe_now,
             docker_pods=self.pods.docker_pods,
         )
-        # For the gateway of the VPN for laptops and phones.
+        # For the VPN gateway.
         self.names = self._names
         self.serve_vpn_dns = self.servers.serve_vpn_dns
-        # Warns when a Service's node port hides a program that listens on the same port of the machine.
         self.shadowed_ports = ShadowedPortReporter(
             self.catalog, lambda: self.pods.layout, listener.record_event
         )
-        # The agent replaces kube-proxy, so it serves kube-proxy's health check endpoints, such as /healthz.
         self.health_ports = HealthPorts(settings.health_port, self._health)
         # The wall time at which the condition PodNetwork last changed, or else at which the agent started.
         self._condition_changed_at = time.time()
@@ -209,9 +191,6 @@ class NodeNetwork:
             return condition.host_network(self._setup.why_no_pod_network)
         layout = self.pods.layout
         routes = self.routes
-        # `routes.state` is the result of the last update of the routes. `faults` are problems that the probes
-        # have found, such as packet loss. `send_only_nodes` are NotReady nodes whose packets arrive here,
-        # while this node's probes to them get no reply.
         has_problem = self._rules.error or routes.faults or routes.state.error or self.mesh.error
         if netns.pod_network.is_rootless and not has_problem:
             return condition.rootless_network(layout)
@@ -243,13 +222,11 @@ class NodeNetwork:
             versions = [family.version for family in layout.families]
             is_healthy = is_healthy and not (self._rules.error or self.firewall.problem)
         failing_since = None if is_healthy else self._condition_changed_at
-        # Whether the node is about to be deleted.
         is_leaving = self.topology.node(self._node).is_leaving
         return ServiceHealth(failing_since, is_leaving, mode, tuple(versions))
 
     def restore_topology(self, saved_topology: bytes) -> None:
         """Loads the topology that the agent saved before it restarted. Call it before `open`."""
-        # The topology is saved as a `wire.Orders`, the protobuf message in which masters send their updates.
         self.topology.handle(wire.Orders.FromString(saved_topology))
 
     async def open(self, saved_policies: bytes | None, *, has_pods: bool) -> None:
@@ -338,7 +315,6 @@ class NodeNetwork:
             return
         async with self.layout_lock:
             before = self.pods.layout
-            # The cluster's DNS domain, such as cluster.local.
             self.pods.domain = self.topology.cluster.domain or self.pods.domain
             layout = await self._setup.establish(before)
             # NetworkPolicies are enforced for this layout from now on. With None, they are not enforced.

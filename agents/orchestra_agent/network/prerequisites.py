@@ -1,15 +1,7 @@
 """Checks whether a machine can have a pod network, in which pods get addresses of their own.
 
-The node agent runs these checks when it sets up the node's network. If one of them fails, pods use the
-machine's own network instead. Each check returns a message for users about the obstacle, or "" if there is
-none.
-
-A rootless agent runs as an ordinary user. It creates a user namespace, and within that a network namespace
-for its pod network. `netns.pod_network` describes that namespace, and its `is_rootless` is true only if the
-agent has one. `in_pod_network` then runs a function in it.
-
-A `NetworkLayout` has the node's InternalIP (`address`), the names of its network devices (`names`), and the
-cluster's address ranges in each IP family.
+If a check fails, pods use the machine's own network instead. Each check returns a message for users about the
+obstacle, or "" if there is none.
 """
 
 from collections.abc import Iterable, Mapping
@@ -77,13 +69,10 @@ def check_overlap(layout: NetworkLayout) -> str:
 def find_overlap(layout: NetworkLayout, routes: Iterable[Route], links: Mapping[int, str]) -> str:
     """Does the work of `check_overlap` for the given routes. `links` maps each ifindex to a device name."""
     for route in routes:
-        # The cluster's address ranges in the IP family of the route's destination, `route.to`.
         family = layout.family(route.to.version)
         device = links.get(route.link, "")
-        # ORCHESTRA_PROTOCOL is the routing protocol number that marks the routes that agents have added.
         if family is None or route.protocol == ORCHESTRA_PROTOCOL or route.to.prefixlen < _PREFIX_LENGTH_MIN:
             continue
-        # Each agent has a network device, its "gateway device", whose address is its pods' default gateway.
         # If a route on another agent's gateway device covers this node's gateway, their pod CIDRs overlap.
         is_other_gateway = device.startswith(GATEWAY_DEVICE_PREFIX) and device != layout.names.gateway_device
         if is_other_gateway and family.gateway in route.to:

@@ -1,13 +1,7 @@
-"""Runs the node agent's DNS server and LoadBalancer announcer, on nodes whose pods have their own addresses.
+"""Runs the agent's DNS server and LoadBalancer announcer, on nodes that have a pod network.
 
-The DNS server resolves the cluster's names at the "gateway address": the address in the node's pod CIDR that
-pods use as their default gateway. The announcer replies to ARP and NDP for the addresses of LoadBalancer
-Services. `NodeNetwork` creates and configures `NetworkServers`. The code of each server is imported only on
-nodes that need it.
-
-A *frontend* is an address and port that the node's nftables rules (`KernelServices`) redirect with DNAT.
-A `NetworkLayout` is the node's network configuration, with an entry in `families` for each IP family. The
-`catalog` has the Services that the node knows, and DNS_SERVICE is the key of kube-system/kube-dns in it.
+The DNS server listens at the pods' gateway address. The code of each server is imported only on nodes that
+need it.
 """
 
 import asyncio
@@ -36,19 +30,17 @@ if TYPE_CHECKING:
     from orchestra_agent.network.dns.server import DnsServer, QueryObserver
     from orchestra_agent.network.load_balancer.announcer import Announcer
 
-# After the agent starts, DNS queries wait up to this long for the control plane to send the Services. Until
-# then the agent knows only the Services that it saved to disk, and might wrongly answer NXDOMAIN for a newer
-# one. The wait is shorter than glibc's DNS timeout of 5 s.
+# After the agent starts, DNS queries wait up to this long for the leader to send the Services. Until then the
+# agent knows only the Services that it saved to disk, and might wrongly answer NXDOMAIN for a newer one. The
+# wait is shorter than glibc's DNS timeout of 5 s.
 _INITIAL_SYNC_WAIT_SECONDS: Final = 3.0
 
 
 class NetworkServers:
     """Runs the DNS server and the LoadBalancer announcer while the node has a pod network.
 
-    `address` has the node's own IP address, and `record_event` records an Event about a Service. The
-    announcer calls `on_peer_silent` when another node seems to have become unreachable, so that the agent
-    checks at once whether it can reach the other nodes. The "load balancer pool" is the address ranges from
-    which the control plane assigns addresses to LoadBalancer Services.
+    The announcer calls `on_peer_silent` when another node seems to have become unreachable, so that the agent
+    checks at once whether it can reach the other nodes.
     """
 
     def __init__(
@@ -87,7 +79,7 @@ class NetworkServers:
         self._dns_ports: dict[int, int] = {}
         # Only for a rootless agent: the file descriptors of the DNS sockets, by their bound address.
         self._rootless_dns_sockets: dict[str, list[int]] = {}
-        # On the gateway of the VPN for laptops and phones: the IPv4 range of its clients.
+        # On the VPN gateway: the IPv4 range of its clients.
         self._vpn_cidr: IPv4Network | None = None
         self._announcer: Announcer | None = None
         self._has_load_balancer = asyncio.Event()
@@ -136,20 +128,19 @@ class NetworkServers:
         self._update_dns_frontends()
 
     def _update_dns_frontends(self) -> None:
-        """Makes the nftables rules call `_dns_frontends` again. DNS_SERVER names that set of frontends."""
+        """Makes the nftables rules call `_dns_frontends` again."""
         self._rules.set_extra_frontends(name=DNS_SERVER, provider=self._dns_frontends)
 
     async def _dns_sockets(self, host: str) -> tuple[socket.socket, socket.socket]:
         """Returns duplicates of the DNS server's UDP and TCP sockets. The originals stay open.
 
-        Normally the spawner, the separate process that starts containers, holds them open. So queries are
-        queued in the sockets, and not lost, while the agent restarts.
+        Normally the spawner holds them open. So queries are queued in the sockets, and not lost, while the
+        agent restarts.
         """
         if not netns.pod_network.is_rootless:
             return await self._runtime.dns_sockets(host)
         # An agent that is not root has its pod network in a separate network namespace. The spawner is not in
-        # that namespace, so the agent holds the sockets itself. `bind` keeps the originals in the dictionary
-        # that it is given, and returns duplicates.
+        # that namespace, so the agent holds the sockets itself.
         bind_in_namespace = netns.in_pod_network(dns_sockets.bind)
         udp, tcp = bind_in_namespace(self._rootless_dns_sockets, host)
         return socket.socket(fileno=udp), socket.socket(fileno=tcp)
@@ -196,14 +187,13 @@ class NetworkServers:
 
     def _is_healthy(self) -> bool:
         """Whether the Services' healthCheckNodePorts, which the announcer serves, may report success."""
-        # `error` is why the last update of the nftables rules failed, or "".
         return self._can_serve and not self._rules.error
 
     async def run_announcer(self) -> None:
         await self._run_with_gateway(self._serve_load_balancers)
 
     async def run_dns(self, synced: asyncio.Event) -> None:
-        """Serves DNS. `synced` is set once the control plane has sent all Services."""
+        """Serves DNS. `synced` is set once the leader has sent all Services."""
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(synced.wait(), _INITIAL_SYNC_WAIT_SECONDS)
         await self._run_with_gateway(self._serve_dns)
@@ -215,7 +205,6 @@ class NetworkServers:
             if self._gateway is None:
                 await gateway_changed
             else:
-                # Waits until one of the two finishes, and cancels the other.
                 await first_of(gateway_changed, serve())
 
     async def _serve_dns(self) -> None:

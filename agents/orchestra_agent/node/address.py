@@ -1,9 +1,7 @@
 """Finds the node's IP address (its InternalIP), and follows changes of the machine's addresses and routes.
 
-Unless the user sets an address, it is the source address of the route to the masters (control plane servers).
-If another site of the cluster uses the same private range, it is instead the node's address in the mesh.
-The node agent (Orchestra's kubelet) creates one `NodeAddress`, and uses it for networking and for the Node's
-status.
+Unless the user sets an address, it is the source address of the route to the masters. If another site of the
+cluster uses the same private range, it is instead the node's address in the mesh.
 
 Source: rtnetlink(7); ipv6(7) and RFC 5014 for the choice between stable and temporary IPv6 addresses.
 """
@@ -170,8 +168,8 @@ class NodeAddress:
         """Determines the address when the agent starts."""
         await self._set_address(await self._detect())
         if not self.assigned.is_set() and not self.mesh_address:
-            # Orchestra can run pods without network namespaces. Such a pod's containerPorts are on this
-            # address, so its start is delayed until `assigned` is set.
+            # The containerPorts of a pod without a network namespace are on this address, so its start is
+            # delayed until `assigned` is set.
             log.warning(
                 "this machine does not have the node's address yet: pods that declare ports wait for it",
                 address=self._configured or "any",

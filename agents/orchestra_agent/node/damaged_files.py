@@ -1,7 +1,7 @@
-"""Handles damaged files in the node agent's data directory, for example after a power cut.
+"""Handles damaged files in the agent's data directory, for example after a power cut.
 
 Such a file never keeps the agent from starting. The agent renames it to `*.damaged` and continues without it,
-since the control plane sends the node's pods and their configuration again.
+since the leader sends the node's pods and their configuration again.
 """
 
 import contextlib
@@ -19,7 +19,7 @@ SUFFIX: Final = ".damaged"
 # Each folder retains at most this many `*.damaged` files. The oldest are deleted.
 _DAMAGED_FILES_MAX: Final = 8
 # The entries of the data directory whose type and permissions are checked at start. They are created by the
-# agent, or by the spawner, the process that starts containers. The less obvious ones are:
+# agent or by the spawner. The less obvious ones are:
 # - `kept`: the agent's copy of its pods and their configuration.
 # - `layer-trial`: scratch space in which the spawner tests whether overlayfs works.
 # - `mount-points`: empty files and folders, such as /proc, that are added to images as targets for mounts.

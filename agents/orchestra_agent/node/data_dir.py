@@ -1,4 +1,4 @@
-"""Creates and locks the node agent's data directory (--data-dir), which only one agent at a time may use."""
+"""Creates and locks the agent's data directory (--data-dir), which only one agent at a time may use."""
 
 import contextlib
 import fcntl
@@ -25,7 +25,7 @@ NETWORK_FILE = "network"
 MESH_FOLDER = "mesh"
 MESH_INVITATION_FILE = "invitation"
 MESH_ADDRESS_FILE = "node-address"
-# The folder of the gateway of the VPN for laptops and phones, and its file with the clients.
+# The folder of the VPN gateway, and its file with the clients.
 VPN_FOLDER = "vpn"
 VPN_CONFIG_FILE = "config"
 # The folder with the logs of deleted pods.
@@ -44,7 +44,6 @@ def locked(data_dir: Path) -> Iterator[None]:
         data_dir.mkdir(mode=DATA_DIR_MODE, parents=True, exist_ok=True)
         path = data_dir / "agent.lock"
         if path.is_dir():
-            # Renames it to agent.lock.damaged.
             move_aside(path, "it is a directory")
         lock = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     except OSError as error:

@@ -1,8 +1,8 @@
 """Reads facts about the machine from /proc and /sys, and builds the parts of the Node object from them.
 
-These are the capacity, labels, addresses, some conditions, nodeInfo, and the current resource usage. The node
-agent (Orchestra's kubelet) reports them. An `isolation` parameter is the container runtime's mode. It is
-`NAMESPACES` if containers get their own Linux namespaces. Otherwise they run as ordinary processes.
+These are the capacity, labels, addresses, some conditions, nodeInfo, and the current resource usage. An
+`isolation` parameter is the container runtime's mode. It is `NAMESPACES` if containers get their own Linux
+namespaces. Otherwise they run as ordinary processes.
 """
 
 import os
@@ -77,7 +77,6 @@ def allocatable(capacity: Mapping[str, str], reserved: Mapping[str, str]) -> dic
     found = dict(capacity)
     for name, text in reserved.items():
         left = parse_quantity(capacity.get(name, "0")) - parse_quantity(text)
-        # `nanos` is a quantity's amount in billionths.
         if left.nanos < 0:
             raise OrchestraError(
                 f"--reserved {name}={text} is more than the node has: {capacity.get(name, 'none')}"
@@ -91,33 +90,28 @@ def allocatable(capacity: Mapping[str, str], reserved: Mapping[str, str]) -> dic
 
 
 def quantities(amounts: Mapping[str, str]) -> dict[str, meta.Quantity]:
-    """Converts to protobuf quantities."""
     return {name: meta.Quantity(string=text) for name, text in amounts.items()}
 
 
 def labels(name: str, isolation: str, cgroup_version: int, user_labels: Mapping[str, str]) -> dict[str, str]:
     """Returns the node's labels. `cgroup_version` is 0 without cgroups. `user_labels` override the others."""
-    # The CPU architecture, Python version and C library that programs must be built for to run here.
     build_target = own_target()
     found = {
         "kubernetes.io/hostname": name,
         "kubernetes.io/os": "linux",
         "kubernetes.io/arch": build_target.platform.architecture,
-        # Labels with the Python version and the C library. `orchestra push`, which builds container images,
-        # reads them so that an image's Python packages work on this node.
+        # `orchestra push` reads these labels, so that an image's Python packages work on this node.
         **build_target.to_labels(),
-        # This label tells whether the node isolates its containers with namespaces.
         RUNTIME_LABEL: isolation,
         "orchestra.dev/cgroups": f"v{cgroup_version}" if cgroup_version else "none",
     }
     if build_target.platform.variant:
         # The label for the version of 32-bit Arm, such as v7.
         found[VARIANT] = build_target.platform.variant
-    # `host_uid` is 0 for root. A rootless agent labels its node with the uid of the user who started it.
+    # A rootless agent labels its node with the uid of the user who started it.
     if user := user_ids.host_uid():
         found[USER_LABEL] = str(user)
-    # `count` is how many uids a rootless agent's user namespace maps, or 0 if the agent has no such
-    # namespace. Containers can run only as the mapped uids.
+    # Containers can run only as the uids that a rootless agent's user namespace maps.
     if user_ids.agent_namespace.count:
         found[IDS_LABEL] = str(user_ids.agent_namespace.count)
     if board := label_value(model()):

@@ -1,4 +1,4 @@
-"""Watches a folder with inotify, for the manifests of static pods and for following container logs."""
+"""Watches a folder with inotify."""
 
 import asyncio
 import ctypes
@@ -48,6 +48,5 @@ class FolderWatch:
         self._changed()
 
     def close(self) -> None:
-        """Stops watching."""
         self._loop.remove_reader(self._fd)
         os.close(self._fd)

@@ -1,7 +1,6 @@
 """Reports which resource limits this node cannot enforce for lack of cgroup controllers, and how to fix that.
 
 The results appear in Orchestra's own Node condition LimitsEnforced, and in Events of the affected pods.
-`ControlGroups` is the container runtime's report on what the node's cgroups can enforce.
 """
 
 from collections.abc import Sequence

@@ -1,7 +1,6 @@
 """Keeps the memory of the agent's own process small, and protects that process from the OOM killer.
 
-The agent is the daemon on each node, like the kubelet. "Activity" is work that allocates much memory: the
-agent's start, and each batch of changed objects that it receives from the control plane.
+"Activity" is work that allocates much memory: the agent's start, and each batch of updates.
 """
 
 import asyncio
@@ -50,7 +49,6 @@ class MemoryTrimmer:
             self._timer = asyncio.get_running_loop().call_later(_WAIT_S, self._trim_if_due)
 
     def close(self) -> None:
-        """Cancels a scheduled trim."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -82,5 +80,4 @@ class MemoryTrimmer:
             gc.freeze()
             self._has_trimmed_before = True
         avoid_huge_pages()
-        # Calls glibc's malloc_trim, which returns the allocator's free pages to the system.
         release_memory()

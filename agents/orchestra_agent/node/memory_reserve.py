@@ -5,7 +5,7 @@ master then spend minutes reading their own code again and again, and the agent 
 the cgroup of all pods is limited to what the pods use plus what is available, less a *reserve*. A pod that
 grows faster than the agent can evict it runs into that limit, which stalls only pods.
 
-The limit follows the memory use of the machine's other programs. `pods/managers/evictions.py` updates it.
+The limit follows the memory use of the machine's other programs.
 """
 
 from collections.abc import Mapping

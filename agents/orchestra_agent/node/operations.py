@@ -1,8 +1,7 @@
 """Counts and times what the agent does for pods, for the kubelet's /metrics.
 
-The code that runs pods records into the one `OPERATIONS` of the process, and
-`server/monitoring/prometheus.py` reads it at each scrape. The operations' names and the histograms' buckets
-are the kubelet's, because dashboards add up the buckets of all nodes.
+The operations' names and the histograms' buckets are the kubelet's, because dashboards add up the buckets of
+all nodes.
 """
 
 import time

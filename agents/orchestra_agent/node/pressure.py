@@ -1,7 +1,7 @@
 """Node-pressure eviction: measures the machine, checks the thresholds, and ranks the pods to evict.
 
-`pods/managers/evictions.py` calls it, and carries out the evictions. A `settings` parameter has the user's
-thresholds from `parse_thresholds`. A signal for which the user has set none gets a default threshold.
+A `settings` parameter has the user's thresholds from `parse_thresholds`. A signal for which the user has set
+none gets a default threshold.
 
 Source: Kubernetes, "Node-pressure Eviction"; pkg/kubelet/eviction (thresholds, ranking, messages).
 """
@@ -185,7 +185,6 @@ def request_of(pod: core.Pod, resource: str) -> int:
     without_overhead = core.PodSpec(
         initContainers=pod.spec.initContainers, containers=pod.spec.containers, resources=pod.spec.resources
     )
-    # `pod_amounts` returns a pod's effective requests, by resource name.
     return pod_amounts(pod.spec)[resource] if pod_amounts(without_overhead).get(resource) else 0
 
 

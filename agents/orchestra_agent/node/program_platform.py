@@ -1,9 +1,7 @@
 """Detects the architecture of the node's installed programs, its Python version and its C library.
 
-Unlike Kubernetes, Orchestra can run an image that contains only an application. The application then uses the
-Python and the libraries that are installed on the node. Such an image has to match the node in these three
-properties, which a `NodeTarget` holds. The node agent publishes them as labels of its Node, and uses them to
-select an image from a multi-platform index.
+A pushed folder uses the node's Python and libraries, so it has to match the node in these three properties.
+The agent publishes them as labels of its Node, and uses them to select an image from a multi-platform index.
 """
 
 import os
@@ -30,7 +28,6 @@ def platform_of_programs(machine: str, bits: int) -> Platform:
         return Platform("linux", "arm", f"v{arm[1]}")
     if re.fullmatch(r"i\d86", machine) or (bits, kernel_platform.architecture) == (32, "amd64"):
         return Platform("linux", "386")
-    # ARM_ON_64_BITS is the platform linux/arm/v8: 32-bit programs on a 64-bit Arm kernel.
     return ARM_ON_64_BITS if (bits, kernel_platform.architecture) == (32, "arm64") else kernel_platform
 
 

@@ -1,7 +1,7 @@
 """The node's side of coordinated reboots: reports the need for a reboot, and reboots on request.
 
-Kubernetes has no such feature. The node agent (Orchestra's kubelet) reports through the Node conditions
-CanReboot and RebootRequired. A controller on the master (the control plane server) decides when to reboot.
+Kubernetes has no such feature. The agent reports through the Node conditions CanReboot and RebootRequired. A
+controller decides when to reboot.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ log = get_logger("agent")
 
 # Debian's and Ubuntu's packages create this file when an update needs a reboot.
 _REBOOT_REQUIRED_FILE: Final = Path("/run/reboot-required")
-# The end of a line in /proc/self/cgroup if the node agent runs as its systemd unit.
+# The end of a line in /proc/self/cgroup if the agent runs as its systemd unit.
 _UNIT_CGROUP_SUFFIX: Final = ":/system.slice/orchestra-agent.service"
 _POLL_SECONDS: Final = 60.0
 _COMMAND_TIMEOUT_SECONDS: Final = 600.0

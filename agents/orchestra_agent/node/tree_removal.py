@@ -1,7 +1,6 @@
 """Removes directory trees that containers have written, even while a container still changes them.
 
-The node agent uses it instead of `shutil.rmtree`, because it handles read-only directories, mount points and
-trees of any depth.
+Unlike `shutil.rmtree`, it handles read-only directories, mount points and trees of any depth.
 """
 
 import contextlib

@@ -1,8 +1,4 @@
-"""Describes the network to which this machine is connected. The masters derive the node's site from that.
-
-`address.py` calls `describe` whenever it looks for the node's address, and so does the command that asks for
-an invitation to the mesh.
-"""
+"""Describes the network to which this machine is connected. The masters derive the node's site from that."""
 
 import contextlib
 import socket

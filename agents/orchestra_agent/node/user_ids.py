@@ -1,7 +1,7 @@
-"""The node agent's user id on the host, and the ids that it can use in its user namespace.
+"""The agent's user id on the host, and the ids that it can use in its user namespace.
 
-A rootless agent, which an unprivileged user has started, enters a user namespace in which it is root. So
-`os.geteuid()` does not show whether the agent has real root privileges; `host_uid` does.
+A rootless agent enters a user namespace in which it is root. So `os.geteuid()` does not show whether the
+agent has real root privileges; `host_uid` does.
 """
 
 import os
@@ -11,7 +11,7 @@ from typing import Final
 
 @dataclass
 class AgentUserNamespace:
-    """The user namespace of a rootless agent. `network/rootless/user_namespace.py` fills it in at start-up.
+    """The user namespace of a rootless agent. It is filled in at start-up.
 
     The defaults describe an agent that has not entered a user namespace.
     """

@@ -1,7 +1,4 @@
-"""The interface between plugin registration and the code for each type of plugin, and the errors of both.
-
-`registration.py` calls the `PluginHandler` of CSI drivers, DRA drivers or device plugins.
-"""
+"""The interface between plugin registration and the code for each type of plugin, and the errors of both."""
 
 from dataclasses import dataclass
 from pathlib import Path

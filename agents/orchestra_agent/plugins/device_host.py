@@ -7,8 +7,6 @@ from orchestra_agent.node.kubelet_root import KubeletRoot
 
 
 class DeviceHost(Protocol):
-    """`NodeDevices` implements this."""
-
     node_name: str
     # The folder that plugins know as /var/lib/kubelet.
     root: KubeletRoot

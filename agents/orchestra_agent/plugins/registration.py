@@ -1,8 +1,7 @@
 """Registers the plugins that have a socket in the kubelet's folder plugins_registry.
 
-Each socket gets a task, which asks the
-plugin for its type and name, gives it to the handler of that type, and tells the plugin the result. The task
-unregisters the plugin when its socket is removed or replaced.
+Each socket gets a task, which asks the plugin for its type and name, gives it to the handler of that type,
+and tells the plugin the result. The task unregisters the plugin when its socket is removed or replaced.
 
 Source: Kubernetes, pkg/kubelet/pluginmanager.
 """

@@ -1,8 +1,4 @@
-"""Saves a pod's checkpoint: its state as text, from which a restarted node agent continues to run the pod.
-
-The container runtime stores the checkpoint, because the runtime's process outlives the agent. Each pod has
-one writer, which belongs to the object that runs the pod (`worker.py`).
-"""
+"""Saves a pod's checkpoint in the container runtime, whose process outlives the agent."""
 
 from orchestra_agent.runtime.contract import Runtime
 
@@ -22,7 +18,7 @@ class CheckpointWriter:
     def add_exit(self, container: str) -> None:
         """Notes that the next checkpoint includes the exit of `container`.
 
-        `container` is `<pod uid>/<container name>/<number>`. The number grows with each restart.
+        `container` is `<pod uid>/<container name>/<run>`.
         """
         self._exited.append(container)
 

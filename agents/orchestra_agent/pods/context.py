@@ -1,8 +1,4 @@
-"""The dependencies that the node agent shares with all pod workers: settings, runtime, network, reporting.
-
-A pod worker (`worker.py`) is the task that runs one pod. `daemon/parts.py` creates the one `WorkerContext`.
-The master is the control plane, to which the agent reports.
-"""
+"""The dependencies that the agent shares with all pod workers: settings, runtime, network, reporting."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
@@ -82,15 +78,12 @@ class WorkerContext:
     # Replaced when the agent reloads its configuration.
     settings: AgentSettings
     runtime: Runtime
-    # The node's name, address and allocatable resources.
     node: NodeFacts
     # Tracks which of the node's ports are taken by pods, for example as hostPorts.
     ports: PortReservations
     reporter: Reporter
     clock: Clock
-    # The delays of the crash-loop back-off.
     backoff: BackoffPlan
-    # The ConfigMaps and Secrets that the pods refer to.
     configs: ConfigCache = field(default_factory=ConfigCache)
     # Returns the Services of a namespace that this node proxies.
     services: Callable[[str], Iterable[core.Service]] = _no_services
@@ -106,26 +99,23 @@ class WorkerContext:
     wait_for_long_lease: Callable[[str], Awaitable[None]] = lambda uid: _do_nothing()
     # Set while the node's IP address is assigned to one of the machine's network interfaces.
     address_assigned: asyncio.Event = field(default_factory=_already_set_event)
-    # The pods' ServiceAccount tokens.
     tokens: NodeTokens = field(default_factory=NodeTokens)
-    # Connects pods to the pod network.
     network: PodLinks = field(default_factory=PodLinks)
-    # Orchestra can run without a pod network. Pods then use the node's network and cannot reach cluster IPs,
-    # so the agent proxies Services at loopback addresses. This returns those addresses for a Service.
+    # Returns the loopback addresses at which the agent proxies a Service, on a node without a pod network.
     loopback_addresses: LoopbackLookup = no_loopback_addresses
     # Writes the names of Services into the /etc/hosts of a pod that cannot reach cluster IPs.
     write_service_names: Callable[[core.Pod], Awaitable[None]] = _do_nothing
     # Closes those published ports of Services that the node's pods need as hostPorts, or to listen on.
     free_published_ports: Callable[[], Awaitable[None]] = _do_nothing
-    # Called before each start of a container of the pod that proxies Ingress traffic on this node. It writes
-    # that proxy's configuration. Raises: OSError.
+    # Called before each start of a container of the proxy's pod. It writes the proxy's configuration. Raises:
+    # OSError.
     prepare_proxy: Callable[[core.Pod], Awaitable[None]] = _do_nothing
     # The node's device plugins and DRA drivers. With None, pods get no devices.
     devices: NodeDevices | None = None
     # The node's image store. With None, no images are pulled.
     images: Images | None = None
-    # The path in /proc by which nsenter can enter the mount namespace of the process that starts containers.
-    # It is "" if that process has no mount namespace of its own.
+    # The path in /proc by which nsenter can enter the spawner's mount namespace, or "" if the spawner has
+    # none of its own.
     mount_namespace: str = ""
     # Mounts the volumes of CSI drivers. With None, a pod with such a volume does not start.
     csi: "OnDemand[CsiManager] | None" = None
@@ -151,8 +141,7 @@ class WorkerContext:
         """Why containers here run from the node's file system instead of an image; "" if they use images."""
         if self.settings.ignores_images:
             return "this node's agent runs with --images=ignore"
-        # Without Linux namespaces, a node cannot run container images. The message says that it runs only
-        # folders that users have uploaded with `orchestra push` in place of an image.
+        # A node without Linux namespaces runs only pushed folders.
         return "" if self.runtime.isolation == NAMESPACES else ONLY_PUSHED_FOLDERS_MESSAGE
 
     def record(self, pod: core.Pod, event_type: str, reason: str, message: str) -> None:

@@ -1,8 +1,7 @@
 """Gets one pod its devices, from device plugins and from the drivers of its ResourceClaims.
 
-The pod's worker creates a `PodDevices` only for a pod that may need one (`uses_devices`). It calls
-`prepare` before it opens the sandbox, and later `run_ended` and `release`. The container runner calls
-`complete` and `started` for each run, which is one start of a container.
+Only a pod that may need devices has a `PodDevices`. `prepare` comes before the sandbox is opened; `complete`,
+`started` and `run_ended` are called for each run, and `release` at the end.
 """
 
 import asyncio

@@ -1,7 +1,6 @@
-"""Builds the Kubernetes Events that the node agent sends.
+"""Builds the Kubernetes Events that the agent sends.
 
-`daemon/reporter.py` sends the results to the control plane, which names each Event, sets its times and counts
-its repetitions.
+The master names each Event, sets its times and counts its repetitions.
 """
 
 from typing import TypeAlias
@@ -27,10 +26,8 @@ def _field_of(pod: core.Pod, container: str) -> str:
 
 
 def build_event(about: _Involved | None, event: RecordEvent, node: str) -> core.Event:
-    """Returns the Event to send. `about` is the involved object, or None for the node, whose name is `node`.
-
-    `event` is the request to record it, with its type, reason, message, container name (or ""), and the
-    number of new occurrences (`times`).
+    """Returns the Event to send. `about` is the involved object, or None for the node, whose name is
+    `node`.
     """
     built = core.Event(reason=event.reason, message=event.message[:_MESSAGE_MAX], type=event.type)
     if event.times > 1:

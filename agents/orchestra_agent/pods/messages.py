@@ -1,8 +1,4 @@
-"""The messages that the rest of the node agent sends to a pod's worker, the task that runs one pod.
-
-A message is one of the two classes here, or an `events.Event`. The latter is not a Kubernetes Event, but an
-input for the state machine of the pod's lifecycle, such as the exit of a container.
-"""
+"""The messages that the rest of the agent sends to a pod's worker: the classes here, or an `events.Event`."""
 
 from dataclasses import dataclass
 
@@ -28,7 +24,6 @@ Message = events.Event | PodChanged | AddressChanged
 
 def exit_event(runtime_exit: Exit) -> events.Exited:
     """Converts the container runtime's notice of an exit into the state machine's event."""
-    # The runtime names a container `<pod uid>/<name>/<run>`, where the run counts its starts from 1.
     _, container, run = runtime_exit.container.split("/")
     return events.Exited(
         container,
@@ -39,6 +34,5 @@ def exit_event(runtime_exit: Exit) -> events.Exited:
         runtime_exit.message,
         oom_killed=runtime_exit.oom_killed,
         started_ns=runtime_exit.started_ns,
-        # The Unix ids with which the container started: its user, its group, and then its other groups.
         user=runtime_exit.user,
     )

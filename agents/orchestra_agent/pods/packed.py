@@ -1,8 +1,7 @@
 """Saves memory by replacing the worker of a finished pod with a few serialized bytes.
 
 A finished pod, such as a Job's, stays on its node until it is deleted, so that its logs can be read. Its
-worker, the object and task that ran it, takes far more memory than its state does. `registry.py` packs such
-pods, and unpacks one when it is needed again.
+worker takes far more memory than its state does.
 """
 
 from __future__ import annotations
@@ -20,19 +19,16 @@ if TYPE_CHECKING:
 
 
 class PackedPod:
-    """The compressed checkpoint (the serialized state) and the last status of a finished pod's worker."""
+    """The compressed checkpoint and the last status of a finished pod's worker."""
 
     __slots__ = ("_checkpoint", "_context", "_report", "title")
 
     def __init__(self, worker: PodWorker) -> None:
-        # `ports` has each container's port numbers. They are saved because the node may have assigned other
-        # numbers than the manifest's, to avoid a conflict.
+        # The ports are saved because the node may have assigned other numbers than the manifest's.
         text = checkpoint.dump(worker.state, worker.pod, worker.network.ports)
         self._checkpoint = zlib.compress(text.encode(), level=1)
         self._report = worker.pod_report().SerializeToString()
-        # The node's settings and services, which all workers share.
         self._context = worker.context
-        # The pod's `namespace/name`.
         self.title = worker.title
 
     def pod_report(self) -> wire.PodReport:
@@ -46,10 +42,8 @@ class PackedPod:
         return pod
 
     def unpack(self) -> PodWorker:
-        """Rebuilds the pod's worker, which continues as it would after a restart of the node agent."""
+        """Rebuilds the pod's worker, which continues as it would after a restart of the agent."""
         text = zlib.decompress(self._checkpoint).decode()
-        # `machine` is the state machine of the pod's lifecycle, with the saved state. `backoff` has the
-        # node's crash-loop delays.
         machine, pod, ports = checkpoint.load(text, self._context.backoff)
         pod.status.CopyFrom(self.pod_report().status)
         return new_worker(pod, self._context, machine, ports)

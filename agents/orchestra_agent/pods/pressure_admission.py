@@ -1,7 +1,7 @@
 """Decides whether a node that is short of memory, disk space or process IDs admits a new pod.
 
 The scheduler avoids such a node, but a DaemonSet's pods and pods with `nodeName` still arrive, and could be
-evicted soon after they start. So the node agent calls this (in `worker.py`) before it starts a pod.
+evicted soon after they start.
 
 Source: Kubernetes' pkg/kubelet/eviction/eviction_manager.go (Admit).
 """
@@ -23,15 +23,13 @@ def pressure_failure(pod: core.Pod, conditions: Collection[str]) -> tuple[str, s
     A rejected pod fails with that reason and message. `conditions` has the types of the node's pressure
     conditions that are true, such as DiskPressure.
     """
-    # Static pods and pods with a system-critical priority are never evicted.
     if not conditions or is_never_evicted(pod):
         return None
     if set(conditions) == {"MemoryPressure"}:
         is_tolerated = any(map(_tolerates_memory_pressure, pod.spec.tolerations))
         if is_tolerated or qos_class(pod.spec) != "BestEffort":
             return None
-    # As in the kubelet, the reason is "Evicted" although the pod never ran. The message begins with
-    # "Pod was rejected: ".
+    # As in the kubelet, the reason is "Evicted" although the pod never ran.
     return EVICTED, f"{REJECTED}The node had condition: [{' '.join(sorted(conditions))}]. "
 
 

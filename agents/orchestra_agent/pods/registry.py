@@ -1,11 +1,7 @@
-"""The node agent's registry of the pods on its node, each with its worker (the task that runs the pod).
-
-The rest of the agent finds workers here, and sends them messages through `tell`. Each worker reads them from
-its `mailbox`, a queue. A worker's `state.stage` is CLOSED once its pod has ended, and its `state.deleted` is
-true once the pod's deletion has been requested.
+"""The agent's registry of the pods on its node, each with its worker.
 
 A pod that has ended stays on the node until it is deleted. To save memory, older ones are packed: the worker
-is replaced by its serialized state (`packed.py`), and is rebuilt when it is needed again.
+is replaced by its serialized state, and is rebuilt when it is needed again.
 """
 
 from __future__ import annotations
@@ -214,14 +210,12 @@ class PodRegistry(Branch):
     async def stop_all(
         self, grace_s: float, matches: Callable[[PodWorker], bool] = lambda worker: True
     ) -> None:
-        """Stops and removes the matching pods.
+        """Stops and removes the matching pods, without draining them.
 
-        It skips the "drain", in which Orchestra normally waits until Services no longer route to a pod. It
-        returns after at most `grace_s` + CLEANUP_SECONDS, even if some pods are left.
+        It returns after at most `grace_s` + CLEANUP_SECONDS, even if some pods are left.
         """
         self.unpack()
         for worker in filter(matches, self):
-            # `plan.grace_ns` is the pod's terminationGracePeriodSeconds.
             grace_ns = min(worker.state.plan.grace_ns, int(grace_s * NS_PER_SECOND))
             await self.tell(worker, events.PodDeleted(grace_ns, skip_drain=True))
         await self.wait_until_gone(matches, grace_s + CLEANUP_SECONDS)

@@ -1,11 +1,7 @@
-"""Builds one pod's status, and decides when to report it to the master (the control plane).
+"""Builds one pod's status, and decides when to report it to the master.
 
-Each pod's worker (the task that runs the pod, in `worker.py`) has one `StatusReporter`. Changes are reported
-at once, except that the Pending status of a starting pod is held back briefly. Most pods are running by then,
-which saves the master a write.
-
-The `WorkerContext` is shared by the workers of all pods. Its `reporter` passes reports on to the master, and
-its `delayed_reports` has the uids of the pods whose status is being held back.
+Changes are reported at once, except that the Pending status of a starting pod is held back briefly. Most pods
+are running by then, which saves the master a write.
 """
 
 import asyncio
@@ -48,8 +44,7 @@ class StatusReporter:
         `finished` tells the master that the pod's processes have ended and its resources are released, so
         that a deleted pod can be removed from the API.
         """
-        # In Orchestra, a container's status also lists its listening ports. They can differ from the spec: if
-        # a pod uses the node's IP address, the node agent may assign it a free port of the node.
+        # In Orchestra, a container's status also lists its listening ports. They can differ from the spec's.
         facts = StatusFacts(self._context.node.address, self._network.ports)
         meta = self.pod.metadata
         self._status = status_of(self._state, self.pod, facts, self._status, self._context.clock.wall_ns())
@@ -83,6 +78,5 @@ class StatusReporter:
             self._context.delayed_reports.discard(self.pod.metadata.uid)
 
     def send_now(self) -> None:
-        """Reports the status at once."""
         self.cancel()
         self._context.reporter.report(self.build())

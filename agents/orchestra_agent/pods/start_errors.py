@@ -1,7 +1,4 @@
-"""Builds the message that tells a user why a command could not be started in a container.
-
-It is used for a container's own command, for probes and hooks, and for `kubectl exec`.
-"""
+"""Builds the message that tells a user why a command could not be started in a container."""
 
 import errno
 import json
@@ -27,9 +24,8 @@ _REASONS = {
 def explain_start_error(error: RuntimeFailure, command: Sequence[str], *, in_image: bool = False) -> str:
     """Returns the message for a failed start.
 
-    `command` is the program with its arguments. `error.stage` names the step of the start that has failed.
-    `in_image` is true if the command is looked up in the container's image. Unlike Kubernetes, Orchestra also
-    allows a container without an image, which runs a program that is installed on the node.
+    `command` is the program with its arguments. `in_image` is true if it is looked up in the container's
+    image, and not among the node's programs.
     """
     if error.stage == "working directory" and error.errno == errno.ENOENT:
         # The runtime creates a missing working directory in the container's writable layer. This error means

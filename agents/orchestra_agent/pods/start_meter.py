@@ -1,4 +1,4 @@
-"""Measures the start of a pod for the kubelet's /metrics. The pod's worker passes it each of its messages."""
+"""Measures the start of a pod for the kubelet's /metrics."""
 
 import time
 

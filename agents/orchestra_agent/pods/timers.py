@@ -1,11 +1,4 @@
-"""Runs the timers of the state machine that starts, restarts and stops a pod's containers.
-
-The state machine does no I/O, so it requests a timer with the instruction `SetTimer`. The task that runs the
-pod (`worker.py`) passes that instruction here, and gets the event `TimerFired` back. `SetTimer` and
-`TimerFired` share three fields: `timer` is an enum for the purpose, such as a restart back-off or a grace
-period; `container` is a container's name; and `run` is a number that grows each time that container restarts.
-The state machine ignores a timer from an earlier run.
-"""
+"""Runs the timers of a pod's state machine: each `SetTimer` leads to a `TimerFired`."""
 
 import asyncio
 from collections.abc import Callable
@@ -37,7 +30,6 @@ class Timers:
         self._send(fired)
 
     def clear(self) -> None:
-        """Cancels all timers."""
         for timer in self._running.values():
             timer.cancel()
         self._running.clear()

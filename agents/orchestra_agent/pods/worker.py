@@ -1,20 +1,8 @@
-"""The worker of one pod: an actor that does all I/O for the pod in the agent (the node's "kubelet").
+"""The worker of one pod: an actor that does all I/O for the pod.
 
-The pod's state machine (`pod_model/lifecycle/machine.py`) makes the decisions. The worker feeds it events and
-carries out the instructions that it returns, mostly in background tasks. Their outcomes come back as events,
-through the worker's mailbox (`tell` adds a message, and `receive` handles it). The base class calls
-`started` before the first message, and `stopped` at the end. `registry.py` starts the workers.
-
-- A plan is a summary of a pod's or a container's spec, with only what the state machine needs.
-- A run is one start of a container. The first is number 1, and each restart is the next.
-- A checkpoint is the pod's serialized state. The container runtime keeps it, so that a restarted agent can
-  take over the running pod.
-- A pod's stage is OPENING while its volumes and its sandbox are being prepared, and CLOSED once it has ended
-  and its sandbox is removed. `states.Stage` describes the others.
-- The master is the control plane. `context.reporter` sends it statuses and Kubernetes Events, and
-  `context.record` sends it one such Event. A lowercase "event" is always an input of the state machine.
-- A deleted pod drains: it keeps running until no node routes new connections to it.
-- The spawner is the container runtime's daemon. It is the parent of all containers, and outlives the agent.
+The pod's state machine makes the decisions. The worker feeds it events and carries out the instructions that
+it returns, mostly in background tasks. Their outcomes come back as events, through the worker's mailbox. A
+lowercase "event" is always an input of the state machine, and not a Kubernetes Event.
 """
 
 import asyncio
@@ -73,10 +61,8 @@ _RESIZE_TRIGGERS = (events.Started, events.StartFailed, events.Exited)
 class PodWorker(MessageActor[Message]):
     """Runs one pod on this node. A task supervisor calls the actor's `run`, and again if that fails.
 
-    `machine` and `ports` are the restored state of a pod that has run before, and None for a new pod. `ports`
-    has the ports of each container. A `HostPort` pairs a containerPort with the port that the container
-    listens on. They can differ, for example on a node without a pod network: all pods there use the node's
-    network namespace, even without hostNetwork, so Orchestra assigns their ports.
+    `machine` and `ports` (those of each container) are the restored state of a pod that has run before, and
+    None for a new pod.
     """
 
     def __init__(
@@ -91,19 +77,14 @@ class PodWorker(MessageActor[Message]):
         self.uid: str = pod.metadata.uid
         self._pod = pod
         self._context = context
-        # `context.backoff` has the delays of the crash-loop back-off.
         self._machine = machine or PodMachine(plan_of(pod, context.backoff))
         # Written by the state machine, and read by the rest of the agent.
         self.state = self._machine.state
         # Whether the pod's sandbox was opened before this worker was created, so that it skips admission.
         self._is_resumed = machine is not None and machine.state.stage is not Stage.OPENING
-        # Manages the pod's IP addresses and its ports on the node.
         self.network = network = NetworkAttachment(pod, self.state, context, ports or {})
         self._directory = PodDirectory.of(context.settings.data_dir, pod)
-        # The path through which the agent sees the files in the spawner's mount namespace.
         spawner_root = context.runtime.spawner_root
-        # Gets the pod's ServiceAccount tokens from `context.tokens`, which has those of all pods on the node.
-        # `projected` returns the token for a projected volume.
         self._tokens = tokens = PodTokens(
             pod,
             context.tokens,
@@ -111,11 +92,8 @@ class PodWorker(MessageActor[Message]):
             spawner_root,
             self._sources_changed,
             partial(context.record, pod, "Warning", "TokenMissing"),
-            # Replaces the API server addresses that the pod cannot reach, such as the node's loopback.
             network.api_addresses_for_pod,
         )
-        # `context.configs` caches ConfigMaps and Secrets, and `context.volumes` has the PersistentVolumes.
-        # `context.mount_namespace` is the path of the spawner's mount namespace, for nsenter.
         self._volumes = PodVolumes(
             pod,
             self._directory,
@@ -123,7 +101,7 @@ class PodWorker(MessageActor[Message]):
             context.configs,
             spawner_root,
             tokens.projected,
-            # What the pod needs to use PersistentVolumes. The third argument records Events about them.
+            # The third argument records Events about the PersistentVolumes.
             VolumeAccess(
                 context.volumes,
                 context.mount_namespace,
@@ -167,7 +145,7 @@ class PodWorker(MessageActor[Message]):
             self.resizer.allocated,
             self.tell,
             self._volume_failed,
-            # See the property `leased`. If the sandbox is not open yet, its `open` sets this later.
+            # If the sandbox is not open yet, its `open` sets this later.
             leased=machine is not None and machine.state.stage is not Stage.OPENING and needs_lease(pod),
         )
 
@@ -194,27 +172,23 @@ class PodWorker(MessageActor[Message]):
 
     @property
     def leased(self) -> bool:
-        """Whether the pod is killed when the node loses contact with the master for too long (default 30 s).
+        """Whether the pod is killed when the node's lease expires (by default after 30 s without a master).
 
-        This feature of Orchestra lets the master replace a pod on an unreachable node without two copies
-        running at once. It applies to pods with the annotation `orchestra.dev/at-most-one: "true"`, which the
-        StatefulSet controller sets. No Kubernetes Lease object is involved.
+        That applies to pods with the annotation `orchestra.dev/at-most-one: "true"`, which the StatefulSet
+        controller sets.
         """
         return self._sandbox.leased
 
     @property
     def directory(self) -> PodDirectory:
-        """The directory on the node that holds the pod's files."""
         return self._directory
 
     @property
     def runner(self) -> ContainerRunner:
-        """The object that starts the pod's containers, and runs their hooks and probes."""
         return self._runner
 
     @property
     def context(self) -> WorkerContext:
-        """The dependencies that the agent shares with all workers."""
         return self._context
 
     @property
@@ -234,7 +208,6 @@ class PodWorker(MessageActor[Message]):
 
     async def started(self) -> None:
         if not self._started and not self._is_resumed:
-            # If the agent is not root, this decides whether the pod uses the pod network or the node's.
             await self.network.choose_network()
         now = self._now()
         if self.state.stage is not Stage.CLOSED:
@@ -245,10 +218,8 @@ class PodWorker(MessageActor[Message]):
             self._started = True
             if self.state.stage is not Stage.OPENING:
                 self._volumes.resume(is_running=self.state.stage is not Stage.CLOSED)
-            # Restores the pod's port reservations and its network link.
             self.network.reclaim()
             self._carry_out(self._machine.resume(now))
-            # If an in-place resize is unfinished, `sync` advances it as far as it can.
             if self.resizer.has_work:
                 self._spawn(self.resizer.sync())
             return
@@ -263,21 +234,16 @@ class PodWorker(MessageActor[Message]):
     async def _admit(self) -> events.PodFailed | None:
         """Admits the pod, and reserves its addresses and ports. Returns the event of a rejection, or None."""
         runtime = self._context.runtime
-        # Whether the pod would get a network namespace of its own.
         own_network = self.network.can_have_own_namespace
         failure = unsupported_pod_failure(
             self._pod,
-            # Whether containers on this node get Linux namespaces.
             runtime.isolation,
             agent_uid=user_ids.host_uid(),
             own_network=own_network,
-            # The security features that this node lacks.
             unsupported=runtime.unsupported,
-            # How many user ids are mapped in the user namespace in which the agent runs.
             id_count=user_ids.agent_namespace.count,
         )
         failure = failure or pressure_failure(self._pod, self._context.pressure_conditions())
-        # `resources_for` returns the node's allocatable resources, and the requests of all other pods.
         failure = failure or resize.admission_failure(self._pod, self._context.resources_for(self.uid))
         if failure is not None:
             return events.PodFailed(*failure)
@@ -304,12 +270,10 @@ class PodWorker(MessageActor[Message]):
     def _handle(self, message: Message) -> None:
         if isinstance(message, PodChanged):
             self._update(message.pod)
-            # Cancels the pulls that are no longer needed, and schedules restarts for changed images.
             self._images.update(self._pod)
             self._save_checkpoint()
             return
         if isinstance(message, AddressChanged):
-            # The node's IP address has changed, so the running probes need the pod's current address.
             self._runner.address_changed()
             self._report()
             return
@@ -322,7 +286,6 @@ class PodWorker(MessageActor[Message]):
             self._layer_deletions.add(deletion)
             deletion.add_done_callback(self._layer_deletions.discard)
         elif isinstance(message, events.PodDeleted):
-            # A new pod that needs this pod's hostPorts then waits for them instead of failing.
             self.network.mark_terminating()
         self._carry_out(self._machine.step(message, self._now()))
         self._images.update(self._pod)
@@ -369,7 +332,6 @@ class PodWorker(MessageActor[Message]):
                 skip_drain=not self._context.reporter.connected,
                 # Services route to a pod whose stored status is ready, even if its probe has failed since.
                 is_ready_in_api=is_ready(pod),
-                # Extra time for the master to confirm the drain. The master sets it for large clusters.
                 extra_drain_ns=self._context.drain_delay_ns,
             )
             self._carry_out(self._machine.step(event, self._now()))

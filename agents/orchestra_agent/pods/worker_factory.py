@@ -1,8 +1,7 @@
 """Creates pod workers, and imports the code that runs pods only when the node gets its first pod.
 
-A worker is the task of the node agent that runs one pod. Importing its code would take a tenth of the agent's
-start-up time. Modules that are imported at start-up must therefore import `pods.worker` only for type
-checking. tests/integration/test_startup.py verifies that.
+Importing that code would take a tenth of the agent's start-up time. Modules that are imported at start-up
+must therefore import `pods.worker` only for type checking. tests/integration/test_startup.py verifies that.
 """
 
 from typing import TYPE_CHECKING
@@ -22,12 +21,7 @@ def new_worker(
     machine: "PodMachine | None",
     ports: dict[str, list[HostPort]] | None = None,
 ) -> "PodWorker":
-    """Returns a worker that is not started yet.
-
-    `context` has the objects that all workers share, such as the settings and the container runtime.
-    `machine` and `ports` are the restored state of a pod that has run before: its lifecycle state machine,
-    and the ports that its containers listen on, by container name. Both are None for a new pod.
-    """
+    """Returns a worker that is not started yet."""
     from orchestra_agent.pods.worker import PodWorker
 
     return PodWorker(pod, context, machine=machine, ports=ports)

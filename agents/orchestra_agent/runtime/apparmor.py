@@ -1,7 +1,7 @@
 """Generates the AppArmor profile for `appArmorProfile.type: RuntimeDefault`, and loads it into the kernel.
 
-The node agent (Orchestra's kubelet) calls `load_default` when it starts. The profile forbids the same
-operations as the default profiles of Docker and containerd. Source: apparmor.d(5).
+The profile forbids the same operations as the default profiles of Docker and containerd. Source:
+apparmor.d(5).
 """
 
 import subprocess

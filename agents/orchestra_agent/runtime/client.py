@@ -1,10 +1,7 @@
 """Sends the agent's requests to the spawner, matches the replies to them, and receives the spawner's events.
 
-This code runs in the node agent, Orchestra's kubelet. The spawner is a separate process that runs the node's
-containers and outlives the agent. `local.LocalRuntime` is the only user of this client, and
-`spawner.protocol` defines the messages. A "command" is a program that is executed in a running container, as
-by `kubectl exec`. The times `started_ns` and `exited_ns` are nanoseconds since the Unix epoch. The spawner is
-"lost" once the connection has broken or a message could not be parsed. This client does not reconnect.
+The times `started_ns` and `exited_ns` are nanoseconds since the Unix epoch. The spawner is "lost" once the
+connection has broken or a message could not be parsed. This client does not reconnect.
 
 Most operations do what their names say. These are the others:
 
@@ -16,8 +13,7 @@ Most operations do what their names say. These are the others:
 - `remember` saves a pod's state in the spawner, so that it survives an agent restart. `forget` deletes that
   saved state.
 - `limit` changes resource limits. `hang_up` ends a command whose client has disconnected.
-- `lease` postpones the deadline at which the spawner kills the pods with the annotation
-  `orchestra.dev/at-most-one`. That deadline lets the control plane replace them if the node is unreachable.
+- `lease` postpones the deadline at which the spawner kills the leased pods.
 - `bequeath` stores a "death notice": a gRPC request that the spawner sends if the agent dies. It tells the
   control plane that the node's pods still run, and so need no replacements.
 - `dns` returns the sockets for the agent's DNS server, and `listen` the listening socket for a Service's

@@ -1,8 +1,7 @@
-"""The node agent's connection to its spawner, the process that runs the node's containers.
+"""The agent's connection to its spawner.
 
 It carries frames (a length of 4 bytes, then the content) and the file descriptors that the spawner passes
-with them. asyncio's own streams would drop the descriptors. `client.py` uses this connection to send requests
-to the spawner and to receive its replies.
+with them. asyncio's own streams would drop the descriptors.
 """
 
 import asyncio

@@ -1,17 +1,13 @@
 """The interface between the agent and the node's container runtime, like the kubelet's CRI.
 
-The agent is the node daemon, like the kubelet. `local.LocalRuntime` implements `Runtime` by requests to the
-spawner, a separate process that is the parent of every container and outlives the agent. So the spawner may
-be of an older release of Orchestra. The other classes here are the arguments and results of `Runtime`.
+`local.LocalRuntime` implements `Runtime` by requests to the spawner, which outlives the agent and so may be
+of an older release.
 
 - A container's name is `<pod uid>/<container>/<run>`. Each restart is a new run with a name of its own, so a
   late message about one run is never mistaken for a message about another.
 - A command is a program that is executed in a running container: a probe, a hook or `kubectl exec`.
-- A checkpoint is the agent's serialized state of one pod, from which a restarted agent continues.
-- The node's lease is not a Lease object, but the time until which the masters (the control plane servers)
-  promise not to replace the node's "leased" pods. These are killed when the lease expires, so that a pod and
-  its replacement never run at the same time. A pod is leased if it has the annotation
-  `orchestra.dev/at-most-one: "true"`.
+- "Leased" pods are killed when the node's lease expires, so that a pod and its replacement never run at the
+  same time.
 - Unlike in Kubernetes, a container need not have an image: it can run a program installed on the node.
 """
 

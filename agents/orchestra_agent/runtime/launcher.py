@@ -1,9 +1,8 @@
 """Starts the node's spawner, connects to a running one, and kills the processes that a dead one has left.
 
-The spawner is the process that runs the node's containers, and it outlives the agent (the node's daemon).
-Every process of these containers is marked with the node's "tag", a random number, so that it can be found
-later. The mark is a value of RLIMIT_LOCKS, a resource limit that Linux ignores and that children inherit.
-`LocalRuntime.open` uses this module when the agent starts.
+Every process of the node's containers is marked with the node's "tag", a random number, so that it can be
+found later. The mark is a value of RLIMIT_LOCKS, a resource limit that Linux ignores and that children
+inherit.
 """
 
 import contextlib
@@ -31,8 +30,7 @@ _BOOTSTRAP = (
     "from orchestra_agent.runtime.spawner import own_program; own_program.protect_at_start(sys.argv[2:]); "
     "from orchestra_agent.runtime.spawner.main import main; sys.exit(main(sys.argv[2:]))"
 )
-# The next three directories are hidden from containers. This one is the usual data directory of a master (a
-# control plane process).
+# The next three directories are hidden from containers. This one is the usual data directory of a master.
 _MASTERS_DATA = Path("/var/lib/orchestra")
 # The credentials for joining the cluster, and the passwords of registries.
 _CONFIGURATION = Path("/etc/orchestra")
@@ -168,13 +166,12 @@ def clear_leftovers(data_dir: Path) -> int:
     killed: set[int] = set()
     deadline = time.monotonic() + _KILL_TIMEOUT_S
     while time.monotonic() < deadline:
-        # The pids of the node's container processes, and of the spawner and any child it has just forked.
         leftovers = process_tags.leftovers(node_tag)
         spawners = process_tags.spawners(node_tag)
         if not leftovers and not spawners:
             break
         for pid in (*spawners, *leftovers):
-            # Sends SIGKILL only if the process is still marked with the tag, because pids are reused.
+            # The tag is checked again, because pids are reused.
             process_tags.kill(pid, node_tag)
         killed.update(leftovers)
         time.sleep(_KILL_PAUSE_S)
@@ -225,8 +222,8 @@ def start_spawner(
     ready_r, ready_w = os.pipe()
     directory = files.directory.resolve()
     arguments = ["start", str(listener.fileno()), str(files.node_tag()), runtime, str(linger_s), str(ready_w)]
-    # Unlike in Kubernetes, a container may have no image. It then sees the node's file system, but with an
-    # empty /tmp. The spawner keeps Orchestra's code and its Python visible to it even if they are below /tmp.
+    # A container without an image sees the node's file system, but with an empty /tmp. The spawner keeps
+    # Orchestra's code and its Python visible to it even if they are below /tmp.
     code_directories = [str(Path(orchestra.__file__).parents[1]), sys.prefix, sys.base_prefix]
     arguments += [str(directory), *code_directories, *_hidden_directories(directory)]
     # The data directory is hidden as a whole.

@@ -1,11 +1,7 @@
-"""The interface through which the node agent gets the listening sockets for NodePort Services.
+"""The interface through which the agent's userspace proxy gets the listening sockets for NodePort Services.
 
-The agent has a userspace proxy, in the role of kube-proxy. It accepts connections on these sockets, and
-forwards them to the Services' pods.
-
-`LocalRuntime`, the agent's container runtime, implements the interface. It has the sockets opened by the
-spawner, the separate process that starts the containers, which passes their file descriptors to the agent and
-keeps copies. So the ports stay open while the agent restarts. `OwnSockets` works without a spawner.
+`LocalRuntime` has the sockets opened by the spawner, which keeps copies, so the ports stay open while the
+agent restarts. `OwnSockets` works without a spawner.
 """
 
 import socket

@@ -1,19 +1,11 @@
-"""Implements `contract.Runtime`, the node agent's container runtime, by requests to the node's spawner.
+"""Implements `contract.Runtime` by requests to the node's spawner.
 
-The spawner is a separate process that is the parent of every container, and outlives the agent. An agent of
-another version upgrades it in place when it connects. If that fails, the agent works with the older spawner,
-so this module supplies defaults for the keys that older replies lack. `spawner.protocol` documents each key,
-and `contract.Runtime` each method. Requests and keys cannot be renamed, because older spawners use them. The
-key "given" has the file descriptors that came with a reply. `SpawnerClient.call` awaits a request's reply,
-and `post` expects none. `RuntimeLost` means that the connection to the spawner has closed.
+An agent of another version upgrades the spawner in place when it connects. If that fails, the agent works
+with the older spawner, so this module supplies defaults for the keys that older replies lack. Requests and
+keys, which `spawner.protocol` documents, cannot be renamed, because older spawners use them.
 
-The node's "lease" is not a Lease object, but the time until which the control plane promises not to start the
-node's pods elsewhere. A pod with the annotation `orchestra.dev/at-most-one: "true"` is "leased": the spawner
-kills it when the lease expires, so that it never runs at the same time as its replacement. The expiry
-(`lease_ns`, `until_ns`) is on CLOCK_BOOTTIME, whereas a container's `started_ns` counts from the Unix epoch.
-
-Unlike in Kubernetes, a container may have no image, and then runs a program from the node's file system. On a
-machine that does not allow Linux namespaces, the spawner runs containers as plain processes.
+The lease's expiry (`lease_ns`, `until_ns`) is on CLOCK_BOOTTIME, whereas a container's `started_ns` counts
+from the Unix epoch.
 """
 
 from __future__ import annotations
@@ -111,8 +103,7 @@ class LocalRuntime:
         self.stacks_layers = False
         self.unsupported = UnsupportedFeatures()
         self._cgroups = ControlGroups()
-        # Whether the spawner can hide the node's files from a "confined" pod, which is one whose Kubernetes
-        # namespace enforces the Pod Security level baseline or restricted.
+        # Whether the spawner can hide the node's files from a confined pod.
         self._can_confine = False
         self._can_propagate_mounts = False
         self._knows_docker_options = False
@@ -164,7 +155,6 @@ class LocalRuntime:
         """Connects to the running spawner of the data directory. Returns None if there is none."""
         if not data_dir.is_dir():
             return None
-        # `SpawnerFiles` has the paths of the spawner's files in the data directory, such as its Unix socket.
         connection = SpawnerFiles(data_dir).connect()
         return None if connection is None else cls(SpawnerClient(SpawnerConnection(connection)))
 
@@ -183,7 +173,7 @@ class LocalRuntime:
             log.warning("the spawner is too old to be upgraded: its containers are restarted", why=error)
             await self.close(stop=True)
             return None
-        # `program` is the command line of this version's spawner. It ends with a checksum of that code.
+        # The command line ends with a checksum of the spawner's code.
         new_checksum = program[-1]
         if running_checksum == new_checksum:
             return self
@@ -248,17 +238,13 @@ class LocalRuntime:
             limits=_limit_values(spec.limits),
             huge_pages=spec.limits.huge_pages,
             leased=spec.leased,
-            # Files that every container sees, such as /etc/hosts: the text of each, by its path.
             files=dict(spec.files),
-            # Whether the pod uses the node's UTS, PID and IPC namespaces.
             host_names=spec.host_names,
             host_pids=spec.host_pids,
             host_ipc=spec.host_ipc,
             sysctls=dict(spec.sysctls),
-            # Whether the pod gets a network namespace of its own.
             own_network=spec.own_network,
             in_host_namespace=spec.in_host_namespace,
-            # With `hostUsers: false`, the file that records the pod's range of user ids. Otherwise "".
             user_ids=spec.user_ids,
         )
 
@@ -296,7 +282,6 @@ class LocalRuntime:
                 log=spec.log_path,
                 log_bytes_max=spec.log_bytes_max,
                 log_files_max=spec.log_files_max,
-                # An empty directory for the container's writable layer.
                 scratch=spec.scratch,
                 limits=_limit_values(spec.limits),
                 huge_pages=spec.limits.huge_pages,
@@ -305,14 +290,9 @@ class LocalRuntime:
                 tty=spec.tty,
                 mounts=[self._mount_row(mount) for mount in spec.mounts],
                 agent=self._agent_proc,
-                # A running container whose PID namespace this one joins, or "".
                 beside=spec.target,
-                # `base` is the source of the root file system: "image" for the image in `layers`, "node" for
-                # a writable overlay of the node's files, "live" for those files read-only, or "programs".
                 base=spec.root.base,
                 layers=spec.root.layers,
-                # If `base` is "programs", the container sees only these paths of the node, which hold its
-                # programs and libraries.
                 shown=spec.root.shown,
                 image_volumes=spec.root.image_volumes,
                 security=_security_settings(spec.security) if spec.security is not None else None,
@@ -327,12 +307,7 @@ class LocalRuntime:
         return RunningContainer(reply["pid"], reply["started_ns"], user=tuple(reply["user"]))
 
     def _mount_row(self, mount: VolumeMount) -> request_parts.MountRow:
-        """Encodes a mount for a request. A spawner that could not be upgraded knows only the first fields.
-
-        `volume` is the volume's directory, and `source` is that or a subPath of it. `follows_host` is the
-        propagation HostToContainer, `kind` is the type of volume, and `is_recursive` extends `read_only` to
-        the mounts below `source`.
-        """
+        """Encodes a mount for a request. A spawner that could not be upgraded knows only the first fields."""
         row = (mount.source, mount.target, mount.read_only, mount.volume, mount.follows_host)
         if self._can_propagate_mounts:
             return (*row, mount.kind, mount.is_bidirectional, mount.is_recursive, mount.options)
@@ -352,7 +327,6 @@ class LocalRuntime:
         return self._client.exits()
 
     async def set_limits(self, name: str, limits: ResourceLimits) -> None:
-        """Changes the limits of the container or pod `name`, or of all pods together if `name` is ""."""
         await self._client.call("limit", name=name, limits=_limit_values(limits))
 
     async def stats(self, pod: str = "", *, pods_only: bool = False) -> Mapping[str, ResourceUsage]:
@@ -412,11 +386,9 @@ class LocalRuntime:
         return reply["handle"]
 
     async def hang_up(self, command: str) -> None:
-        """Sends SIGHUP, and later SIGKILL, to a command from `exec` whose client has left."""
         await self._client.call("hang_up", command=command)
 
     async def attach(self, container: str) -> int:
-        """Returns a descriptor that writes to the container's stdin or terminal, or -1 if it has neither."""
         fds = (await self._client.call("attach", container=container))["given"]
         return fds[0] if fds else -1
 
@@ -426,17 +398,12 @@ class LocalRuntime:
     # -- state and sockets that outlive the agent ------------------------------------------------
 
     def save_checkpoint(self, pod: str, checkpoint: str, recorded_exits: Sequence[str] = ()) -> None:
-        """Stores the agent's serialized state of a pod in the spawner, for a restarted agent to `recover`.
-
-        `recorded_exits` names the containers whose exits that state includes, which `recover` then omits.
-        """
         self._client.post("remember", pod=pod, blob=checkpoint, settled=list(recorded_exits))
 
     async def delete_checkpoint(self, pod: str) -> None:
         await self._client.call("forget", pod=pod)
 
     async def recover(self) -> RecoveredState:
-        """Returns the state that an earlier agent has left, and detects what the node supports."""
         # `try_users` makes the spawner test whether pods can have user namespaces.
         reply = await self._client.call("list", agent=self._agent_proc, try_users=True)
         reply = {**_LIST_DEFAULTS, **reply}
@@ -445,7 +412,6 @@ class LocalRuntime:
         self._knows_edits = reply["edits"]
         self._knows_long_leases = reply["long_leases"]
         self._knows_huge_pages = reply["huge_pages"]
-        # "isolated" says whether containers get Linux namespaces, rather than run as plain processes.
         self._isolation = "namespaces" if reply["isolated"] else "host"
         self._can_confine = reply["confines"]
         self.stacks_layers = reply["stacks_layers"]
@@ -469,18 +435,15 @@ class LocalRuntime:
         self._root_fds = reply["given"]
         running: dict[str, RunningContainer] = {}
         exits: list[Exit] = []
-        # `with_record_defaults` fills in the keys that an older spawner omits.
         for state in map(with_record_defaults, reply["containers"]):
             if state["ended"]:
                 exits.append(exit_of(state))
             else:
-                # "signalled" says whether an agent has already sent the container its stop signal.
                 running[state["container"]] = RunningContainer(
                     state["pid"], state["started_ns"], state["signalled"], tuple(state["user"])
                 )
         pods = frozenset(reply["pods"])
         long_lease = LongLeaseState(**reply["long_lease"]) if reply["long_lease"] else None
-        # "records" has the checkpoints from `save_checkpoint`, by pod.
         return RecoveredState(reply["records"], pods, running, tuple(exits), reply["lease_ns"], long_lease)
 
     async def pids(self, pods: set[str]) -> list[int]:
@@ -501,16 +464,8 @@ class LocalRuntime:
     async def set_death_notice(
         self, host: str, port: int, call: bytes, hold_s: float, tls: Sequence[str] = ()
     ) -> bool:
-        """Gives the spawner a gRPC call to send to the control plane if the agent dies while containers run.
-
-        The call tells the control plane to wait for a new agent instead of replacing the pods. `call` is its
-        HTTP/2 frames, since the spawner has no gRPC library. `tls` has the server's name and the paths of the
-        CA bundle, the certificate and the key, or is empty for plain text.
-
-        The spawner keeps the call open for `hold_s`. If the call breaks earlier, the control plane concludes
-        that the whole machine has gone down. Returns False if the spawner is too old to keep the call open.
-
-        In the spawner's protocol, this request is named "bequeath", the call "words", and the result "stays".
+        """In the spawner's protocol, this request is named "bequeath", the call "words", and the result
+        "stays".
         """
         reply = await self._client.call(
             "bequeath", host=host, port=port, words=call.decode("latin-1"), stays_s=hold_s, tls=list(tls)
@@ -560,30 +515,21 @@ def _security_settings(security: Security) -> request_parts.SecuritySettings:
         "user": security.user,
         "group": security.group,
         "groups": security.groups,
-        # Whether to add the groups that list the user in the container's /etc/group.
         "named_groups": security.named_groups,
         "capabilities": security.capabilities,
         "privileged": security.privileged,
         "new_privileges": security.new_privileges,
         "read_only": security.read_only,
-        # procMount: Unmasked.
         "unmasked": security.unmasked,
         "seccomp": security.seccomp,
         "devices": security.devices,
-        # The image's USER[:GROUP], which applies where `user` or `group` is None.
         "image_user": security.image_user,
-        # Whether the node's files are hidden, because the pod's namespace enforces baseline or restricted.
         "confined": security.confined,
-        # Whether the process inherits the agent's supplementary groups instead of getting its own.
         "keeps_groups": security.keeps_groups,
-        # Whether the container's root file system is an image, rather than the node's files.
         "of_image": security.of_image,
         "apparmor": security.apparmor,
-        # Whether a volume is mounted over the image's /etc/passwd or /etc/group.
         "hides_accounts": security.hides_accounts,
-        # Whether the capabilities are in Linux's ambient set, so that a user other than root has them too.
         "is_ambient": security.is_ambient,
-        # Whether the scheduling policy is SCHED_BATCH.
         "is_batch": security.is_batch,
         "group_names": security.group_names,
         "rlimits": security.rlimits,

@@ -1,5 +1,4 @@
-"""Simulated agents (node daemons, like the kubelet) for benchmarks of the control plane.
+"""Simulated agents for benchmarks of the control plane. Start reading at `agents.py`.
 
-They talk to the control plane as real agents do, but run no containers. Start reading at `agents.py`. A real
-agent never imports this package.
+They talk to the masters as real agents do, but run no containers. A real agent never imports this package.
 """

@@ -1,15 +1,10 @@
-"""Simulated node agents for benchmarks and tests of the control plane. One process can run many of them.
+"""Simulated agents for benchmarks and tests of the control plane. One process can run many of them.
 
-A node agent is Orchestra's kubelet, and a master is a control plane server. Each simulated agent has a real
-session, which is the gRPC stream to the leader (the master that runs the controllers), but runs no
-containers. A pod is Running and ready as soon as the master has sent it and the call for its ServiceAccount
-token, if it needs one, has ended. It gets the same status and Events as from a real agent, and an address of
-the node's pod CIDR. A deleted pod is gone at once.
+Each has a real session, but runs no containers. A pod is Running and ready as soon as the master has sent it
+and the call for its ServiceAccount token, if it needs one, has ended. It gets the same status and Events as
+from a real agent, and an address of the node's pod CIDR. A deleted pod is gone at once.
 
-In `agent_v1.proto`, an `Order` is one changed object and `Orders` is a batch of them. A session begins with
-a snapshot, in which the master sends the objects that the node needs. `synced` marks its last batch. The
-agent's own messages are queued in `session.outbox`. A *load* is a container's CPU and memory usage. A cluster
-is called *open* if it runs without TLS and authentication.
+A cluster is called *open* if it runs without TLS and authentication.
 """
 
 import asyncio
@@ -66,7 +61,7 @@ def address_of(number: int) -> str:
 
 
 class SimulatedAgent:
-    """One simulated agent. It implements the `SessionHandler` protocol, through which the session calls it.
+    """One simulated agent, a `SessionHandler`.
 
     master: the masters' addresses, separated by commas.
     pods: the pods of an earlier agent of the same node, to simulate a restart.
@@ -89,7 +84,6 @@ class SimulatedAgent:
             master.split(","),
             self,
             dial=self._dial,
-            # This returns once the master no longer answers pings.
             wait_until_silent=lambda stub: channel_of(stub).wait_until_unresponsive(),
         )
         # The node's credentials, once it has joined a cluster that uses TLS.
@@ -115,8 +109,6 @@ class SimulatedAgent:
         self._listed: set[str] | None = None
         # When the current session began, by the event loop's clock.
         self._session_started_at = 0.0
-        # Like a watch's resourceVersion, the bookmark says which updates of Services and EndpointSlices the
-        # agent has applied. A new session sends it to the master, which then sends only later changes.
         self._bookmark = Bookmark()
 
     async def run(self) -> None:
@@ -139,7 +131,6 @@ class SimulatedAgent:
             if error.code is not Code.UNIMPLEMENTED:
                 raise
         else:
-            # CLUSTER_TLS_NAME is a DNS name that every master's certificate has.
             self.tls = Tls(
                 certificate.authorities, certificate.certificate, key, server_name=CLUSTER_TLS_NAME
             )
@@ -165,9 +156,7 @@ class SimulatedAgent:
             instance=self._instance,
             labels=labels,
             node_info=info,
-            # The master may ask the agent to report pods' usage continuously; see `follow_loads`.
             follows_loads=True,
-            # The master may send a pod's ServiceAccount token along with the pod.
             takes_tokens=True,
             prepares_claims=True,
             bookmark=self._bookmark.start_session(),
@@ -205,7 +194,7 @@ class SimulatedAgent:
                 case "pod":
                     self._update_pod(changed.pod, order.removed, has_token=bool(order.token))
                 # In a snapshot, this means "keep all pods that you have", so that the master need not send
-                # them again. `manifests` has the serialized Pod of each pod on this node, by uid.
+                # them again.
                 case "keeps_pods" if self._listed is not None:
                     self._listed.update(self.pods.manifests)
                 case "node_network" if changed.node_network.name == self.name:
@@ -264,7 +253,6 @@ class SimulatedAgent:
         while True:
             pod, token_call = await self._starting.get()
             if token_call is not None:
-                # This waits for the end of the call, and returns its gRPC status code.
                 await token_call.code()
             if pod.metadata.uid in self.pods.manifests:
                 report, events = self.pods.start(pod, self._clock.wall_ns())
@@ -292,8 +280,7 @@ class SimulatedAgent:
     def handle_idle_query(self, query: wire.IdleQuery) -> None:
         """Tells the leader for how long the Services in the query have had no traffic on this node.
 
-        Orchestra uses this to scale idle workloads to zero. A simulated node has no traffic, so the answer is
-        always the age of the session.
+        A simulated node has no traffic, so the answer is always the age of the session.
         """
         idle_ms = int((asyncio.get_running_loop().time() - self._session_started_at) * 1000)
         self.session.outbox.report_idle(query.id, dict.fromkeys(query.services, idle_ms))

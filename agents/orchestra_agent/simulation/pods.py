@@ -1,13 +1,8 @@
-"""The pods of one simulated node (see `agents.py`): their addresses, statuses and Events.
+"""The pods of one simulated node: their addresses, statuses and Events.
 
-Simulated nodes run no containers. They put load on the masters (the control plane servers) in benchmarks, and
-must take little CPU time away from them. So the node agent's real pod state machine runs only once for each
-distinct pod spec. Its result is a prototype, and every pod gets a copy with its own name, addresses and
-timestamps.
-
-The module `events` defines that state machine's inputs, and `instructions` its outputs. "Event" with a
-capital means a Kubernetes Event. A PodReport is the message in which an agent sends a pod's status to a
-master.
+Simulated nodes must take little CPU time away from the masters in benchmarks. So the real pod state machine
+runs only once for each distinct pod spec. Its result is a prototype, and every pod gets a copy with its own
+name, addresses and timestamps.
 """
 
 from collections.abc import Iterator
@@ -132,8 +127,6 @@ def _fill_container_status(container: core.ContainerStatus, uid: str, address: s
     elif state.HasField("terminated"):
         state.terminated.startedAt.seconds = state.terminated.finishedAt.seconds = seconds
         state.terminated.containerID = container.containerID
-    # Kubernetes' ContainerStatus has no `ports`. In Orchestra it lists the address and the port number at
-    # which each of the container's declared ports can be reached.
     for port in container.ports:
         port.hostIP = address
 
@@ -161,7 +154,6 @@ def _build_prototype(spec: bytes, generation: int) -> _Prototype:
     now_ns = NS_PER_SECOND
     now = events.Moment(now_ns, now_ns)
     recorded = []
-    # `plan_of` parses the spec for the state machine. BackoffPlan() is the default crash-loop back-off.
     machine = PodMachine(plan_of(pod, BackoffPlan()))
     # The instructions that `begin` returns are ignored: the sandbox is reported as opened right away.
     machine.begin(now)
@@ -195,7 +187,6 @@ def _build_prototype(spec: bytes, generation: int) -> _Prototype:
                 recorded.append(build_event(pod, event, node=""))
             case _:
                 pass
-    # `status_of` also needs the node's address, and the ports on which each container listens. The addresses
-    # stay empty until `start` fills them in.
+    # The addresses stay empty until `start` fills them in.
     facts = StatusFacts(address="", ports=listening_ports(pod, address=""))
     return _Prototype(status_of(machine.state, pod, facts, pod.status, now_ns), recorded)

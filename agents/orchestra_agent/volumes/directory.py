@@ -1,4 +1,4 @@
-"""The layout of a pod's directory on the node, for all code that reads or writes a pod's files.
+"""The layout of a pod's directory on the node.
 
 DATA_DIR/pods/<namespace>_<name>_<uid>/ contains:
 
@@ -14,11 +14,8 @@ DATA_DIR/pods/<namespace>_<name>_<uid>/ contains:
     root/<container>.<run>        a container's writable overlayfs layer
     root/<container>.kept         in its place, the files that a container with Docker options keeps
 
-The *agent* is the node's daemon, like the kubelet, and DATA_DIR is its data directory. A *run* is one start
-of a container; runs are numbered from 1. The *spawner* is the node's container runtime, a separate process
-that has its own tmpfs at DATA_DIR/spawner. Unlike Kubernetes, Orchestra can run a container without an image.
-*Log shippers* are programs such as Fluent Bit, which read logs from the node's log folder, such as /var/log.
-A pod's logs are *published* if they are stored in that folder, instead of in the pod's directory.
+DATA_DIR is the agent's data directory, and the spawner has its own tmpfs at DATA_DIR/spawner. A pod's logs
+are *published* if they are stored in the node's log folder, such as /var/log, where log shippers read them.
 """
 
 import contextlib
@@ -69,7 +66,6 @@ class PodDirectory:
 
     @property
     def data_dir(self) -> Path:
-        """The agent's data directory."""
         return self.path.parents[1]
 
     @property

@@ -1,6 +1,6 @@
 """Reads the files from which a container takes environment variables by `valueFrom.fileKeyRef`.
 
-Such a file is in one of the pod's emptyDir volumes. `pod_model/spec/environment.py` parses its text.
+Such a file is in one of the pod's emptyDir volumes.
 """
 
 from collections.abc import Callable
@@ -21,9 +21,8 @@ def env_file_reader(
 
     That function returns None for a missing file, and raises EnvironmentFailure, also for files over 1 MiB.
 
-    In-memory volumes are mounted only in the mount namespace of the spawner, the process that starts
-    containers. `spawner_root` is put before each volume's path. It is /proc/self/fd/N, where N is an open
-    descriptor of that namespace's root directory, or "" if this process is in the same mount namespace.
+    `spawner_root` is put before each volume's path, since in-memory volumes are mounted only in the spawner's
+    mount namespace.
     """
 
     def read(volume: str, path: str) -> str | None:
@@ -31,7 +30,7 @@ def env_file_reader(
         if not any(v.name == volume and v.volumeSource.HasField("emptyDir") for v in pod.spec.volumes):
             raise EnvironmentFailure(f"{name}: only files in emptyDirs can provide variables")
         try:
-            # This reads the file below the volume's directory, and follows no symlink out of that directory.
+            # This follows no symlink out of the volume.
             data = read_subpath(f"{spawner_root}{directory.volume(volume)}", path, _BYTES_MAX)
         except FileNotFoundError:
             return None

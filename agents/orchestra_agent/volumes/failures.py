@@ -1,4 +1,4 @@
-"""The error that the node agent raises when it cannot set up a pod's volume, and its text for Events."""
+"""The error that the agent raises when it cannot set up a pod's volume, and its text for Events."""
 
 import contextlib
 from collections.abc import Iterator

@@ -1,8 +1,5 @@
 """Pauses containers with the cgroup freezer, which their programs cannot notice.
 
-Orchestra can copy a PersistentVolume that is in use. To get a consistent copy, `copier/pause.py` briefly
-pauses the containers that use the volume.
-
 A container's *freezer file* is `freezer.state` in its cgroup with cgroup v1, and `cgroup.freeze` with v2. The
 node has one lock file, which allows only one pause at a time. During a pause, that file lists the containers'
 freezer files, so that the containers can be thawed if the process that froze them is killed.
@@ -30,7 +27,6 @@ _CONTAINER_CGROUP: Final = re.compile(r".*/orchestra-[0-9a-f]+/[^/]+/[^/]+")
 
 def freezer_file_of(pid: int) -> str:
     """Returns the freezer file of a process's container, or "" if it has none that we may write."""
-    # The path of the process's cgroup, by controller.
     groups = cgroupfs.cgroup_paths(f"/proc/{pid}")
     # A mount may show only a subtree of the cgroup hierarchy. `mount_root` is the path of that subtree.
     for controller, mount_point, mount_root in cgroupfs.mounts("/proc/self"):

@@ -2,7 +2,7 @@
 
 Backup tools such as Velero read the volumes' files there. The agent keeps volumes elsewhere, so it adds a
 *view* of each, which is a bind mount. It starts to do so when a pod of the node mounts that folder as a
-hostPath, so that other nodes have no such cost. `pod_volumes.py` calls this module.
+hostPath, so that other nodes have no such cost.
 """
 
 import asyncio

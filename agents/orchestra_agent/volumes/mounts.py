@@ -1,13 +1,10 @@
 """Turns a container's volumeMounts and volumeDevices into mounts for the container runtime.
 
-The agent (the node daemon, like the kubelet) calls it in `pods/containers` before each start of a container.
-It also handles subPath and subPathExpr. A `PodDirectory` gives the paths in the pod's directory on the node.
 Volumes with *generated files* are those that the agent writes: configMap, secret, downwardAPI and projected.
 
-The *spawner* is the process that starts containers, and has its own mount namespace. To open a path of that
-namespace, the agent prepends `spawner_root` to it. On a node without Linux namespaces `spawner_root` is "",
-and nothing can be mounted. Programs there find each volume through the environment variable VOLUME_<NAME>.
-That variable is set on all nodes, so that one manifest works everywhere.
+On a node without Linux namespaces `spawner_root` is "", and nothing can be mounted. Programs there find each
+volume through the environment variable VOLUME_<NAME>. That variable is set on all nodes, so that one manifest
+works everywhere.
 """
 
 import os
@@ -72,7 +69,6 @@ def hidden_volume_warnings(
 def volume_root(volume: core.Volume, directory: PodDirectory) -> Path:
     """The directory of a volume on the node. Raises: VolumeFailure for a kind that is not supported."""
     source = volume.volumeSource
-    # `is_secret` is true for a volume that contains a Secret or a ServiceAccount token.
     if has_generated_files(source) and is_secret(source):
         return directory.secrets / volume.name
     if has_generated_files(source) or source.HasField("emptyDir"):
@@ -81,9 +77,7 @@ def volume_root(volume: core.Volume, directory: PodDirectory) -> Path:
         if is_standard(source.hostPath.path):
             # Each agent has its own /var/lib/kubelet.
             return KubeletRoot.of(directory.data_dir).on_node(source.hostPath.path)
-        # If the node keeps its pod logs outside /var/log, a hostPath such as /var/log/pods is replaced by the
-        # real log folder, so that log shippers still work. Any other hostPath is returned unchanged.
-        # `directory.logs`, the path of this pod's logs, is passed to locate that folder.
+        # `directory.logs` is passed to locate the node's log folder.
         return resolve_host_path(directory.logs, Path(source.hostPath.path))
     if is_persistent(volume):
         # The pod's directory has a symlink to each volume that outlives the pod.
@@ -95,9 +89,7 @@ def volume_root(volume: core.Volume, directory: PodDirectory) -> Path:
 def _kind_of(volume: core.Volume, root: Path, pod: core.Pod, directory: PodDirectory) -> str:
     """Returns the `VolumeMount.kind` of a volume whose directory is `root`.
 
-    "secrets" and "files" are volumes whose files the agent generates, such as Secrets and ConfigMaps.
-    "memory" and "disk" are emptyDirs. "remote" is an NFS export or a block device that is mounted for the
-    pod. "node" is a hostPath, a CSI volume, or a PersistentVolume that is a path on the node. "" is an image
+    "node" is a hostPath, a CSI volume, or a PersistentVolume that is a path on the node. "" is an image
     volume.
     """
     source = volume.volumeSource
@@ -107,7 +99,6 @@ def _kind_of(volume: core.Volume, root: Path, pod: core.Pod, directory: PodDirec
         return "memory" if source.emptyDir.medium else "disk"
     if source.HasField("image"):
         return ""
-    # `directory.mounts` is the folder below which the pod's NFS exports and block devices are mounted.
     return "remote" if is_persistent(volume) and root.parent == directory.mounts(pod) else "node"
 
 
@@ -124,7 +115,7 @@ def mounts_of(
     """Returns the mounts of one container, and makes missing subPath directories.
 
     `images` maps the name of each image volume to its directory. `in_image` is False for a container without
-    an image, which Orchestra runs on the node's own files.
+    an image.
     Raises: VolumeFailure, OSError.
     """
     volumes = {volume.name: volume for volume in pod.spec.volumes}
@@ -148,13 +139,11 @@ def mounts_of(
                 source=str(root / subpath),
                 target=mount.mountPath,
                 read_only=read_only or source.persistentVolumeClaim.readOnly or source.csi.readOnly,
-                # The volume's whole directory, without the subPath.
                 volume=str(root),
                 follows_host=mount.mountPropagation == "HostToContainer",
                 kind=kind,
                 is_bidirectional=mount.mountPropagation == "Bidirectional",
-                # Whether `read_only` also applies to the mounts below the source. A container without an
-                # image ignores recursiveReadOnly.
+                # A container without an image ignores recursiveReadOnly.
                 is_recursive=not in_image or mount.recursiveReadOnly in ("Enabled", "IfPossible"),
                 options=tuple(mount.bindMountOptions),
             )
@@ -172,7 +161,6 @@ def _prepare_source(mount: core.VolumeMount, kind: str, root: Path, subpath: str
     if subpath.startswith("/") or ".." in subpath.split("/"):
         raise VolumeFailure(f"subPath {subpath} leads out of the volume")
     if kind == "node":
-        # Fails if `root` is on a disk that is mounted for the agent, but not in the spawner's namespace.
         check_visible(root, spawner_root)
     # Other kinds of volumes may be mounted only in the spawner's namespace.
     path_for_agent = str(root) if kind == "node" else f"{spawner_root}{root}"
@@ -190,7 +178,6 @@ def _prepare_source(mount: core.VolumeMount, kind: str, root: Path, subpath: str
             raise VolumeFailure(f"subPath {subpath} {error}") from None
     if kind == "node" and spawner_root and mount.mountPropagation == "Bidirectional":
         try:
-            # Fails unless the path is on a mount with the propagation type "shared".
             check_shared(root / subpath)
         except VolumeFailure as error:
             raise VolumeFailure(f"mountPropagation cannot be Bidirectional: {error}") from None

@@ -3,9 +3,9 @@
     pods/<namespace>_<pod>_<uid>/<container>/<restarts>.log
     containers/<pod>_<namespace>_<container>-<id>.log        a symlink to that file
 
-A log shipper mounts only this folder, so the files themselves must be in it. The agent (the node daemon, like
-the kubelet) also has a private directory for each pod, whose name ends with `_<uid>`. In it, `logs` is a
-symlink to `pods/<namespace>_<pod>_<uid>`. Below, `link` is that symlink, and `folder` is its target.
+A log shipper mounts only this folder, so the files themselves must be in it. The agent also has a private
+directory for each pod, whose name ends with `_<uid>`. In it, `logs` is a symlink to
+`pods/<namespace>_<pod>_<uid>`. Below, `link` is that symlink, and `folder` is its target.
 
 The agent removes only folders to which such a symlink points, since other agents or a kubelet on the same
 machine may use the same log folder.
@@ -32,9 +32,9 @@ _NAME_MAX: Final = 255
 def prepare(node_logs: Path) -> None:
     """Creates the subfolders of the log folder.
 
-    Call it before the container runtime starts. Orchestra can run a container on the host's files instead of
-    an image. The runtime hides the subfolder `pods` from such a container, which could otherwise read other
-    pods' logs. It can hide only a folder that already exists when the runtime starts.
+    Call it before the container runtime starts. The runtime hides the subfolder `pods` from a container
+    without an image, which could otherwise read other pods' logs. It can hide only a folder that already
+    exists when the runtime starts.
     """
     try:
         (node_logs / _CONTAINERS).mkdir(parents=True, exist_ok=True)
@@ -115,8 +115,8 @@ def remove_container_links(folder: Path, *, all_of_them: bool = False) -> None:
 def unpublish(link: Path) -> None:
     """Removes a pod's logs and their symlinks from the node's folder."""
     folder = published_folder(link)
-    # Orchestra can run pods as plain processes, without a mount namespace. Such a pod could point the link
-    # elsewhere. So check that the target's name ends with the same pod uid as the name of `link.parent`.
+    # A pod without a mount namespace could point the link elsewhere. So check that the target's name ends
+    # with the same pod uid as the name of `link.parent`.
     if (
         folder
         and folder.parent.name == _PODS

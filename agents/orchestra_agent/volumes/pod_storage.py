@@ -1,7 +1,6 @@
 """Sets up and releases one pod's persistent volumes: its claims, NFS exports and inline CSI volumes.
 
-`pod_volumes.py` calls it, and repeats each failed step. `persistent_volumes` does the work for the types
-of volume that the agent mounts itself, and the package `csi` for the volumes of CSI drivers.
+The caller repeats each failed step.
 """
 
 import asyncio
@@ -51,7 +50,6 @@ class PodStorage:
 
     async def provide(self, pod: core.Pod, node: str) -> None:
         """Sets up the volumes, but only checks those of CSI drivers. Raises: VolumeFailure, NotKnownYet."""
-        # This registers the pod as a user of its claims' volumes.
         self._persistent.acquire(node)
         csi_sources = self._persistent.csi_sources()
         try:
@@ -66,7 +64,6 @@ class PodStorage:
                 with errors_with_volume_name(volume.name), timing:
                     await asyncio.to_thread(self._persistent.provide, volume, fs_group(pod))
         finally:
-            # `provide` may have created a file system on a blank device, which is reported as an Event.
             self._persistent.record_format_events()
 
     async def provide_csi(self, pod: core.Pod, names: Container[str], on_change: Callable[[], None]) -> None:
@@ -88,7 +85,6 @@ class PodStorage:
     def resume(self, pod: core.Pod, *, is_running: bool) -> None:
         """Takes over the volumes after the agent has restarted. See `PodVolumes.resume`."""
         if is_running:
-            # This registers the pod in the catalog as a user of its volumes again.
             self._persistent.resume()
         if (csi := actor_of(self._csi)) is None:
             return
@@ -109,7 +105,6 @@ class PodStorage:
             # A pod that has ended must lose nothing if its machine is then switched off.
             for name in self._catalog.used_by(pod.metadata.uid):
                 await mirrors.flush(name)
-        # Records that the pod uses no volumes any more.
         self._catalog.use(pod.metadata.uid, volumes=set())
 
     async def wait_until_unpublished(self, pod: core.Pod) -> None:

@@ -1,4 +1,4 @@
-"""Lists the volumes of one pod that a kubelet would keep in its folder, for `kubelet_views.py`."""
+"""Lists the volumes of one pod that a kubelet would keep in its folder."""
 
 from typing import Final
 

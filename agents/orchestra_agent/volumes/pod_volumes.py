@@ -1,16 +1,11 @@
 """Sets up the volumes of one pod, and updates their files when ConfigMaps and Secrets change.
 
-This runs in the *agent*, the node's daemon (like the kubelet), which gets its objects from the *master*, the
-control plane server. The *spawner* is the process that starts containers, normally in its own mount
-namespace. A node without Linux namespaces *cannot mount* volumes: its programs find each volume's directory
-through an environment variable.
+The pod's worker calls `prepare` and `mount_csi_volumes`, has the spawner mount the `tmpfs_volumes`, and calls
+`populate`. While the pod runs it calls `refresh`, and at the end `close` and `release`.
 
-The task that runs a pod calls `prepare` and `mount_csi_volumes`, has the spawner mount the `tmpfs_volumes`,
-and calls `populate`. While the pod runs it calls `refresh`, and at the end `close` and `release`.
-
-A volume is *persistent* if it is backed by a PersistentVolumeClaim, an NFS export or a CSI driver. A volume
-has *generated* files if it is a configMap, secret, downwardAPI or projected volume. An update swaps these
-files atomically. The *replaced* files stay on disk for a while, because a program may be about to open one.
+An update swaps a volume's generated files atomically. The *replaced* files stay on disk for a while, because
+a program may be about to open one. A node without Linux namespaces *cannot mount* volumes: its programs find
+each volume's directory through an environment variable.
 """
 
 import asyncio
@@ -86,12 +81,9 @@ _Step: TypeAlias = Callable[[], "_Step | None"]
 class PodVolumes:
     """The volumes of one pod. Call `refresh` after assigning a new version to `pod`.
 
-    `node` has properties of the node, such as its name and IP address. `configs` has the ConfigMaps and
-    Secrets that the master has sent, and `tokens` returns ServiceAccount tokens. `access` is needed only for
-    persistent volumes, and `csi` only for those of CSI drivers.
+    `access` is needed only for persistent volumes, and `csi` only for those of CSI drivers.
 
-    `spawner_root` is the path prefix through which the agent sees the spawner's mount namespace. It is "" on
-    a node that cannot mount; Secrets are then written to disk.
+    `spawner_root` is "" on a node that cannot mount; Secrets are then written to disk.
     """
 
     def __init__(
@@ -106,7 +98,6 @@ class PodVolumes:
         csi: "OnDemand[CsiManager] | None" = None,
     ) -> None:
         access = access or VolumeAccess()
-        # The node's record of PersistentVolumes, and of the pods that use them.
         self._catalog = access.catalog
         self._views = access.views
         has_persistent = any(map(is_persistent, pod.spec.volumes))
@@ -120,9 +111,6 @@ class PodVolumes:
         self._node = node
         self._configs = configs
         self._spawner_root = spawner_root
-        # Whether the volumes' permissions and tmpfs sizes follow the kubelet's rules exactly. They do if the
-        # node can mount, and a container of the pod has an image. (Orchestra lets a container omit its image,
-        # and then runs a program that is installed on the node.)
         self._follows_kubelet_defaults = follows_kubelet_defaults(pod, spawner_root)
         # Set by `refresh` and `close`, and during `prepare` by a change of `_catalog`.
         self._changed = asyncio.Event()
@@ -269,7 +257,6 @@ class PodVolumes:
         With `repeat_on_change`, a successful attempt is repeated if its inputs have changed while it ran.
         """
         # A pod without volumes only has to wait for the ConfigMaps and Secrets of its environment variables.
-        # `complete` means that the master has sent all of those that this node needs.
         if not self.pod.spec.volumes and self._configs.complete:
             return not self._closed
         backoff = Backoff(_RETRY_MS, _RETRY_MAX_MS)
@@ -372,7 +359,6 @@ class PodVolumes:
     def _write(self, volume: core.Volume) -> bool:
         """Writes the files of one volume. Returns whether they have changed."""
         files = contents_of(volume.volumeSource, self._content_inputs())
-        # `group` is -1 if the pod has no fsGroup, or the agent is not allowed to chown files to that group.
         group = fs_group(self.pod)
         if is_secret(volume.volumeSource) and not self._spawner_root:
             # Without a tmpfs the Secret is on the node's disk, so only its owner and the fsGroup may read it.

@@ -1,7 +1,4 @@
-"""The size and the use of a volume, as /stats/summary and `kubelet_volume_stats_*` report them.
-
-`server/monitoring/volume_usage.py` measures the volumes, except that a CSI driver measures its own.
-"""
+"""The size and the use of a volume, as /stats/summary and `kubelet_volume_stats_*` report them."""
 
 from typing import Final, NamedTuple
 

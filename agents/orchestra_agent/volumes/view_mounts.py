@@ -1,4 +1,4 @@
-"""Mounts and removes the views of a pod's volumes in the kubelet's folder. `kubelet_views.py` says when.
+"""Mounts and removes the views of a pod's volumes in the kubelet's folder.
 
 A *view* is a bind mount of a volume at pods/<uid>/volumes/<plugin>/<name>, in the agent's mount namespace.
 """

@@ -6,10 +6,8 @@
         socket.write(data)
 
 This module splits the input into frames, and handles DATA, HEADERS, CONTINUATION and RST_STREAM. `control.py`
-handles all other frames, and `sending.py` produces the output. The package `orchestra.aio.rpc` does the
-socket I/O. An event is a tuple: its kind, the stream or None, a value that depends on the kind, and whether
-the peer will send nothing more on the stream. `stream.py` defines the kinds. This module produces HEADERS,
-DATA, RESET and CLOSED (the connection has failed), and only re-exports the others.
+handles all other frames, and `sending.py` produces the output. This module produces the events HEADERS, DATA,
+RESET and CLOSED (the connection has failed), and only re-exports the others.
 """
 
 from typing import Final
@@ -67,8 +65,6 @@ class Http2Connection:
     ) -> None:
         self._client = client
         self._limits = limits
-        # Defends against floods of frames that do no useful work, such as empty DATA frames. Each such frame
-        # is charged FRAME_COST, and each reset stream RESET_COST. `charge` raises when the rate is too high.
         self._overhead = OverheadLimiter(limits)
         if client:
             # A client receives only the responses to its own requests, so its budget is unlimited in effect.
@@ -110,7 +106,6 @@ class Http2Connection:
         if self.failure is None:
             try:
                 self._read(data)
-                # `paused_output_bytes` is the output that has piled up since the socket's buffer became full.
                 if self.sender.paused_output_bytes > self._limits.paused_output_bytes_max:
                     raise ConnectionFailure(
                         ErrorCode.ENHANCE_YOUR_CALM, "the peer does not read the responses"
@@ -156,7 +151,6 @@ class Http2Connection:
             at = self._read_preface(data)
             if not at:
                 return
-        # HEADER is the `struct.Struct` of a frame's header.
         unpack = HEADER.unpack_from
         frame_bytes_max = self._limits.frame_bytes_max
         block_bytes_max = self._limits.header_block_bytes_max
@@ -364,7 +358,6 @@ class Http2Connection:
         elif fields.is_too_large:
             raise StreamFailure(ErrorCode.ENHANCE_YOUR_CALM, "header fields beyond the limit")
         elif self._client:
-            # An interim response is one with a status of 1xx.
             if not ended and is_interim(fields.fields):
                 self._overhead.charge(FRAME_COST)
                 return
@@ -410,7 +403,6 @@ class Http2Connection:
             stream.content_length_left = request.content_length
             _check_content_length(stream, 0, ended)
         self.streams[id] = stream
-        # `account_memory` returns False if the server's memory budget has no room for the fields.
         if fields.size > _UNCOUNTED_HEADER_BYTES and not self.sender.account_memory(stream, fields.size):
             raise StreamFailure(ErrorCode.ENHANCE_YOUR_CALM, "too many large header fields")
         return stream
@@ -425,7 +417,7 @@ class Http2Connection:
                 raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, f"a reset of idle stream {id}")
             self._overhead.charge(FRAME_COST)
             return
-        # `forget` closes the stream in both directions, discards its unsent data, and then calls `remove`.
+        # `forget` also calls `remove`.
         self.sender.forget(stream)
         self.sender.events.append((RESET, stream, error_code(payload), True))
         # A reset after the response has begun is not charged, because legitimate clients do that. For

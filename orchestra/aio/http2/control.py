@@ -1,7 +1,7 @@
 """Handles HTTP/2's control frames: SETTINGS, WINDOW_UPDATE, PING, GOAWAY, PRIORITY and PUSH_PROMISE.
 
-`Http2Connection` parses the input, and passes these frames here. Most of them cost the peer nothing to send,
-so each adds FRAME_COST to an `OverheadLimiter`, a leaky bucket whose overflow closes the connection.
+Most of them cost the peer nothing to send, so each adds FRAME_COST to an `OverheadLimiter`, a leaky bucket
+whose overflow closes the connection.
 """
 
 import struct
@@ -25,13 +25,7 @@ _ERROR_CODES: Final = {code.to_bytes(4, "big"): code for code in ErrorCode}
 class ControlFrames:
     """Validates and answers one connection's control frames, and applies them to its `Sender`.
 
-    `client` is whether this side is the client. A client with `may_stall` sends MAY_STALL, a setting that
-    Orchestra adds to HTTP/2. It asks the server to keep the connection open even if pings go unanswered,
-    because the client may be too busy to answer them.
-
-    `sender` has the open streams, the flow-control windows and the bytes to write (`output`). Events for the
-    code that uses the connection are appended to `sender.events`, as (kind, stream or None, data that depends
-    on the kind, whether the stream has ended). The kinds, such as READY and PONG, are defined in `stream.py`.
+    A client with `may_stall` sends the setting MAY_STALL. Events are appended to `sender.events`.
     """
 
     def __init__(

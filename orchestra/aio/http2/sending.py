@@ -3,15 +3,6 @@
 Header blocks are sent at once. Data is sent as far as the peer's flow-control windows and the socket allow.
 The rest is queued in its stream, and streams with queued data are served round-robin. Each `Http2Connection`
 has one `Sender`, which also holds the table of open streams and accounts for their memory.
-
-`HEADER` packs a frame's header from three numbers: `length << 8 | type`, the flags, and the stream ID. A
-stream's `local_ended` and `remote_ended` tell whether this side and the peer have finished sending. Its
-queue, `pending`, is None or has (data, frame flags) pairs. Trailers come last, as (header block, None).
-
-`OverheadLimiter` limits the CPU time that the peer can waste, as with a flood of tiny frames. `charge(cost)`
-adds about `cost` microseconds to its `level`, which drains over time, and raises ConnectionFailure if that is
-too high. A `MemoryBudget` limits the bytes that all connections of a server buffer. Its method `change` takes
-one connection's old and new total, and returns whether the new one is allowed.
 """
 
 from collections import OrderedDict, deque
@@ -50,9 +41,8 @@ class Sender:
         self._memory = memory
         # The bytes that all streams buffer, for sending or after receiving. Each has its own `held_bytes`.
         self._held_bytes = 0
-        # What the application has to learn, from both receiving and sending. Each event is a tuple: its type,
-        # the stream, a detail such as RESET's error code, and whether the peer has finished sending. WRITABLE
-        # means that the stream's queue, for which `send_data` had returned False, has now been sent.
+        # What the application has to learn, from both receiving and sending. WRITABLE means that the stream's
+        # queue, for which `send_data` had returned False, has now been sent.
         self.events: list[Event] = []
         # Encoded frames, and pieces of them, that `take_output()` has not returned yet.
         self.output: list[bytes | memoryview] = []
@@ -171,7 +161,6 @@ class Sender:
 
     def consumed(self, stream: Http2Stream, size: int) -> None:
         """Records that the application has read `size` bytes. Sends a WINDOW_UPDATE after half a window."""
-        # `consumed_bytes` counts the bytes read since the stream's last WINDOW_UPDATE.
         stream.consumed_bytes += size
         if stream.consumed_bytes > self._limits.stream_window_bytes >> 1 and not stream.remote_ended:
             self.output.append(frames.window_update(stream.id, stream.consumed_bytes))

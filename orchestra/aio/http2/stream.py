@@ -1,8 +1,4 @@
-"""The state of an HTTP/2 stream, and the events that `Http2Connection` reports to the code that drives it.
-
-Each connection has a `Sender`, which holds its open streams and collects the frames to send, and a
-`ControlFrames`, which handles frames such as SETTINGS, PING and GOAWAY.
-"""
+"""The state of an HTTP/2 stream, and the events that `Http2Connection` reports to the code that drives it."""
 
 from collections import deque
 from typing import Any, Final

@@ -3,8 +3,6 @@
 Short commands such as `orchestra get` use it, because importing asyncio takes longer than the command itself.
 It never retries, and most failures raise `BlockingCallError`. Where that is safe, the CLI then repeats the
 call with the asyncio client (`channel.open_channel`), which can fail over, retry and decode errors.
-
-The module `causes` has the messages that tell users why a connection has failed.
 """
 
 import socket
@@ -115,7 +113,6 @@ class BlockingChannel:
         return self._socket.getsockname(), self._socket.getpeername()
 
     def close(self) -> None:
-        """Closes the connection."""
         self._socket.close()
 
     def unary(self, method: str, request: bytes, metadata: Metadata = ()) -> tuple[bytes, Metadata]:
@@ -162,16 +159,12 @@ class BlockingChannel:
     def _begin(self, method: str, request: bytes, metadata: Metadata, *, is_unary: bool) -> "_Response":
         sender = self._http2.sender
         stream = sender.open()
-        # The encoded headers that are the same for every call of the method. "orchestra" is the user agent.
+        # "orchestra" is the user agent.
         block = fixed_request_block(method, self._authority, self._scheme, "orchestra")
-        # The headers with the timeout and the metadata differ for each call, and are appended.
         sender.send_headers(
             stream, block + per_call_request_block(self._response_seconds if is_unary else None, metadata)
         )
-        # A gRPC message's prefix has the flag "compressed", here 0, and the length.
         sender.send_data(stream, PREFIX.pack(0, len(request)) + request, end=is_unary)
-        # The buffer splits the response into gRPC messages. With `single`, it accepts exactly one message,
-        # and with `compressible` also compressed ones.
         return _Response(
             stream, MessageBuffer(sender, stream, RESPONSE_BYTES_MAX, single=is_unary, compressible=True)
         )

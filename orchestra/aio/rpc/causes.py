@@ -1,8 +1,8 @@
 """The messages that explain why a gRPC connection could not be made, or was lost.
 
-Orchestra can use its own gRPC implementation or grpcio. With both, these messages appear in
-`CallError.details`, so callers can compare against the constants. Users see them after an address, as in
-"cannot connect to HOST: it does not answer". In every message, "it" means the other end of the connection.
+With both engines, these messages appear in `CallError.details`, so callers can compare against the constants.
+Users see them after an address, as in "cannot connect to HOST: it does not answer". In every message, "it"
+means the other end of the connection.
 """
 
 from typing import Final
@@ -26,8 +26,7 @@ NO_TLS: Final = "it does not speak TLS"
 # This message is for a server's log. Here "it" is a client that has rejected the server's certificate.
 SERVER_NOT_TRUSTED: Final = "it does not trust this server"
 
-# A "join string" is the text that a user gives to a new node so that it can join the cluster. Its "pin" is
-# the public key of the cluster's CA, with which the node verifies the masters (the control plane servers).
+# A join string's "pin" is the public key of the cluster's CA, with which the node verifies the masters.
 _WRONG_CLUSTER_ADVICE: Final = (
     "the pin of the join string, or the credentials, are another cluster's: check the address, or get new "
     "ones on a master with `orchestra token create` or `orchestra user create NAME`"
@@ -39,6 +38,6 @@ def advice(cause: str) -> str:
     if cause.startswith((UNTRUSTED, NO_CERTIFICATE, SERVER_NOT_TRUSTED)):
         return f"{cause}; {_WRONG_CLUSTER_ADVICE}"
     if cause.startswith(NO_TLS):
-        # An "open" cluster runs without TLS and authentication. `orchestra cluster secure` turns both on.
+        # An "open" cluster runs without TLS and authentication.
         return f"{cause}; an open cluster takes no credentials until `orchestra cluster secure` closes it"
     return ""

@@ -26,8 +26,8 @@ def open_channel(
 ) -> Channel:
     """Returns a channel to one server. It connects at the first call, and reconnects with back-off.
 
-    session: whether the channel is for a "session", the permanent stream from a node agent (Orchestra's
-        kubelet) to the control plane. Such a channel pings every second, and detects a dead peer within 3 s.
+    session: whether the channel is for an agent's session. Such a channel pings every second, and detects a
+    dead peer within 3 s.
     keepalive: the ping settings to use, regardless of `session`.
     request_bytes_max: the size limit for each message that the channel sends.
     tls: None for plain text.

@@ -1,8 +1,8 @@
 """The interfaces of gRPC servers, channels and calls, as handlers and callers use them.
 
-Two "engines" implement them: our own HTTP/2 implementation in `rpc.http2`, and the library grpcio in
-`rpc.grpcio`. The names and semantics are those of `grpc.aio`, except that every failed call raises CallError.
-Messages have the type `Any`, because their classes come from protobuf descriptors at run time.
+Both engines implement them. The names and semantics are those of `grpc.aio`, except that every failed call
+raises CallError. Messages have the type `Any`, because their classes come from protobuf descriptors at run
+time.
 
 COMPRESSED is a metadata entry. If a caller or a handler sends it, the messages that it sends are gzipped.
 """
@@ -91,7 +91,7 @@ class RequestOrigin:
         self.has_tls = has_tls
         # The CA certificate (DER) that verified the client's certificate, or None if the client sent none.
         self.authority = authority
-        # The authenticated caller, as cached by the server's AccessGuard (see below). None until it is known.
+        # The authenticated caller, as cached by the server's AccessGuard. None until it is known.
         self.state: Any = None
         # A handler may set this to override the server's keep-alive for this connection. grpcio ignores it.
         self.keepalive: Keepalive | None = None

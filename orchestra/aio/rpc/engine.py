@@ -1,7 +1,6 @@
 """Chooses the "engine" that carries gRPC calls: Orchestra's own HTTP/2 implementation, or the library grpcio.
 
-The function `open_channel` (for clients) and the class `RpcServer` use this module. Each engine is imported
-only when it is used, to keep start-up fast.
+Each engine is imported only when it is used, to keep start-up fast.
 """
 
 import os
@@ -26,9 +25,8 @@ def new_channel(
     target: str, *, keepalive: Keepalive, request_bytes_max: int, tls: Tls | None = None
 ) -> Channel:
     """Returns a channel of the configured engine. Without `tls` it uses plain text. Raises: UsageError."""
-    # `server_name` is set for connections within a cluster: the server's certificate must be valid for that
-    # name instead of the dialed host. These connections need TLS settings that grpcio does not offer, such as
-    # never matching the name against a certificate's Common Name.
+    # Connections within a cluster (`server_name`) need TLS settings that grpcio does not offer, such as never
+    # matching the name against a certificate's Common Name.
     if _uses_own_engine() or (tls is not None and tls.server_name) or _needs_system_resolver(target):
         from orchestra.aio.rpc.http2.channel import Http2Channel
 
@@ -80,7 +78,7 @@ def new_server(
     from orchestra.aio.rpc.grpcio.server import GrpcioServer
     from orchestra.base.log import get_logger
 
-    # Only a master (the control-plane server) passes `web`, for its REST API and its image registry.
+    # Only a master passes `web`, for its REST API and its image registry.
     if web is not None:
         get_logger("rpc").warning(
             f"this master has no REST API and no image registry with the engine {GRPCIO}: "

@@ -1,9 +1,6 @@
 """The message size limits, deadlines and keep-alive settings of all gRPC servers and channels.
 
-A "master" is a control-plane server, and an "agent" is the daemon on each node. An agent's "session" is its
-long-lived gRPC stream to the master that runs the controllers. If the agent has connected to another master,
-that one forwards ("relays") the stream. In the constants `PEER_*`, a peer is another master. Elsewhere it is
-the other side of any connection.
+In the constants `PEER_*`, a peer is another master.
 """
 
 from typing import Final, NamedTuple
@@ -27,7 +24,6 @@ CALLS_MAX: Final = 16_384
 # The most connections that a server accepts. Each node's agent needs one.
 CONNECTIONS_MAX: Final = 16_384
 
-# The client's default deadline of a unary call.
 UNARY_SECONDS_DEFAULT: Final = 10.0
 # The server's limit for a unary call, whatever deadline the caller has set.
 UNARY_SECONDS_MAX: Final = 60.0
@@ -67,7 +63,6 @@ class Keepalive(NamedTuple):
 
     @property
     def ping_interval_ms(self) -> int:
-        """How long the peer may send no data before it is pinged."""
         return self.slow_ping_interval_ms or self.interval_ms
 
     @property

@@ -1,7 +1,6 @@
-"""The keys of the gRPC metadata in calls between clients, masters (control-plane servers) and node agents.
+"""The keys of the gRPC metadata in calls between clients, masters and agents.
 
-`Session` is an agent's long-lived stream to the leader (the master that runs the controllers). Any other
-master is a follower. It answers a `Session` call with a redirect to the leader, or relays the call to it.
+A follower answers a `Session` call with a redirect to the leader, or relays the call to it.
 
 The keys are part of the protocol and cannot change, so some differ from the names of their constants.
 """
@@ -46,7 +45,6 @@ _CLOCKS_APART_NS: Final = 2_000_000_000
 
 
 def impersonation_metadata(user: str, groups: Iterable[str]) -> tuple[tuple[str, str], ...]:
-    """Returns the metadata for a call that impersonates another user."""
     from urllib.parse import quote
 
     return (

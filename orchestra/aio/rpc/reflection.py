@@ -1,7 +1,5 @@
 """gRPC's reflection service, v1 and v1alpha, with which tools such as grpcurl discover services and messages.
 
-`RpcServer`, Orchestra's gRPC server class, adds it to the services of every server.
-
 Source: https://github.com/grpc/grpc/blob/master/doc/server-reflection.md
 """
 
@@ -46,7 +44,6 @@ def _proto(file: Any) -> FileDescriptorProto:
 
 _V1_POOL: Final = _build_v1_pool()
 _POOLS: Final = (descriptor_pool.Default(), _V1_POOL)
-# The descriptors of the reflection service: v1alpha and v1.
 SERVICES: Final[tuple[Any, ...]] = (
     pb.DESCRIPTOR.services_by_name["ServerReflection"],
     _V1_POOL.FindServiceByName("grpc.reflection.v1.ServerReflection"),
@@ -59,7 +56,7 @@ class ReflectionService:
     def __init__(self, names: Sequence[str]) -> None:
         self._names = sorted(names)
 
-    # With the decorator, the requests arrive as bytes. v1 is encoded like v1alpha, whose classes decode both.
+    # v1 is encoded like v1alpha, whose classes decode both.
     @with_encoded_requests
     async def ServerReflectionInfo(
         self, requests: AsyncIterator[bytes], context: Context

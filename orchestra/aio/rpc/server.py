@@ -1,4 +1,4 @@
-"""RpcServer, the gRPC server behind every port of a master (a control-plane server).
+"""RpcServer, the gRPC server behind every port of a master.
 
 It wraps each method of a service so that:
 
@@ -7,7 +7,7 @@ It wraps each method of a service so that:
 - a unary call has a deadline even if the caller has set none;
 - a stream ends with UNAVAILABLE when the server stops.
 
-The network I/O is done by an "engine": our own HTTP/2 implementation, or grpcio. `engine.py` chooses it.
+The network I/O is done by an "engine": our own HTTP/2 implementation, or grpcio.
 """
 
 import asyncio
@@ -135,8 +135,8 @@ class RpcServer:
     def add_methods(self, service: ServiceDescriptor, methods: Iterable[Method]) -> None:
         """Adds a service without the wrapper that `add` puts around each handler.
 
-        A `Method` is a gRPC method's path together with its handler. Here each handler must itself
-        convert errors, set a default deadline, and end its streams when the server stops.
+        Each handler must itself convert errors, set a default deadline, and end its streams when the server
+        stops.
         """
         if self._guard is not None:
             methods = map(self._guard.protect, methods)
@@ -184,10 +184,8 @@ class RpcServer:
         self._add_health_and_reflection()
         if self._guard is None:
             return self._make_server()
-        # With `needs_origin`, each call knows the connection on which it arrived, from which the guard reads
-        # the client certificate. `is_open` means that the guard admits all callers without authentication.
+        # The guard reads the client certificate from a call's origin.
         server = self._make_server(tls=self._guard.tls, needs_origin=not self._guard.is_open)
-        # Pass the guard's new TLS settings to the engine whenever they change.
         self._guard.on_renewal(server.renew_tls)
         return server
 
@@ -204,12 +202,10 @@ class RpcServer:
 
     @property
     def streams(self) -> int:
-        """The number of open streaming calls."""
         return len(self._wrapper.streams)
 
     @property
     def accepted(self) -> int:
-        """The number of connections that have been accepted."""
         return self._server.accepted if self._server is not None else 0
 
     @property
@@ -242,7 +238,6 @@ class _HandlerWrapper:
         self._translate = tuple(translate.items())
         # The tasks of the open streaming calls.
         self.streams: set[asyncio.Task[Any]] = set()
-        # The number of finished calls, by service, method and status code.
         self.handled: Counter[tuple[str, str, str]] = Counter()
         self._stopping = False
 
@@ -253,7 +248,6 @@ class _HandlerWrapper:
             end_call(task)
 
     def wrap(self, method: MethodDescriptor, inner: Any) -> Callable[[Any, Context], Awaitable[Any]]:
-        """Returns the handler that the engine runs for `inner`, which is the servicer's method."""
         path = path_of(method)
         if method.server_streaming:
             return self._stream(path, inner)
@@ -271,7 +265,6 @@ class _HandlerWrapper:
                         answer = await inner(request, context)
                 self._count(method, "OK")
                 if self._wall_ns is not None:
-                    # MASTER_TIME is the name of the trailer that has this server's time.
                     context.set_trailing_metadata(
                         (*context.trailing_metadata(), (MASTER_TIME, str(self._wall_ns())))
                     )

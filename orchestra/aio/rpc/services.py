@@ -1,8 +1,7 @@
 """Builds a gRPC service's server methods and its client stub from its protobuf descriptor.
 
 The code that grpcio-tools would generate needs grpcio. This module also works with Orchestra's own gRPC
-implementation. `Channel`, `Call` and `Context` are the counterparts of `Channel`, `Call` and
-`ServicerContext` in `grpc.aio`.
+implementation.
 """
 
 from collections.abc import Awaitable, Callable
@@ -24,7 +23,6 @@ def with_encoded_requests(method: F) -> F:
 
 
 def takes_encoded(method: object) -> bool:
-    """Whether a service method is decorated with `with_encoded_requests`."""
     return getattr(method, "takes_encoded", False)
 
 
@@ -39,10 +37,6 @@ def method_of(
     *,
     takes_encoded: bool = False,
 ) -> Method:
-    """Returns the `Method` that a server needs to serve this descriptor with this handler.
-
-    With `takes_encoded`, the handler receives its requests as `bytes`.
-    """
     return Method(
         path_of(method),
         handler,

@@ -2,9 +2,7 @@
 
 Codes and details follow https://google.aip.dev/193. ErrorInfo.reason is Kubernetes' StatusReason. It decides
 the class of the received ApiError, because several classes share a code. For a call that got no such status,
-for example because the master (the control-plane server) is down, the client writes a message of its own.
-
-An error's `violations` are its validation errors for single fields, like Kubernetes' StatusCauses.
+for example because the master is down, the client writes a message of its own.
 """
 
 from collections.abc import Mapping
@@ -48,7 +46,6 @@ DETAILS_KEY: Final = "grpc-status-details-bin"
 # sent as the entry "done": "no" in ErrorInfo.metadata.
 _DONE: Final = "done"
 _NO: Final = "no"
-# A longer error message is truncated, and ends with _TRUNCATION_MARK.
 _MESSAGE_CHARS_MAX: Final = 2048
 _TRUNCATION_MARK: Final = " …"
 # The most warnings that are sent with an error. The gRPC trailers have a size limit, and must hold both the
@@ -108,14 +105,12 @@ def to_status(error: ApiError) -> Status:
 
 
 def code_of(error: ApiError) -> Code:
-    """Returns the gRPC status code for an error."""
     return CODES[_BY_REASON[error.reason]]
 
 
 async def abort(context: Context, error: ApiError) -> NoReturn:
     """Ends the call with the error, and with the warnings that its handler has added. It always raises."""
     status = to_status(error)
-    # WARNING is the metadata key of warnings for the user, like Kubernetes' HTTP header `Warning`.
     warnings = [each for each in context.trailing_metadata() if each[0] == WARNING][:_WARNINGS_MAX]
     await context.abort(
         code_of(error), status.message, (*warnings, (DETAILS_KEY, status.SerializeToString()))
@@ -146,7 +141,7 @@ def from_call_error(error: CallError, target: str = "") -> ApiError:
     )
     message = status.message
     if cls is Invalid and message.endswith(_TRUNCATION_MARK) and violations:
-        # `invalid` builds an Invalid error whose message lists the violations. Use that untruncated message.
+        # Rebuild the untruncated message, which lists the violations.
         message = invalid(kind, name, violations).message
     retry_after_ms = None
     if isinstance(retry, details.RetryInfo):
@@ -231,10 +226,8 @@ def _without_details(error: CallError, target: str) -> ApiError:
     code = error.code
     text = error.details
     where = f" at {target}" if target else ""
-    # `error.sent` is true if the request may have reached the server. `error.cause` is a short text for users
-    # that says why the call failed.
     if code is Code.UNAVAILABLE and not error.sent:
-        # `advice` returns `text` plus a hint on how to fix it, or "" if the failure is not about TLS.
+        # "" if the failure is not about TLS.
         tls_explanation = causes.advice(text)
         if tls_explanation:
             return Unavailable(f"cannot connect to the master{where}: {tls_explanation}")

@@ -1,7 +1,7 @@
 """The interface between Orchestra's gRPC server and its handlers for plain HTTP requests.
 
-Kubernetes' REST API, the image registry and the dashboard are such handlers. They see the same `HttpRequest`
-for HTTP/2, which our own implementation serves, and for HTTP/1.1, which aiohttp serves.
+A handler sees the same `HttpRequest` for HTTP/2, which our own implementation serves, and for HTTP/1.1, which
+aiohttp serves.
 """
 
 import json
@@ -30,7 +30,6 @@ class HttpResponse(NamedTuple):
 def json_reply(
     value: object, *headers: tuple[str, str], status: int = 200, media_type: str = "application/json"
 ) -> HttpResponse:
-    """Returns a response with a value as JSON."""
     return HttpResponse(status, (("content-type", media_type), *headers), json.dumps(value).encode())
 
 
@@ -76,7 +75,6 @@ class HttpRequest:
         self.target = target
         # HTTP/2's `:authority` appears here as `host`.
         self.headers = headers
-        # The connection on which the request has arrived: its socket, and whether it uses TLS.
         self.origin = origin
         # Whether the status has been sent, so that the handler can no longer return an HttpResponse.
         self.has_begun = False

@@ -1,8 +1,8 @@
 """etcd's Auth service. A client logs in as a user of the cluster, with its bearer token as the password.
 
-Orchestra's masters (its control plane servers) also serve etcd's API, where the cluster's users and RBAC
-roles replace etcd's own. So apart from the login, the service behaves like an etcd without any users or
-roles. Adding one is refused with NOT_CAPABLE, etcd's error for an unsupported feature.
+The cluster's users and RBAC roles replace etcd's own. So apart from the login, the service behaves like an
+etcd without any users or roles. Adding one is refused with NOT_CAPABLE, etcd's error for an unsupported
+feature.
 """
 
 from orchestra.api.etcd.errors import (
@@ -28,8 +28,7 @@ from orchestra.security.access.filters.gate import Gate
 class AuthService:
     """Implements the Auth service. Its methods raise EtcdError.
 
-    `headers` builds etcd's response headers. `gate` is the master's authenticator, or None if the server has
-    no access control. `gate.keys` is the master's copy of the cluster's keys and security settings.
+    `gate` is None if the server has no access control.
     """
 
     def __init__(self, headers: HeaderFactory, gate: Gate | None = None) -> None:
@@ -57,7 +56,6 @@ class AuthService:
         )
 
     async def authenticate(self, request: pb.AuthenticateRequest) -> pb.AuthenticateResponse:
-        # Authentication can be turned on in a running cluster, in stages. `trust.stage` is the current one.
         # MOVING is the first stage in which the cluster accepts tokens, though it does not require them yet.
         if self._gate is None or self._gate.keys.trust.stage < MOVING:
             raise EtcdError(AUTH_NOT_ENABLED)

@@ -1,8 +1,6 @@
 """The interface through which Orchestra's implementation of etcd's API uses the local Raft member.
 
-By default, Orchestra runs without etcd. Each master (control-plane server) is a member of a Raft group, the
-"cluster" in this module, which replicates Orchestra's own key-value store.
-`store.replication.member.Member` implements the interface.
+The "cluster" here is the Raft group. `store.replication.member.Member` implements the interface.
 """
 
 from collections.abc import AsyncIterator, Sequence

@@ -1,7 +1,6 @@
-"""etcd's Cluster service: lists and changes the members of the Raft group of Orchestra's store.
+"""etcd's Cluster service: lists and changes the members of the store's Raft group.
 
-Each member is a master (a control-plane server), and `Backend` is the interface of the member that runs in
-this process. A member has "peer addresses" for Raft traffic, and an optional `etcd_address` for etcd clients.
+A member has "peer addresses" for Raft traffic, and an optional `etcd_address` for etcd clients.
 """
 
 from collections.abc import Sequence
@@ -49,7 +48,6 @@ class EtcdClusterService:
         return pb.MemberRemoveResponse(header=self._headers.without_revision(), members=self._members())
 
     async def update(self, request: pb.MemberUpdateRequest) -> pb.MemberUpdateResponse:
-        """Replaces a member's peer addresses."""
         existing = next((each for each in self._backend.membership() if each.id == request.ID), None)
         if existing is None:
             raise EtcdError(MEMBER_NOT_FOUND)

@@ -1,10 +1,7 @@
-"""The queue that etcd's Lock and Election services (`lock.py`, `election.py`) are built on.
+"""The queue that etcd's Lock and Election services are built on.
 
 Each contender creates a key under a common prefix, attached to an etcd lease. The contender whose key was
 created first holds the lock or leads. Each other one waits for the deletion of the key that precedes its own.
-
-`Store` is a key-value store with etcd's operations, and the types of its requests and results follow etcd's
-API. It raises CommandRefused for a request that it rejects without any effect.
 
 Source: etcd's client/v3/concurrency (key.go, mutex.go, election.go), which etcd's own services use.
 """
@@ -45,7 +42,6 @@ def as_unknown_errors() -> Iterator[None]:
     try:
         yield
     except CommandRefused as error:
-        # The gRPC code and text with which etcd reports this error.
         status = status_of(error)
         assert status is not None
         raise EtcdError(RpcStatus(Code.UNKNOWN, status.text)) from error

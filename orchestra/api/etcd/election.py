@@ -1,11 +1,7 @@
 """etcd's Election service, with which etcd's clients elect a leader among themselves (`etcdctl elect`).
 
 It has nothing to do with the Raft leader. Each candidate creates the key NAME/LEASE_ID, and the candidate
-with the oldest key leads. `concurrency.py` has the parts that it shares with the Lock service.
-
-A `Txn` is etcd's transaction. In it, `created_at` tests that a key has a given create revision, which is 0 if
-the key does not exist. If the store refuses a request, such as a put with an unknown lease,
-`as_unknown_errors` reports that with the gRPC code UNKNOWN, as etcd does.
+with the oldest key leads.
 """
 
 from orchestra.aio.rpc.contract import Context
@@ -38,8 +34,6 @@ class ElectionService:
     """Implements the Election service. Its methods raise EtcdError and the store's errors."""
 
     def __init__(self, backend: Backend, headers: HeaderFactory, rng: RandomBits) -> None:
-        # `backend.store` is Orchestra's own key-value store, which has etcd's data model and leases.
-        # `headers` builds the ResponseHeader of each response, and `rng` generates the ids of leases.
         self._rng = rng
         self._store = backend.store
         self._headers = headers
@@ -49,7 +43,6 @@ class ElectionService:
 
         A caller that disconnects before that leaves the election.
         """
-        # This grants a new lease if the request names none.
         lease = await ensure_lease(self._store, request.lease, self._rng)
         prefix = request.name + b"/"
         key = prefix + format(lease, "x").encode()
@@ -69,11 +62,9 @@ class ElectionService:
                 own_revision = existing.create_revision
                 if existing.value != request.value:
                     await self._proclaim(key, own_revision, lease, request.value)
-            # Wait until all older keys under the prefix have been deleted.
             await wait_for_predecessors(self._store, prefix, own_revision)
         except BaseException:
-            # Withdraw the candidate by deleting its key. `guards` are the conditions of that delete: they
-            # spare a newer key of the same name.
+            # Withdraw the candidate. The guard spares a newer key of the same name.
             await clean_up(self._store, DeleteRange(key), guards=(created_at(key, own_revision),))
             raise
         leader = pb.LeaderKey(name=request.name, key=key, rev=own_revision, lease=lease)

@@ -1,11 +1,8 @@
-"""Encodes KV and Watch responses for Orchestra's etcd-compatible API, directly in protobuf's wire format.
+"""Encodes KV and Watch responses directly in protobuf's wire format.
 
 An encoded protobuf message is the concatenation of its encoded fields. So an event or a key-value pair is
 encoded once, cached, and reused in all responses that contain it. Callers prepend the response's `header`
-field, which `header.py` encodes. A cache that exceeds its size limit is emptied completely.
-
-The imported `kv_message`, `fill_range` and `fill_txn` copy the store's results into ordinary protobuf
-messages, which are then serialized in the usual way.
+field. A cache that exceeds its size limit is emptied completely.
 """
 
 from collections.abc import Iterator, Sequence

@@ -1,4 +1,4 @@
-"""The errors of etcd's gRPC API, which Orchestra serves, and the mapping to them from its store's errors.
+"""The errors of etcd's gRPC API, and the mapping to them from the store's errors.
 
 The texts are copied verbatim, because etcd's clients distinguish errors by their text.
 
@@ -165,7 +165,6 @@ def status_of(error: Exception) -> RpcStatus | None:
         status = STATUSES.get(cls)
         if status is not None:
             return status
-    # This is the base class of the errors with which the store refuses a request.
     if isinstance(error, mvcc.CommandRefused):
         return RpcStatus(Code.INVALID_ARGUMENT, f"etcdserver: {error}")
     return None

@@ -1,11 +1,7 @@
-"""Wraps the handlers of etcd's services as gRPC methods that fail with etcd's errors. `server.py` uses it.
+"""Wraps the handlers of etcd's services as gRPC methods that fail with etcd's errors.
 
 The wrappers also end streams when the server stops, and implement etcd's "require leader" option: a client
 that sets it gets an error while the Raft group has no leader, instead of waiting.
-
-Orchestra serves etcd's API from its own Raft-replicated store. Each master (control plane server) is a member
-of that Raft group, and `Backend` is the local member. Its `status().leader` is the leader's member ID, or 0
-if it knows of no leader. An `RpcStatus`, such as NO_LEADER, is the gRPC code and message of an etcd error.
 """
 
 import asyncio
@@ -35,8 +31,8 @@ from orchestra.store.kv.contract import NotProposed, StoreUnavailable
 
 log = get_logger("etcdapi")
 
-# Takes the decoded request, or its bytes if the handler has the decorator `with_encoded_requests`, which
-# `takes_encoded` detects. Returns the response as a protobuf message or as serialized bytes.
+# Takes the decoded request, or its bytes if the handler has the decorator `with_encoded_requests`. Returns
+# the response as a protobuf message or as serialized bytes.
 UnaryHandler = Callable[[Any], Awaitable[Any]]
 # Takes the request or the stream of requests, and writes its responses to the context.
 StreamHandler = Callable[[Any, Context], Awaitable[None]]
@@ -143,13 +139,12 @@ class MethodFactory:
                     task.cancel(_NO_LEADER)
 
     async def _fail(self, context: Context, error: Exception) -> NoReturn:
-        # Aborted means that the handler has called `context.abort`, which has already set the call's status.
+        # The handler has called `context.abort`, which has already set the call's status.
         if isinstance(error, Aborted):
             raise error
         await context.abort(*self._status(error))
 
     def _status(self, error: Exception) -> RpcStatus:
-        # `status_of` translates an exception that always maps to the same etcd error, or else returns None.
         status = status_of(error)
         if status is not None:
             return status

@@ -1,16 +1,10 @@
-"""Builds the header of the responses of etcd's API: the cluster's and member's IDs, revision and term.
-
-Orchestra's built-in key-value store is replicated with Raft, and serves etcd's gRPC API. The `Backend` is the
-local member of that Raft group.
-"""
+"""Builds the header of the responses of etcd's API: the cluster's and member's IDs, revision and term."""
 
 from orchestra.api.etcd.backend import Backend
 from orchestra.pb import etcd_rpc_pb2 as pb
 
 
 class HeaderFactory:
-    """Builds the response headers of one member of the Raft group."""
-
     def __init__(self, backend: Backend) -> None:
         status = backend.status()
         self._backend = backend
@@ -26,7 +20,6 @@ class HeaderFactory:
         self._encoded = (-1, -1, b"")
 
     def fill(self, header: pb.ResponseHeader, revision: int) -> None:
-        """Fills in a response's header in place."""
         header.cluster_id = self.cluster_id
         header.member_id = self.member_id
         header.revision = revision

@@ -1,13 +1,11 @@
 """etcd's KV service: ranges, puts, deletions, transactions and compaction.
 
-Most requests go straight to the store. Keys under /registry/ (OBJECT_PREFIX) hold the cluster's Kubernetes
-objects, and get two additional checks: writes by anyone but a cluster-admin pass the API's validation and
-admission (`object_writes.py`), and reads of old revisions must not reveal a deleted namespace's objects.
-The store's `machine` is its Raft state machine, which holds the keys and leases in memory.
+Most requests go straight to the store. Keys under /registry/ hold the cluster's Kubernetes objects, and get
+two additional checks: writes by anyone but a cluster-admin pass the API's validation and admission, and reads
+of old revisions must not reveal a deleted namespace's objects.
 
-The functions `range_of`, `put_of`, `delete_of` and `txn_of` convert etcd's requests to the store's types. An
-encoded response is the encoded header field followed by the other encoded fields. Large responses are built
-in a thread. Calls of `compute_in_thread` with the same `queue_name` run one at a time.
+An encoded response is the encoded header field followed by the other encoded fields. Large responses are
+built in a thread.
 """
 
 from collections.abc import Iterable
@@ -78,9 +76,7 @@ class KvService:
             if isinstance(each, Txn):
                 await self._check_old_revisions((*each.success, *each.failure))
             elif isinstance(each, Range) and each.revision > 0:
-                # The verb, resource and namespace that RBAC checks for a read of these keys.
                 attributes = right_to("get", each.key, each.range_end)
-                # This is 0 if the caller may make this read, or else the namespace's creation revision.
                 first_readable = await first_readable_revision(self._store, attributes, each.revision)
                 if first_readable:
                     raise Compacted(first_readable)
@@ -89,7 +85,6 @@ class KvService:
     async def put(self, data: bytes) -> bytes:
         """Takes the encoded request, which is reused as the Raft log entry. Returns the encoded response."""
         put = put_of(decode_request(pb.PutRequest, data))
-        # Rejects a request that is larger than etcd's limit.
         check_size(data)
         if put.key.startswith(OBJECT_PREFIX) and self._object_writes:
             if await self._object_writes.needs_admission():
@@ -101,7 +96,6 @@ class KvService:
             request.value = put.value
             data = request.SerializeToString()
         try:
-            # `put_command` wraps the encoded request into the Raft log entry.
             result = await self._store.put(put, put_command(data))
         except KeyNotFound:
             # Outside a transaction, etcd checks the lease first.
@@ -150,7 +144,6 @@ class KvService:
         # A search in the encoded bytes cheaply rules out the transactions that touch no object.
         if OBJECT_PREFIX in data:
             await self._check_old_revisions((txn,))
-        # Rejects a transaction that would read too much.
         check_reads(txn, self._store.machine)
         result = await self._store.txn(txn)
         body = await compute_in_thread_if(

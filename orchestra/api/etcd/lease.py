@@ -1,12 +1,4 @@
-"""etcd's Lease service. A lease has a TTL, and the keys attached to it are deleted when it expires.
-
-`CALLER` holds the current request's caller. `right_to(verb, key)` returns the RBAC permission (`Attributes`)
-that the caller needs for that operation on that key.
-
-In Orchestra the API servers themselves implement etcd, as the members of a Raft group that replicates the
-key-value store. `Backend` is the interface to this server's member. Its `store` is the local replica, whose
-`machine` (the Raft state machine) holds the keys and leases.
-"""
+"""etcd's Lease service."""
 
 from collections.abc import Callable
 from functools import partial
@@ -56,7 +48,7 @@ class LeaseService:
 
     async def revoke(self, request: pb.LeaseRevokeRequest) -> pb.LeaseRevokeResponse:
         # Revoking deletes the lease's keys. For a key that holds a Kubernetes object, that bypasses admission
-        # control, so `right_to_overwrite` requires cluster-admin. For other keys it equals `right_to`.
+        # control, so `right_to_overwrite` requires cluster-admin.
         await self._authorize_keys(request.ID, partial(right_to_overwrite, "delete"))
         await self._store.lease_revoke(request.ID)
         return pb.LeaseRevokeResponse(header=self._headers.at_current_revision())
@@ -65,7 +57,6 @@ class LeaseService:
         """Raises Denied unless the caller has the permission `right_for(key)` for each key of the lease."""
         caller = CALLER.get()
         if not caller.user.is_superuser:
-            # Wait until this member's state machine has applied all committed writes.
             await self._store.read_barrier()
             machine = self._store.machine
             keys = machine.lease_keys(lease) if lease in machine.leases else ()
@@ -78,7 +69,6 @@ class LeaseService:
             request = await context.read()
             if request is EOF:
                 return
-            # `encoded` returns a serialized response with only a header; the other fields are appended below.
             # As in etcd, the revision is read before the renewal, so a renewed lease existed at that
             # revision.
             header = self._headers.encoded(self._store.revision)

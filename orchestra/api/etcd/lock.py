@@ -1,7 +1,6 @@
 """etcd's Lock service: distributed mutexes for etcd's clients (`etcdctl lock`).
 
 Each contender creates the key NAME/LEASE_ID, and the contender with the oldest key holds the lock.
-`concurrency.py` has the parts that it shares with the Election service.
 """
 
 from orchestra.api.etcd.backend import Backend
@@ -22,11 +21,7 @@ from orchestra.store.mvcc.model import DeleteRange, Put, Range, Txn
 
 
 class LockService:
-    """Implements the Lock service. Its methods raise EtcdError and the store's errors.
-
-    `backend.store` is Orchestra's own etcd-compatible store, with the keys and leases. `headers` builds
-    etcd's ResponseHeader messages, and `rng` is the random generator for lease ids.
-    """
+    """Implements the Lock service. Its methods raise EtcdError and the store's errors."""
 
     def __init__(self, backend: Backend, headers: HeaderFactory, rng: RandomBits) -> None:
         self._rng = rng
@@ -41,7 +36,6 @@ class LockService:
 
         Source: Mutex.Lock of etcd 3.5.
         """
-        # A request without a lease is granted a new one, with a random id.
         lease = await ensure_lease(self._store, request.lease, self._rng)
         prefix = request.name + b"/"
         key = prefix + format(lease, "x").encode()
@@ -58,7 +52,6 @@ class LockService:
                     failure=(Range(key), read_owner),
                 )
             )
-        # `range_result_at` returns the result of the operation at this index in the branch that ran.
         own_revision = (
             result.revision if result.succeeded else range_result_at(result, index=0).kvs[0].create_revision
         )
@@ -72,8 +65,7 @@ class LockService:
                 if not found.kvs or found.kvs[0].create_revision != own_revision:
                     raise EtcdError(SESSION_EXPIRED)
             except BaseException:
-                # Give up waiting: delete the caller's key. `guards` makes the deletion conditional on the
-                # key's create revision, so that a key that was created again meanwhile is kept.
+                # Give up waiting. The guard keeps a key that was created again meanwhile.
                 await clean_up(self._store, DeleteRange(key), guards=(created_at(key, own_revision),))
                 raise
         return pb.LockResponse(header=self._headers.at_revision(revision), key=key)

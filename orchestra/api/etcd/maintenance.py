@@ -1,9 +1,4 @@
-"""etcd's Maintenance service: alarms, status, hashes, snapshots and moving the leader.
-
-Orchestra's built-in store serves it, for etcd's clients. The masters (control plane servers) replicate that
-store with Raft, and `Backend` is the Raft member in this process. `store.machine` is the member's state
-machine, which holds the keys, their history and the alarms.
-"""
+"""etcd's Maintenance service: alarms, status, hashes, snapshots and moving the leader."""
 
 from hashlib import sha256
 from typing import Final, Protocol
@@ -59,8 +54,6 @@ class MaintenanceService:
             raise EtcdError(NO_SUCH_ALARM)
         alarm = AlarmMember(request.memberID, AlarmType(request.alarm))
         if request.action == pb.AlarmRequest.GET:
-            # Wait until this member has applied all acknowledged writes, and then list the active alarms of
-            # the requested type.
             await self._store.read_barrier()
             alarms = self._store.machine.alarms.raised(alarm.alarm)
         elif request.alarm == pb.NONE:
@@ -80,7 +73,6 @@ class MaintenanceService:
         response = pb.StatusResponse(
             header=self._headers.at_current_revision(),
             version=VERSION,
-            # `state_bytes` is the approximate size of the member's data on disk.
             dbSize=status.state_bytes,
             dbSizeInUse=status.state_bytes,
             leader=status.leader,
@@ -116,8 +108,6 @@ class MaintenanceService:
         """Hashes the key-value store up to a revision. Revision 0 stands for the newest."""
         machine = self._store.machine
         is_long = len(machine) + len(machine.history) > _HASH_IN_LOOP_MAX
-        # `prepare_hash` captures the current state, and returns a function that may hash it in any thread.
-        # Calls with the same `queue_name` use a thread one at a time.
         return await compute_in_thread_if(is_long, prepare_hash(machine, revision), queue_name="hash")
 
     async def snapshot(self, request: pb.SnapshotRequest, context: Context) -> None:

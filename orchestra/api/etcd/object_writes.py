@@ -1,12 +1,7 @@
 """Handles puts and deletes of Kubernetes objects (the keys under /registry/) that arrive through etcd's API.
 
-Orchestra embeds its own key-value store in place of etcd, and can serve etcd's gRPC API on it. `kv.py`, that
-API's KV service, calls this module. A cluster-admin writes directly to the store. For any other caller, the
-write becomes a create, update or delete of the Kubernetes API, so that it passes validation and admission.
-
-`right_to(verb, key)` returns the RBAC permission that an access to a key needs. This module uses only its
-resource, namespace and name, which identify the object. `BY_PLURAL` maps a resource, such as "pods", to its
-built-in kind.
+A cluster-admin writes directly to the store. For any other caller, the write becomes a create, update or
+delete of the Kubernetes API, so that it passes validation and admission.
 """
 
 from google.protobuf.message import DecodeError
@@ -23,10 +18,8 @@ from orchestra.store.objects import ObjectStore
 
 
 class ObjectWrites:
-    """Writes objects for callers of etcd's API. The methods take keys under /registry/, and raise ApiError.
-
-    gate: authorizes API requests. `gate.keys` holds the cryptographic keys for encryption at rest.
-    objects: validates, admits and stores API objects. `objects.store` is the key-value store that it uses.
+    """Writes objects for callers of etcd's API. The methods take keys under /registry/, and raise
+    ApiError.
     """
 
     def __init__(self, gate: Gate, objects: ObjectStore) -> None:
@@ -38,8 +31,6 @@ class ObjectWrites:
 
         It is False for a cluster-admin, who may write any bytes, to repair objects that the API cannot read.
         """
-        # CALLER is a context variable with the current request's caller. EVERYTHING asks for all verbs on all
-        # resources, which only a cluster-admin is allowed.
         return not await self._gate.allows(CALLER.get().user, EVERYTHING)
 
     async def encrypt_put(self, put: Put) -> Put:

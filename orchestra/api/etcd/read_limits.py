@@ -1,7 +1,7 @@
-"""Keeps large reads through Orchestra's etcd-compatible API from blocking the event loop. `kv.py` uses it.
+"""Keeps large reads through etcd's API from blocking the event loop.
 
 A transaction runs without yielding. It could read the same large range thousands of times, which would block
-the event loop for seconds and exhaust the memory. A transaction that also writes would do so on all servers,
+the event loop for seconds and exhaust the memory. A transaction that also writes would do so on all masters,
 because Raft replicates it. So `check_reads` limits what a transaction reads. A single large range is allowed,
 and its response is encoded in a thread.
 """
@@ -29,7 +29,7 @@ _READS_TOO_MUCH: Final = RpcStatus(
 
 
 def check_reads(txn: Txn, machine: KvStateMachine) -> None:
-    """Raises EtcdError if a transaction would read too much from `machine`, the local key-value store."""
+    """Raises EtcdError if a transaction would read too much."""
     reads = [read for read in _reads(txn) if not read.count_only]
     if len(reads) < 2:
         return

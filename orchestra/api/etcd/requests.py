@@ -1,7 +1,6 @@
 """Decodes the requests of etcd's KV service, validates them, and converts them to the store's operations.
 
-Orchestra's key-value store can serve etcd clients. The checks and their order are etcd's, so an invalid
-request gets the same error as from etcd.
+The checks and their order are etcd's, so an invalid request gets the same error as from etcd.
 
 Source: etcd's server/etcdserver/api/v3rpc/key.go.
 """

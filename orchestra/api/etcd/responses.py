@@ -1,7 +1,6 @@
-"""Converts the results of operations on Orchestra's key-value store to the responses of etcd's KV service.
+"""Converts the store's results to the responses of etcd's KV service.
 
-The store is not etcd, but serves etcd's API. The `fill_` functions write into an existing message, which
-avoids copying nested messages.
+The `fill_` functions write into an existing message, which avoids copying nested messages.
 """
 
 from collections.abc import Sequence
@@ -12,7 +11,6 @@ from orchestra.store.mvcc.model import DeleteResult, KeyValue, OpResult, PutResu
 
 
 def kv_message(kv: KeyValue) -> kv_pb.KeyValue:
-    """Converts the store's KeyValue to etcd's message."""
     message = kv_pb.KeyValue()
     _fill_kv(message, kv)
     return message

@@ -1,10 +1,6 @@
 """The rights that a caller needs for each method of etcd's API, in terms of Kubernetes' RBAC.
 
-Orchestra's store has an etcd-compatible API, through which users can also keep keys of their own.
-
-A right is a permission expressed as `Attributes`: verb, API group, resource, namespace and name. An
-`AccessRule` returns the rights for one request, and access control checks them before the handler runs.
-EVERYTHING is the right that only a cluster-admin has. Keys map to rights as follows:
+Keys map to rights as follows:
 
 - A key under /registry/ holds a Kubernetes object, and needs the right to that object. Reading a range there
   needs the right to list.
@@ -13,9 +9,6 @@ EVERYTHING is the right that only a cluster-admin has. Keys map to rights as fol
 - The keys under /orchestra/ (`store_layout.PREFIX`) have the control plane's own data, such as credentials,
   and need cluster-admin. So does a range that spans several kinds of objects, or that includes both objects
   and other keys.
-
-`requires_orchestra_right(verb, resource)` returns a rule that needs this right in the API group
-`orchestra.dev`. The rule `any_user` admits every authenticated caller, and `no_credentials` admits everyone.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -47,7 +40,6 @@ _RequestT = TypeVar("_RequestT", bound=Message)
 
 # The RBAC resource of all keys outside /registry/ and /orchestra/.
 KEYS_RESOURCE: Final = "keys"
-# b"/registry/"
 OBJECT_PREFIX: Final = REGISTRY.encode()
 # The prefixes of Kubernetes objects and of the control plane's own keys.
 _RESERVED_PREFIXES: Final = (OBJECT_PREFIX, store_layout.PREFIX)
@@ -89,7 +81,6 @@ def _admin_right(key: bytes) -> Attributes:
 
 def _is_within(prefix: bytes, end: bytes) -> bool:
     """Whether a range that starts under `prefix` and ends at `end` stays under that prefix."""
-    # `prefix_end` returns etcd's `range_end` for all keys with a prefix.
     return end != b"\0" and end <= prefix_end(prefix)
 
 
@@ -99,7 +90,6 @@ def _right_to_objects(verb: str, key: bytes, end: bytes) -> Attributes | None:
     An object's key is /registry/PLURAL/NAMESPACE/NAME, or /registry/PLURAL/NAME if it is cluster-scoped.
     """
     plural, slash, rest = key.removeprefix(OBJECT_PREFIX).decode(errors="replace").partition("/")
-    # `BY_PLURAL` has the built-in kinds.
     kind = BY_PLURAL.get(plural)
     if kind is None or not slash:
         return None
@@ -110,7 +100,6 @@ def _right_to_objects(verb: str, key: bytes, end: bytes) -> Attributes | None:
         namespace_prefix = kind.key(namespace, name="").encode()
         if _is_within(namespace_prefix, end):
             return Attributes(verb, kind.group, plural, namespace)
-    # `kind.prefix` is /registry/PLURAL/.
     return Attributes(verb, kind.group, plural) if _is_within(kind.prefix.encode(), end) else None
 
 
@@ -221,7 +210,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "LeaseLeases": requires_orchestra_right("list", "leases"),
     },
     "etcdserverpb.Cluster": {
-        # The resource `members` stands for the control plane servers, which are the store's Raft members.
+        # The resource `members` stands for the masters.
         "MemberList": requires_orchestra_right("list", "members"),
         **dict.fromkeys(("MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote"), _ADMIN_RULE),
     },

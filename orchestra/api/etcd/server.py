@@ -1,9 +1,4 @@
-"""Assembles the services of etcd's v3 API, and serves them on one port.
-
-By default, Orchestra keeps its data in its own Raft-replicated store instead of etcd. A master (a
-control-plane server) offers that store to etcd's clients if `--etcd-listen` is set; see
-`master/embedded_backend.py`. The functions at the end map each service's gRPC methods to their handlers.
-"""
+"""Assembles the services of etcd's v3 API, and serves them on one port."""
 
 import asyncio
 import random
@@ -58,31 +53,23 @@ class EtcdServer:
     ) -> None:
         """Sets up the services.
 
-        `backend` is this master's replica of the store. `keepalive` says when to ping a client, and how long
-        to wait for its answer. `progress_seconds` is the interval of watches' progress notifications.
-        `access` is a pair: the `Gate`, which authenticates and authorizes callers, and the `ObjectStore`,
-        which performs writes of Kubernetes objects. If `access` is None, every caller is let in.
+        `progress_seconds` is the interval of watches' progress notifications. If `access` is None, every
+        caller is let in.
         """
         gate = access[0] if access else None
         rng = rng or random.Random()
-        # Builds the ResponseHeader of each response.
         headers = HeaderFactory(backend)
-        # Wraps each handler, to convert its exceptions to etcd's status codes and to track its open streams.
         self._methods = MethodFactory(backend)
         self._leader_watch_task: asyncio.Task[None] | None = None
         # -1 means no size limit for responses. `requests.py` in this package limits the size of requests.
         self._server = RpcServer(
             keepalive=keepalive,
             response_bytes_max=-1,
-            # Authenticates and authorizes each call. RULES has the access rule of each method, and `refuse`
-            # ends a denied call with the status that etcd's clients expect.
             guard=PortGuard(gate, RULES, refuse) if gate else None,
             # Parsing a request with a huge number of fields would take too much memory. So one with more than
             # ETCD_VALUES_MAX fields and list elements is rejected with etcd's error "too many operations".
             limit=partial(with_value_limit, values_max=ETCD_VALUES_MAX, refusal=TOO_MANY_OPS),
         )
-        # The keys below /registry/ are Kubernetes objects. Unless the caller is a cluster-admin,
-        # `ObjectWrites` turns a put or delete of one into a Kubernetes API write, so that admission applies.
         self._add(pb, "KV", _kv(KvService(backend, headers, ObjectWrites(*access) if access else None)))
         watch = WatchService(backend, headers, progress_seconds=progress_seconds, rng=rng)
         self._add(pb, "Watch", {"Watch": watch.watch})
@@ -103,8 +90,6 @@ class EtcdServer:
         Raises: ListenError, UsageError.
         """
         port = await self._server.start(listen)
-        # If the Raft group has no leader for too long, this task ends the streams whose clients have set
-        # etcd's "require leader" option.
         self._leader_watch_task = asyncio.create_task(self._methods.watch_leader())
         return port
 
@@ -161,7 +146,6 @@ def _maintenance(maintenance: MaintenanceService) -> Handlers:
 
 
 def _auth(auth: AuthService) -> Handlers:
-    # No etcd users or roles exist here, so `unknown_user` and `unknown_role` always answer "not found".
     return {
         "AuthEnable": auth.enable,
         "AuthDisable": auth.disable,

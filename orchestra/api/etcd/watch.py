@@ -1,4 +1,4 @@
-"""Orchestra's implementation of etcd's Watch service, which multiplexes many watches on one gRPC stream.
+"""etcd's Watch service, which multiplexes many watches on one gRPC stream.
 
 Each stream has two tasks. One reads the client's requests, and creates and cancels watches. The other writes
 all responses, going round-robin through the watches that have events. A watch is only a position in the
@@ -55,10 +55,7 @@ class Rng(Protocol):
 
 
 class WatchService:
-    """Implements the Watch service. All its streams share one cache of encoded events.
-
-    `backend.store` is this server's replica of Orchestra's own key-value store, which takes etcd's place.
-    """
+    """Implements the Watch service. All its streams share one cache of encoded events."""
 
     def __init__(
         self,
@@ -98,14 +95,12 @@ class _Watch:
         "wants_progress",
     )
 
-    # The watch's position in the store's history. `_WatchStream._create` sets it. Its `take` returns the next
-    # batch of events, and its `pending` is true while there may be another. The events of one revision are
-    # never split over two batches. After a batch, the watch has seen all events up to `batch.revision`.
+    # The watch's position in the store's history, set by `_WatchStream._create`. The events of one revision
+    # are never split over two batches. After a batch, the watch has seen all events up to `batch.revision`.
     history: HistoryWatch
 
     def __init__(self, id: int, request: pb.WatchCreateRequest, release: Callable[[], None]) -> None:
-        # A user may have only so many watches and other streaming calls open. Calling `release` takes this
-        # watch off that count.
+        # Takes this watch off its user's limited count of open watches and other streaming calls.
         self.release = release
         self.id = id
         # The encoded field WatchResponse.watch_id. Protobuf omits a field whose value is 0.
@@ -149,7 +144,6 @@ class _WatchStream:
         context: Context,
         progress_seconds: float,
     ) -> None:
-        # The store's `notified_revision` is the newest revision of which it has notified watches.
         self._store = backend.store
         self._headers = headers
         self._encoder = encoder
@@ -231,12 +225,10 @@ class _WatchStream:
         else:
             try:
                 permission = right_to("watch", key, request.range_end)
-                # CALLER is a context variable with the authenticated client of this call.
                 await CALLER.get().require(permission)
                 first_readable = await first_readable_revision(
                     self._store, permission, request.start_revision
                 )
-                # Counts the watch against the user's limit of open streams, until `release` is called.
                 release = CALLER.get().count_stream()
             except (Denied, TooManyRequests) as error:
                 reason = status_of_api_error(error).text
@@ -267,8 +259,7 @@ class _WatchStream:
         if start == NEVER_COMPACTED and not self._store.machine.compact_revision:
             start = 0
         # Always ask for prev_kv, so that watches of the same keys can share the store's cached batches. The
-        # encoder omits it for the watches that do not want it. The store calls `ready` when the watch has a
-        # batch to take.
+        # encoder omits it for the watches that do not want it.
         watch.history = self._store.watch(
             key,
             request.range_end,
@@ -331,9 +322,6 @@ class _WatchStream:
     async def _send_events(self, watch: _Watch, revision: int, events: "list[Event]") -> None:
         watch.is_quiet = False
         watch.is_progress_due = False
-        # A chunk has the encoded events for one response, and the revision of the last of them. `is_last`
-        # marks the final chunk of `events`. With `within_revision`, a chunk may end between two events of one
-        # revision.
         for chunk in self._encoder.encode_batch(
             events, watch.prev_kv, within_revision=watch.allows_fragments
         ):

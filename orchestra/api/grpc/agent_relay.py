@@ -1,7 +1,6 @@
-"""Relays node agents' sessions from a follower to the leading master, as encoded messages.
+"""Relays agents' sessions from a follower to the leader, as encoded messages.
 
-A session is an agent's long-lived `Agents.Session` stream, which only the leader can serve. A follower (any
-other master) relays it in two cases, between which `agent_service.py` chooses:
+A follower relays a session in two cases:
 
 - The agent asks for it, which it does in a large cluster, so that the agents' TLS connections and keepalive
   pings are spread over all masters. Such a session is called *held*: the follower holds the agent's
@@ -45,9 +44,7 @@ class _LeaderConnection:
     Held sessions get connections of their own, so that forwarded container logs cannot delay them.
     """
 
-    # The gRPC client that forwards calls to the current leader.
     forwarding: Forwarding
-    # The number of sessions that use the connection now.
     sessions: int = 0
 
 
@@ -92,8 +89,8 @@ class _RelayedSession:
         periodically, and leaves the relay once the leader answers.
         """
         message = agent.MasterMessage.FromString(encoded)
-        # `pace` has the interval and the timeout of the keepalive pings. The leader may send further Welcomes
-        # during a session. One without a heartbeat interval leaves the keepalive settings unchanged.
+        # The leader may send further Welcomes during a session. One without a heartbeat interval leaves the
+        # keepalive settings unchanged.
         if message.welcome.heartbeat_interval_ms:
             agent_connection = self.context.origin()
             agent_connection.keepalive = keepalive_of(message.welcome.pace)
@@ -141,7 +138,6 @@ class AgentRelay:
             (each for each in self._connections if each.sessions < CONNECTION_SESSIONS_MAX), None
         )
         if connection is None:
-            # `sibling` returns a second client for the leader, which opens its own connection.
             connection = _LeaderConnection(self._forwarding.sibling(keepalive=LARGE_CLUSTER_KEEPALIVE))
             self._connections.append(connection)
         return connection
@@ -159,7 +155,6 @@ class AgentRelay:
         connection = self._available_connection() if is_held else _LeaderConnection(self._forwarding)
         connection.sessions += 1
         try:
-            # The metadata tells the leader that the session is held.
             held = ((RELAY_VIA_FOLLOWER, "true"),) if is_held else ()
             async with connection.forwarding.session(context, (*held, *arrival.metadata())) as call:
                 await self._run(_RelayedSession(call, context, leader, is_held), requests)

@@ -1,17 +1,14 @@
-"""The Agents gRPC service, which node agents (Orchestra's kubelets) call. See `agent_v1.proto`.
+"""The Agents gRPC service of `agent_v1.proto`.
 
-Its main method is `Session`, an agent's long-lived stream for updates and status reports. Only the leader,
-the master (control plane server) that runs the controllers, serves sessions. It does so with its `AgentHub`
-(the *hub*), which has the state of all connected agents. Any other master, a follower, does one of these:
+Only the leader serves sessions, with its hub. A follower does one of these:
 
 - It redirects the agent to the leader. That is the normal case in a small cluster.
-- It relays (proxies) the session to the leader because the agent sends the metadata RELAY_VIA_FOLLOWER.
-  Agents do so in a large cluster, to spread the cost of their TLS connections over all masters. Such a
-  session is called *held*, because the follower holds on to the agent instead of redirecting it.
+- It relays the session because the agent sends the metadata RELAY_VIA_FOLLOWER. Agents do so in a large
+  cluster, to spread the cost of their TLS connections over all masters. Such a session is called *held*.
 - It relays the session because the agent cannot reach the leader, and sends the metadata WANTS_RELAY.
 
-A follower forwards calls of the other methods to the leader, impersonating the agent. Methods marked with
-`with_encoded_requests` get their requests as bytes, so that a follower need not decode them.
+A follower forwards calls of the other methods to the leader, impersonating the agent, and without decoding
+their requests.
 """
 
 import asyncio
@@ -57,7 +54,6 @@ HELD_LEADER_WAIT_SECONDS: Final = 8.0
 RETRY_MS: Final = 100
 # Each refused agent reconnects, and thousands of TLS handshakes would keep a master from starting. So once
 # more than LARGE_NODES agents wait for a leader, the retry delay grows by this much for each extra one.
-# LARGE_NODES is the number of nodes above which a cluster counts as large.
 _RETRY_MS_PER_AGENT: Final = 20
 _RETRY_MS_MAX: Final = 10_000
 _SERVICE: Final = f"/{agent.DESCRIPTOR.services_by_name['Agents'].full_name}"
@@ -87,13 +83,9 @@ class AgentsService:
         self._session_relay = AgentRelay(self._forwarding)
         self._name = name
         self._leader = leader
-        # Watches for a change of the leader, as long as any call is inside `with self._watch`. After a
-        # change, or `notify()`, it runs the callback and wakes the calls that await its `changed()`.
-        # Its `waiting` has one entry for each of those calls.
         self._watch = LeaderWatch(leader_changed, self._end_outdated_sessions)
         self._hub: AgentHub | None = None
         # The tasks of the streaming calls that must end when this master gains or loses the leadership.
-        # `TrackedCall` keeps the current task in this set during a `with` block.
         self._calls: set[asyncio.Task[Any]] = set()
 
     @property
@@ -103,11 +95,10 @@ class AgentsService:
 
     @property
     def relayed_session_count(self) -> int:
-        """The number of sessions that this master relays to the leader."""
         return len(self._session_relay)
 
     def open(self, hub: "AgentHub") -> None:
-        """Starts the hub and serves agents with it. It is called when this master becomes the leader."""
+        """Starts the hub and serves agents with it, when this master becomes the leader."""
         self.close()
         hub.start()
         self._hub = hub
@@ -125,8 +116,6 @@ class AgentsService:
 
     def stop(self) -> None:
         """Like `close`, for a master that shuts down. The sessions that it relays will break, too."""
-        # This makes the relay abort its streams to the leader. The leader would take a graceful close to mean
-        # that the agent itself has disconnected, although only this master is going away.
         self._session_relay.is_stopping = True
         self.close()
 
@@ -135,7 +124,6 @@ class AgentsService:
         self, requests: AsyncIterator[bytes], context: Context
     ) -> AsyncGenerator[agent.MasterMessage | bytes, None]:
         metadata = {key: str(value) for key, value in context.invocation_metadata()}
-        # The address of the master to which the agent has just lost its connection, or "".
         lost_address = metadata.get(LOST_MASTER, "")
         # The follower that relays this session to this master, or "" if the agent calls directly.
         relayed_by = metadata.get(FORWARDED_BY, "")
@@ -144,8 +132,8 @@ class AgentsService:
         if self._ping_timeout_ms and not relayed_by:
             context.origin().ping_timeout_ms_min = self._ping_timeout_ms
         if is_held:
-            # Use long HTTP/2 ping timeouts on the agent's connection (`origin()`) from the start, because in
-            # a large cluster the agent may wait long for the leader to accept its session.
+            # Use long HTTP/2 ping timeouts on the agent's connection from the start, because in a large
+            # cluster the agent may wait long for the leader to accept its session.
             context.origin().keepalive = LARGE_CLUSTER_KEEPALIVE
         elif unreached_leader := await self._leader_to_relay_to(lost_address, context):
             log.info("relaying an agent that does not reach the leader", leader=lost_address)
@@ -226,8 +214,8 @@ class AgentsService:
     async def Vouch(self, request: agent.VouchRequest, context: Context) -> agent.VouchReceipt | bytes:
         """Records that a node's agent has died while its pods still run.
 
-        The caller is the node's spawner, the process that starts containers and outlives the agent. The
-        leader then waits for the agent to restart, instead of concluding that the whole node has failed.
+        The caller is the node's spawner. The leader then waits for the agent to restart, instead of
+        concluding that the whole node has failed.
         """
         if self._hub is None:
             return await self._forward("Vouch", request, context)
@@ -265,7 +253,6 @@ class AgentsService:
     ) -> AsyncGenerator[bytes, None]:
         """Passes the output of a log or exec stream to the waiting user, and yields the user's input."""
         hub = self._hub
-        # The id of the leader's request for this stream, by which `hub.relays` finds the waiting user.
         stream_id = _metadata_value(context, OPEN_STREAM_ID)
         if hub is None:
             stream = self._forwarding.bidirectional(

@@ -96,8 +96,6 @@ class BackupsService:
         """Returns the item name and the chunks of each distinct blob in the registry."""
         if self._registry is None:
             return []
-        # The key-value store has a metadata record for each blob and manifest, in the keys that begin with
-        # PREFIX. `pieces.chunks(record)` reads the blob or manifest itself from the masters' disks.
         records = [record_of(kv) async for kv in self._registry.records.scan(PREFIX)]
         by_digest = {record.digest: record for record in records}
         return [
@@ -269,7 +267,6 @@ class BackupsService:
             return None
         return mirror.is_in_sync and is_copy_intact(mirror, report)
 
-    # The decorator delivers the requests as bytes, so that they can be forwarded without decoding.
     @with_encoded_requests
     async def PutVolume(
         self, requests: AsyncIterator[bytes], context: Context
@@ -323,7 +320,6 @@ class BackupsService:
 
 def _empty_snapshot(volume: storage.PersistentVolume, name: str) -> Copy:
     """Returns a snapshot that the volume lists, and that has no data yet. Raises: BadRequest."""
-    # `read_copies` parses the annotation in which a volume lists its snapshots and their nodes.
     snapshot = next((each for each in read_copies(volume).snapshots if each.name == name), None)
     # A snapshot gets its checksum when it has been filled.
     if snapshot is None or snapshot.checksum:

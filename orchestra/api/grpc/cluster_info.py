@@ -1,8 +1,7 @@
-"""The Cluster gRPC service: the version, status and Raft membership of the masters (control-plane servers).
+"""The Cluster gRPC service: the version, status and Raft membership of the masters.
 
-It backs commands such as `orchestra cluster-info`, `orchestra member` and `orchestra snapshot save`. Each
-master is a member of one Raft group, unless the store is an external etcd. The leader, or leading master,
-runs the scheduler and the controllers. If the masters form a Raft group, it is also the Raft leader.
+Each master is a member of one Raft group, unless the store is an external etcd. If the masters form a Raft
+group, the leading master is also the Raft leader.
 """
 
 import asyncio
@@ -33,8 +32,7 @@ if TYPE_CHECKING:
 
 # The prefix of all objects' keys in the store.
 REGISTRY: Final = kinds.REGISTRY.encode()
-# A `Detour` is a status entry for a node that cannot reach some master, and may therefore be connected to the
-# leader through another master. A status has at most this many.
+# A status has at most this many `Detour`s.
 DETOURS_MAX: Final = 100
 _STATUS: Final = f"/{api.DESCRIPTOR.services_by_name['Cluster'].full_name}/Status"
 
@@ -48,13 +46,11 @@ class MasterInfo:
     started_seconds: int = 0
     # Returns how many bytes this master's store has written to disk since it was opened, or 0 with etcd.
     disk_bytes_written: Callable[[], int] = field(default=lambda: 0)
-    # Returns the state of this process's supervised background tasks, which are called actors.
     actors: Callable[[], Sequence[ActorStatus]] = field(default=lambda: ())
     # Returns the API addresses of the running masters.
     live_addresses: Callable[[], Awaitable[Sequence[str]]] = field(default=lambda: asyncio.sleep(0, ()))
     # Adds the metrics of the master's other components to a scrape.
     add_metrics: Callable[["Metrics"], None] = field(default=lambda metrics: None)
-    # Measures how long the event loop's iterations take.
     loop_monitor: "LoopMonitor | None" = None
     # One HOST:PORT for all masters, such as a virtual IP, at which clients can connect. "" if there is none.
     cluster_address: str = ""
@@ -99,7 +95,6 @@ class ClusterService:
         self, request: api.ClusterStatusRequest, context: Context
     ) -> api.ClusterStatusResponse | bytes:
         info = self._info
-        # The hub has the connections of the node agents. Only the leading master has one.
         hub = self._agents.hub
         if hub is None:
             if self._members is None and self._leader() is None:
@@ -108,10 +103,8 @@ class ClusterService:
                 await self._objects.store.range(Range(REGISTRY, count_only=True))
             return await self._forwarding.unary(_STATUS, request.SerializeToString(), context)
         if request.try_masters:
-            # Asks a sample of nodes to connect to every master, and waits until they report which they reach.
             await hub.reachability.try_masters()
         leader = self._leader()
-        # Counts all objects. As in etcd, a serializable read is answered from one member's local data.
         stored = await self._objects.store.range(
             Range(REGISTRY, prefix_end(REGISTRY), count_only=True, serializable=True)
         )
@@ -141,16 +134,12 @@ class ClusterService:
         return api.CheckExtensionsResponse(faults=await ExtensionChecks(self._objects).faults())
 
     async def HomeRoot(self, request: api.HomeRootRequest, context: Context) -> api.HomeRootResponse:
-        """Returns the root certificate of Orchestra's own CA for Ingresses (the "home" CA).
-
-        That CA signs certificates for names such as `web.lan`, for which no public CA would issue one.
-        """
+        """Returns the root certificate of Orchestra's own CA for Ingresses (the "home" CA)."""
         await import_in_thread("orchestra.control.edge.certificates.ca_secrets")
         from orchestra.control.edge.certificates.ca_secrets import home_authority
 
         # `home_authority` creates the CA's Secret if it is missing. That is the master's own write, so it
-        # uses a store without the admission plugins that check the API caller. `guarded` returns one, and
-        # `guards` would be extra preconditions for each write.
+        # uses a store without the admission plugins that check the API caller.
         internal_store = self._objects.guarded(guards=())
         return api.HomeRootResponse(certificate=(await home_authority(internal_store)).root)
 

@@ -1,8 +1,4 @@
-"""Runs commands that copy a PersistentVolume's data (CopyCommands) on node agents.
-
-The callers are the controller that moves and replicates volumes, and the gRPC service for backups. Commands
-can be sent only from the leader, the control plane server (master) that runs the controllers. Each node agent
-(Orchestra's kubelet) keeps a connection to the leader, called a session. The `AgentHub` holds these sessions.
+"""Runs commands that copy a PersistentVolume's data (CopyCommands) on agents. Only the leader can send them.
 
 For a copy between two nodes, the leader passes the data from one agent's stream to the other's, so the nodes
 need not reach each other. Only a few chunks are in its memory at a time.
@@ -114,8 +110,6 @@ async def stream_command(
                 yield streams.StreamInput(data=each).SerializeToString()
         yield streams.StreamInput(end=True).SerializeToString()
 
-    # `open_stream` asks the agent to open a gRPC stream to the leader, and yields the agent's messages on it.
-    # `description` names the stream in error messages.
     outputs = open_stream(
         hub, session, description="volume's data", make_open_message=make_open_message, inputs=inputs()
     )

@@ -4,8 +4,7 @@ A custom object's *content* is all of its fields except apiVersion, kind and met
 message `custom.CustomObject`, which keeps the content as JSON. In the service's `api.CustomObject` it is
 either JSON text (the field `json`) or a protobuf Struct (the field `fields`), as the client chooses.
 
-`request_info.py` imports this module at the first request for a custom kind. The base class in
-`representation.py` documents the methods that are overridden here.
+This module is imported at the first request for a custom kind.
 """
 
 from collections.abc import Callable, Sequence
@@ -53,7 +52,6 @@ class CustomRepresentation(ObjectRepresentation):
     version: CustomVersion
 
     def __init__(self, objects: ObjectStore, version: Resource, request: Any) -> None:
-        # A `Resource` is one API version of a kind. Its `stored` is the version-independent `Kind`.
         super().__init__(version.stored)
         self._objects = objects
         self.version = cast(CustomVersion, version)
@@ -64,12 +62,10 @@ class CustomRepresentation(ObjectRepresentation):
             getattr(request, "as_struct", False) if sent is None else sent.custom.HasField("fields")
         )
         if version.warning:
-            # The version is deprecated. CALLER is the current request's client, which gets the warning.
+            # The version is deprecated.
             CALLER.get().warn(version.warning)
 
     def write_options(self, request: Any) -> WriteOptions:
-        # `strict` turns on all of Kubernetes' validation. `view` makes the store interpret a patch in the
-        # request's API version.
         return replace(super().write_options(request), strict=True, view=self.version)
 
     def check_subresource(self, subresource: str, name: str) -> None:
@@ -113,7 +109,6 @@ class CustomRepresentation(ObjectRepresentation):
             content, _ = load_json(api_object.json.encode() or b"{}", subject="the content of the object")
         if not isinstance(content, dict):
             raise BadRequest('the content of the object is not a JSON object, such as {"spec": {}}')
-        # ENVELOPE has the names apiVersion, kind and metadata.
         if misplaced := [name for name in ENVELOPE if name in content]:
             raise BadRequest(
                 f"the content of the object has {misplaced[0]}, which is a field of CustomObject itself"
@@ -122,9 +117,7 @@ class CustomRepresentation(ObjectRepresentation):
         self._refuse_unknown(content, api_object.metadata.name)
         # As in Kubernetes, a namespace on a cluster-scoped object is dropped. Helm charts often set one.
         obj.metadata.namespace = self.effective_namespace(obj.metadata.namespace)
-        # Clears the fields for which Kubernetes treats a zero value, such as an empty name, as unset.
         clear_zeros(obj.metadata)
-        # Sets the object's apiVersion, kind, plural and scope.
         self.version.adopt(obj)
         return obj
 

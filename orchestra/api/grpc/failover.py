@@ -1,11 +1,8 @@
 """Makes gRPC clients fail over to another master while this master is cut off from the masters' Raft group.
 
-A master (control plane server) that has no Raft leader, or lags far behind it, would let calls wait until
-they time out. So it refuses them at once, and ends open watches. That applies only to clients that send the
-metadata HAS_OTHER_MASTERS: a client that knows only this master is better off waiting.
-
-An AccessGuard authenticates and authorizes the callers of a gRPC server. `master/run.py` wraps the guard of
-the master's gRPC API in a FailoverGuard.
+A master that has no Raft leader, or lags far behind it, would let calls wait until they time out. So it
+refuses them at once, and ends open watches. That applies only to clients that send the metadata
+HAS_OTHER_MASTERS: a client that knows only this master is better off waiting.
 """
 
 import asyncio
@@ -29,7 +26,7 @@ class FailoverGuard:
     """An AccessGuard that refuses calls while this master is cut off, and otherwise delegates to `guard`.
 
     It runs before the inner guard, because authenticating and authorizing a caller may need the Raft group,
-    too. `contact.problem` says how this master is cut off from the group, and is "" while it is not.
+    too.
     """
 
     def __init__(self, guard: AccessGuard, contact: GroupContact) -> None:
@@ -37,21 +34,17 @@ class FailoverGuard:
         self._contact = contact
         # The tasks that serve the open watches of clients that can fail over.
         self._watches: set[asyncio.Task[Any]] = set()
-        # The callbacks in `on_loss` run at the moment when this master becomes cut off.
         contact.on_loss.append(self._end_watches)
 
     @property
     def tls(self) -> Tls | None:
-        """The TLS settings of the inner guard."""
         return self._guard.tls
 
     @property
     def is_open(self) -> bool:
-        """Whether the inner guard lets callers in without credentials."""
         return self._guard.is_open
 
     def on_renewal(self, renew: Callable[[Tls], None]) -> None:
-        """Registers a callback that gets the new TLS settings whenever they change."""
         self._guard.on_renewal(renew)
 
     def protect(self, method: Method) -> Method:
@@ -91,5 +84,4 @@ class FailoverGuard:
 
 async def _refuse(context: Context, problem: str) -> None:
     message = f"nothing was done: {problem}. Check `orchestra cluster-info`, then retry"
-    # `not_done` means that the call has had no effect, so that the client may repeat even a write.
     await abort(context, Unavailable(message, retry_after_ms=100, not_done=True))

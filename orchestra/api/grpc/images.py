@@ -1,8 +1,7 @@
 """The Images gRPC service, which manages the container images on one node.
 
-Each call is passed on as an ImageCommand to the node's agent (its daemon, like the kubelet). That goes
-through the agent's session: its long-lived stream to the leading master, the control plane server that runs
-the controllers. The agent's encoded responses are returned unchanged.
+Each call is passed on as an ImageCommand, through the agent's session. The agent's encoded responses are
+returned unchanged.
 """
 
 from collections.abc import AsyncGenerator
@@ -31,9 +30,7 @@ _REQUEST_BYTES_MAX = 1 << 20
 class ImagesService:
     """Lists, pulls, removes and prunes the images of a node.
 
-    `agents` is the gRPC service to which agents connect. Only on the leading master does it have a `hub`, the
-    object that holds the agents' sessions. Other masters forward each call to the leader. `context` is
-    None if the REST API calls a method.
+    Followers forward each call to the leader. `context` is None if the REST API calls a method.
     """
 
     def __init__(self, objects: ObjectStore, agents: AgentsService, forwarding: Forwarding) -> None:
@@ -87,8 +84,7 @@ class ImagesService:
             # Raises NotFound, which is the better error if the node does not exist.
             await self._objects.get(NODE, "", node)
             why = f'the agent of node "{node}" is not connected'
-            # While the leading master changes, even the agent of a Ready node has no session. `not_done`
-            # then tells the client that the call had no effect, and can safely be retried.
+            # While the leading master changes, even the agent of a Ready node has no session.
             is_reconnecting = hub.is_awaiting_new_leader(node)
             raise Unavailable(why, kind="nodes", name=node, not_done=is_reconnecting)
         agent_supports_image_commands = session.has_images
@@ -98,7 +94,6 @@ class ImagesService:
         def open_message(stream_id: str) -> agent.MasterMessage:
             return agent.MasterMessage(open_stream=agent.OpenStream(id=stream_id, images=command))
 
-        # `description` is the noun by which error messages refer to the stream.
         stream = open_stream(hub, session, description="answer", make_open_message=open_message)
         async with aclosing(stream) as outputs:
             async for output in outputs:

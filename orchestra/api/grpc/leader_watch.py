@@ -1,9 +1,7 @@
-"""Lets gRPC handlers wait until the masters (the control plane servers) have elected another leader.
+"""Lets gRPC handlers wait until the masters have elected another leader.
 
-The node agent on each node, like a kubelet, keeps a long-lived gRPC stream to the leader: its "session". If
-it connects to another master, that master may proxy the session to the leader. The handlers of sessions, in
-`agent_service.py`, use this module in two ways. They make agents wait while no leader is known, as during an
-election. And they close a proxied session when the master to which it is proxied is no longer the leader.
+Agents wait while no leader is known, as during an election. A relayed session is closed when the master to
+which it is relayed is no longer the leader.
 """
 
 import asyncio
@@ -53,7 +51,6 @@ class LeaderWatch:
     @property
     def is_full(self) -> bool:
         """Whether the limit on waiting tasks is reached. The caller must check it: `changed` does not."""
-        # SESSIONS_MAX is the most agents that one master serves.
         return len(self.waiting) >= SESSIONS_MAX
 
     async def changed(self) -> None:

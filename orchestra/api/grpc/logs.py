@@ -1,8 +1,4 @@
-"""The Logs gRPC service, which streams a container's log for `orchestra logs`.
-
-`PodStreams` fetches the log from the agent (the node's daemon, like the kubelet) on the pod's node. The REST
-API uses the same class.
-"""
+"""The Logs gRPC service, which streams a container's log."""
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
@@ -13,7 +9,7 @@ from orchestra.pb import api_v1_pb2 as api
 
 
 class LogsService:
-    """Implements the Logs service. Every control plane server runs it, not only the Raft leader."""
+    """Implements the Logs service. Every master runs it, not only the leader."""
 
     def __init__(self, pod_streams: PodStreams) -> None:
         self._pod_streams = pod_streams

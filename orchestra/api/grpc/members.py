@@ -1,10 +1,7 @@
 """Lists and changes the members of the masters' Raft group, and streams backups of the cluster's data.
 
-Each master (control-plane server) is one member. A learner is a member that receives the log but does not
-vote. A peer address is the HOST:PORT at which a member receives Raft messages from the others.
-
-The Cluster gRPC service (`cluster_info.py`) is the main caller. This module converts between that service's
-messages and errors and those of `orchestra.store.replication`.
+It converts between the messages and errors of the Cluster gRPC service and those of
+`orchestra.store.replication`.
 """
 
 import asyncio
@@ -51,7 +48,6 @@ _API_ERRORS: Final[Mapping[type[MembershipRefused], Callable[[str], ApiError]]] 
     LearnerNotReady: PreconditionFailed,
     TooManyLearners: PreconditionFailed,
     UnhealthyCluster: PreconditionFailed,
-    # `not_done` tells the client that the request has had no effect, so it is safe to send it again.
     ChangeUnderWay: lambda why: Unavailable(why, retry_after_ms=RETRY_AFTER_MS, not_done=True),
     InvalidMember: BadRequest,
 }
@@ -105,12 +101,10 @@ class Members:
     ) -> None:
         """Stores the dependencies.
 
-        member: the Raft member that runs in this process.
         election: tells the name of the leading master, and lets `move_leader` wait until that changes.
-        conditions: returns what is wrong with each unhealthy member, by ID. A MemberCondition has a short
-            code (`reason`) and a sentence for the user (`problem`). The default returns an empty dictionary.
+        conditions: returns what is wrong with each unhealthy member, by ID.
         connected: returns the IDs of the members to which this member has a connection. In the response of
-            `list_members`, the flag `unreached` marks each other member that is not among them.
+        `list_members`, the flag `unreached` marks each other member that is not among them.
         """
         self._connected = connected
         self._member = member
@@ -129,11 +123,9 @@ class Members:
                 name=info.name,
                 peer_addresses=info.peer_addresses,
                 api_address=info.api_address,
-                # The address at which the master serves an etcd-compatible API, if it does.
                 etcd_address=info.etcd_address,
                 learner=info.is_learner,
                 leader=info.id == leader,
-                # Whether the member has ever run.
                 started=info.started,
             )
             if active is not None:

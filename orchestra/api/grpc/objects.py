@@ -1,22 +1,10 @@
 """The Objects gRPC service: get, list, watch, create, update, patch, apply and delete, for all kinds.
 
-It is the gRPC counterpart of Kubernetes' REST API, and any master (control-plane server) serves it. The
-ObjectStore implements the semantics. Each handler first gets the `ObjectRepresentation` of the request's
-kind, which hides the differences between built-in and custom kinds:
+It is the gRPC counterpart of Kubernetes' REST API, and any master serves it. The ObjectStore implements the
+semantics. Each handler first gets the `ObjectRepresentation` of the request's kind, which hides the
+differences between built-in and custom kinds.
 
-- `version` is the requested API version of a custom kind, or None for a built-in kind. The store's methods
-  take it as the argument `form`, and return objects in that version.
-- `convert_items` re-encodes custom objects, which the store and this API keep in different protobuf messages.
-- `encode_write_result` encodes the object that a write has returned as an `api.Object`.
-- `effective_namespace` returns "" for a cluster-scoped kind.
-- `write_options` extracts a request's options for the store, such as the field manager.
-- `check_subresource` raises NotFound if the kind lacks the subresource.
-- `check_patch` validates a patch of a custom kind, and does nothing for a built-in kind.
-
-Most handlers return encoded responses, which `wire.py` assembles from the stored bytes without decoding them.
-An `api.Object` is a protobuf oneof that holds an object of any kind. `wrap` puts an object into one, and
-`envelope` does the same with encoded bytes. A *revision* is the store's change counter, which clients see as
-a resourceVersion.
+Most handlers return encoded responses, which are assembled from the stored bytes without decoding them.
 """
 
 import asyncio
@@ -85,12 +73,11 @@ class ObjectsService:
 
     @property
     def watches(self) -> int:
-        """How many watches are open."""
         return self.open_watches.count
 
     async def Kinds(self, request: api.KindsRequest, context: Context) -> api.KindsResponse:
-        # `defined` follows the CustomResourceDefinitions. Wait until it has added all their kinds to
-        # `self._objects.kinds`, even those of definitions that were just written through another master.
+        # Wait until the kinds of all CustomResourceDefinitions are known, even of those that were just
+        # written through another master.
         await self._objects.defined.catch_up()
         served = await served_kinds(self._objects.kinds, request)
         page, token = page_of(served.kinds, request)
@@ -241,7 +228,6 @@ class ObjectsService:
             _delete_options(request),
             write_options=representation.write_options(request),
         )
-        # A caller that may delete a Secret, but not read it, gets only its name, namespace and UID.
         deleted = await redact_deleted_secret(representation.kind, deleted)
         return wire.response_with_object(
             await representation.encode_write_result(deleted), api.DeleteResponse(removed=removed)
@@ -256,9 +242,7 @@ class ObjectsService:
             request.deleteOptions,
             write_options=ObjectRepresentation(POD).write_options(request),
         )
-        # A caller that may not read the pod gets only its name, namespace and UID.
         pod = await redact_unless_readable(POD, pod)
-        # The store keeps metadata.managedFields compressed, and `with_expanded_fields` decompresses them.
         return api.DeleteResponse(object=wrap(with_expanded_fields(pod)), removed=removed)
 
     async def DeleteCollection(
@@ -335,7 +319,6 @@ class _WatchEncoder:
             entries.append(entry)
             size += len(entry)
             last_revision = event.revision
-        # `initial_end` marks the batch that completes the initial list.
         if batch.initial_end:
             self._is_in_initial_list = False
         if not entries and not batch.initial_end and not self._is_bookmark_due():

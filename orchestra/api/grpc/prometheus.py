@@ -1,8 +1,8 @@
 """Collects a master's Prometheus metrics for each scrape.
 
-Every master (control-plane server) reports its gRPC calls, its store and its admission webhooks. The leading
-master also reports the cluster's objects and the connected node agents. A metric has the same name as in
-kube-state-metrics, etcd, kube-apiserver or gRPC's libraries if it has the same meaning.
+Every master reports its gRPC calls, its store and its admission webhooks. The leading master also reports the
+cluster's objects and the connected node agents. A metric has the same name as in kube-state-metrics, etcd,
+kube-apiserver or gRPC's libraries if it has the same meaning.
 """
 
 from collections.abc import AsyncIterator
@@ -44,10 +44,8 @@ async def master_metrics(
 ) -> Metrics:
     """Returns the metrics for one scrape.
 
-    `objects` reads the API objects, and `info` gives the statistics of this master's components. A session is
-    the long-lived stream between a node's agent and the leading master. `hub` serves these sessions, and is
-    None unless this master leads. An agent may also connect to another master, which forwards the stream to
-    the leading one. `relayed_sessions` is the number of streams that this master forwards.
+    `hub` is None unless this master leads. `relayed_sessions` is the number of sessions that this master
+    relays to the leader.
     """
     metrics = Metrics()
     for (service, method, code), count in sorted(server.handled.items()):
@@ -85,9 +83,7 @@ async def master_metrics(
         except (StoreUnavailable, DeadlineExceeded):
             metrics.gauge("orchestra_store_unavailable", "1 while the store does not answer.", 1)
     _add_webhooks(metrics, objects)
-    # This adds the metrics of the master's other components.
     info.add_metrics(metrics)
-    # The monitor measures how long the event loop's iterations take.
     if info.loop_monitor is not None:
         info.loop_monitor.add_metrics(metrics)
     add_process_metrics(metrics)
@@ -112,8 +108,6 @@ def _add_controllers(metrics: Metrics, informers: Informers) -> None:
 
 def _add_webhooks(metrics: Metrics, objects: ObjectStore) -> None:
     """Adds the metrics of this master's calls to admission webhooks."""
-    # Each `record` has the call statistics of one webhook. `kind` and `configuration` are the kind and the
-    # name of the Mutating- or ValidatingWebhookConfiguration that declares it.
     for (kind, configuration, name), record in objects.webhooks.calls.records.items():
         webhook_type = "admit" if kind is MUTATING_WEBHOOK_CONFIGURATION else "validating"
         labels = {"name": name, "configuration": configuration, "type": webhook_type}
@@ -130,7 +124,6 @@ def _add_webhooks(metrics: Metrics, objects: ObjectStore) -> None:
 
 
 async def _add_object_counts(metrics: Metrics, objects: ObjectStore) -> None:
-    # These are all kinds whose objects are kept in the store, both built-in and custom.
     for kind in objects.kinds.stored():
         prefix = kind.prefix.encode()
         stored = await objects.store.range(
@@ -148,7 +141,6 @@ async def _add_object_states(metrics: Metrics, informers: Informers, revision: i
         informer = informers.of(kind)
         await informer.wait_revision(revision)
         if kind is not POD or len(informer) <= POD_SERIES_MAX:
-            # A large cache would block the event loop, so `yield_if_due` lets other tasks run in between.
             # With `for_response`, this work does not have to wait for the controllers' work.
             for obj in informer.iterate_sync():
                 await yield_if_due(for_response=True)

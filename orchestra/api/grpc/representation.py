@@ -1,12 +1,11 @@
 """Converts objects between the messages of the Objects gRPC service and the store that keeps them.
 
-The handlers in `objects.py` do that through an `ObjectRepresentation`, so they treat all kinds alike. This
-base class is for built-in kinds, whose objects have the same protobuf type in requests and in the store.
-`custom.py` has the subclass for custom kinds.
+With an `ObjectRepresentation`, the handlers treat all kinds alike. This base class is for built-in kinds,
+whose objects have the same protobuf type in requests and in the store.
 
-An *envelope* is the message `api.Object`, a oneof with a field for each kind. `unwrap` returns the object in
-it. *Planned objects* are objects that a dry run should assume to exist. For example, the dry run of a
-manifest with a new Namespace and a pod in it sends that Namespace along with the pod.
+An *envelope* is the message `api.Object`, a oneof with a field for each kind. *Planned objects* are objects
+that a dry run should assume to exist. For example, the dry run of a manifest with a new Namespace and a pod
+in it sends that Namespace along with the pod.
 """
 
 from collections.abc import Sequence
@@ -46,7 +45,7 @@ class ObjectRepresentation:
     """The representation of a built-in kind in requests and responses."""
 
     # For a custom kind, the resource in the API version that the request uses, such as widgets in
-    # example.com/v1beta1. The handlers pass it on when they read or watch objects. None for a built-in kind.
+    # example.com/v1beta1. None for a built-in kind.
     version: Resource | None = None
 
     def __init__(self, kind: Kind) -> None:
@@ -61,7 +60,6 @@ class ObjectRepresentation:
 
         Earlier releases accepted any field manager, so an invalid name is sanitized instead of refused.
         """
-        # CALLER holds the client of the current call, and its `warn` adds a warning to the response.
         if not hasattr(request, "field_manager"):
             return WriteOptions(warn=CALLER.get().warn)
         manager = "".join(filter(str.isprintable, request.field_manager[:_MANAGER_CHARS_MAX]))
@@ -109,7 +107,6 @@ def _planned_objects(request: Any) -> tuple[ApiObject, ...]:
         raise BadRequest(f"only a dry run takes planned objects, and at most {_PLANNED_MAX}")
     planned = []
     for each in envelopes:
-        # The envelope's field `custom` holds an object of any custom kind.
         obj = None if each.HasField("custom") else unwrap(each)
         if obj is None or kind_of(obj) not in _PLANNED_KINDS:
             raise BadRequest(f"a planned object is one of: {', '.join(kind.kind for kind in _PLANNED_KINDS)}")

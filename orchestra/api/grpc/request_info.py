@@ -1,17 +1,12 @@
 """Finds the kind that a request of the Objects gRPC service is about, and the rights that the request needs.
 
-That service is Orchestra's gRPC API for reading and writing objects of any kind. A right is a permission such
-as "get this pod", expressed as authorization `Attributes`. Each request passes this module twice:
+Each request passes this module twice:
 
-1. Before the handler runs, access control checks the rights that the method's "access rule" returns.
-2. The handler calls `representation_for`. Its result, a "representation", converts the objects of one kind
-   between their form in requests and responses and their form in the store.
+1. Before the handler runs, access control checks the rights that the method's access rule returns.
+2. The handler calls `representation_for`.
 
-A custom kind may be so new that this master (control plane server) does not know it in the first step. Its
-rights are then checked in the second step.
-
-A `Resource`, here named `version`, is one API version of a kind, such as Widget in example.com/v2. Its
-attribute `stored` is the `Kind`, which is the same for all versions.
+A custom kind may be so new that this master does not know it in the first step. Its rights are then checked
+in the second step.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -63,14 +58,12 @@ async def representation_for(objects: ObjectStore, method: str, request: Any) ->
         checked_request, checked_version = checked
         if checked_request is request:
             return CustomRepresentation(objects, checked_version, request)
-    # The CustomResourceDefinition may have just been created through another master. Wait until the kinds of
-    # all existing definitions have been loaded into `objects.kinds`.
+    # The CustomResourceDefinition may have just been created through another master.
     await objects.defined.catch_up()
     version = _custom_version(objects.kinds, request)
     if version is None:
         raise _no_such_kind(objects.kinds, request)
     for right in RIGHTS[method](version.stored, request):
-        # CALLER has the authenticated caller of the current gRPC call.
         await CALLER.get().require(right)
     return CustomRepresentation(objects, version, request)
 
@@ -93,8 +86,6 @@ def access_rule_for(kinds: Registry, method: str) -> AccessRule:
 def _built_in_kind(request: Any) -> Kind | None:
     """Returns the request's built-in kind, or None for any other kind. Raises: BadRequest, NotFound."""
     if type(request) in _REQUESTS_WITH_OBJECT:
-        # `request.object` is a protobuf oneof with a field for each built-in kind, and the field `custom`.
-        # `unwrap` returns the value of the field that is set.
         obj = unwrap(request.object)
         if obj is None:
             raise BadRequest("the request has no object: set one of the fields of object")
@@ -131,7 +122,6 @@ def _custom_version(kinds: Registry, request: Any) -> Resource | None:
         return find_custom_version(kinds, request.resource)
     found = kinds.named(request.object.custom.api_version, request.object.custom.kind)
     if found is not None and found.stored.is_built_in:
-        # `oneof` is the name of the kind's field in `request.object`.
         raise BadRequest(f"a {found.kind} is not a custom object: send it in the field {found.stored.oneof}")
     return found
 

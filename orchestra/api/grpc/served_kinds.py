@@ -1,10 +1,4 @@
-"""API discovery for gRPC clients: builds the response of the method `Kinds` of the service `Objects`.
-
-A `Resource` is one kind in one API version. The store keeps each kind in a single version, and
-`Resource.stored` is the kind in that version. A *view* is another version of a built-in kind, converted from
-the stored one, such as HorizontalPodAutoscaler in autoscaling/v1. A custom kind is defined by a
-CustomResourceDefinition.
-"""
+"""API discovery for gRPC clients: builds the response of the method `Kinds` of the service `Objects`."""
 
 from functools import partial
 from typing import TYPE_CHECKING, cast
@@ -47,7 +41,6 @@ async def served_kinds(kinds: Registry, request: api.KindsRequest) -> api.KindsR
     served = _served_kind_message(resource)
     if request.with_schema and not built_in:
         version = cast("CustomVersion", resource)
-        # Calls with the same `queue_name` run one at a time.
         served.schema = await compute_in_thread(partial(_schema_text, version), queue_name="schemas")
     return api.KindsResponse(kinds=[served])
 
@@ -56,7 +49,6 @@ def _schema_text(version: "CustomVersion") -> str:
     """Returns the OpenAPI schema of a custom kind's version, as JSON."""
     # Unlike `json.dumps`, this encoder lets other threads run while it encodes a large document.
     to_json_text = large_json.encoder()
-    # `props()` returns the version's `openAPIV3Schema`.
     return to_json_text(schema_to_json(version.props()))
 
 
@@ -72,7 +64,7 @@ def _served_kind_message(resource: Resource) -> api.ServedKind:
         resource=f"{resource.plural}.{resource.version}.{resource.group}"
         if resource.group
         else resource.plural,
-        # The kind's value in the enum `api.Kind`, or 0 for a custom kind.
+        # 0 for a custom kind.
         number=resource.stored.number,
     )
     if not resource.stored.is_built_in:

@@ -1,10 +1,7 @@
-"""Assembles the gRPC services of a master (Orchestra's API server), and serves them on its API port.
+"""Assembles a master's gRPC services, and serves them on its API port.
 
-`master/run.py` creates the `ApiServer` and adds further services to it. Every master serves every service,
-but only the leader (the master that runs the controllers) has the `AgentHub`. This *hub* holds a session, a
-long-lived gRPC stream, with each node agent (Orchestra's kubelet). Other masters forward the calls that need
-an agent, such as logs and exec, to the leader (`Forwarding`). They also relay the sessions of agents that
-connect to them instead of to the leader.
+Every master serves every service, but only the leader has the hub. Followers forward the calls that need an
+agent, such as logs and exec, to the leader. They also relay the sessions of agents that connect to them.
 """
 
 from collections.abc import Callable, Sequence
@@ -62,17 +59,15 @@ class ApiServer:
 
     It runs as long as the process does. `serve_agents` and `stop_agents` follow the master's leadership.
 
-    objects: the store of API objects, which requests read and write on every master.
-    info: the master's name and other facts that it reports about itself.
     leader: returns the current leader, which may be this master.
-    leader_changed: waits until the leader changes (`LeaderElection.changed`).
+    leader_changed: waits until the leader changes.
     members: the masters' Raft group, or None if the store is an external etcd cluster.
     keepalive: the HTTP/2 ping settings for agents' connections. All others get USER_KEEPALIVE.
     node_ping_timeout_ms: the least time that an agent has to answer a ping (--node-ping-timeout).
     guard: authenticates and authorizes calls. None lets every caller in.
     tls: the TLS settings for calls to the leader.
     web: answers the port's HTTP requests that are not gRPC calls.
-    registry: the built-in image registry, or None if this master stores no images.
+    registry: None if this master stores no images.
     """
 
     def __init__(
@@ -101,31 +96,24 @@ class ApiServer:
             info.name, leader, leader_changed, self._forwarding, node_ping_timeout_ms
         )
         self._server = RpcServer(
-            # If a handler raises StoreUnavailable, the caller gets the ApiError that `api_error` makes of it.
             translate={StoreUnavailable: api_error},
             keepalive=USER_KEEPALIVE,
             wall_ns=objects.clock.wall_ns,
             guard=guard,
             web=web,
-            # Rejects a request message with too many fields and list elements.
             limit=with_value_limit,
         )
         services = api.DESCRIPTOR.services_by_name
         # Adds a service, given its protobuf descriptor and its implementation. Call it before `start`.
         self.add = add = self._server.add
         add(services["Objects"], self.objects)
-        # Opens the streams to agents that calls such as logs and exec need.
         self.pod_streams = PodStreams(objects, lambda: self.hub, self._forwarding)
-        # Sends the master's own HTTP requests to webhooks and aggregated API servers.
         self.outbound = Outbound(objects, self.pod_streams, leader_changed)
-        # `objects.remote` is the client with which the object store calls webhooks.
         objects.remote.transport = self.outbound
         add(services["Logs"], LogsService(self.pod_streams))
         add(streams.DESCRIPTOR.services_by_name["Streams"], StreamsService(objects, self.pod_streams))
-        # Serves the resource usage of nodes and pods, as the agents measure it.
         self.usage = MetricsService(objects, lambda: self.hub, self._forwarding)
         add(metrics.DESCRIPTOR.services_by_name["Metrics"], self.usage)
-        # Serves the data for Orchestra's web dashboard, and for `orchestra why`, which explains failures.
         self.insight = Insight(objects, self._forwarding)
         add(INSIGHT, self.insight)
         self.cluster = ClusterService(objects, self._agents, self._forwarding, info, leader, members)
@@ -150,17 +138,15 @@ class ApiServer:
         return self._agents.hub
 
     def add_vpn(self, gate: "Gate") -> None:
-        """Adds the service of the VPN for laptops and phones. `gate` is the master's access control."""
+        """Adds the service of the VPN for laptops and phones."""
         service = VpnService(gate, self._store, lambda: self.hub, self._forwarding)
         self.add(VPN, service)
 
     @property
     def rpc(self) -> RpcServer:
-        """The server that carries the calls."""
         return self._server
 
     async def metrics(self) -> "Metrics":
-        """Returns the Prometheus metrics of the master."""
         # Imported here, so that a master loads the module only when its metrics are first requested.
         from orchestra.api.grpc.prometheus import master_metrics
 

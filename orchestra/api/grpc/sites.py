@@ -1,8 +1,7 @@
 """The gRPC service Sites, which shows and administers the WireGuard mesh between a cluster's sites.
 
-Only the leading master has the `hub`, with the agents' sessions and the mesh's members. Other masters forward
-each call to it. The work is done in `control/agents/mesh/administration.py`, which is imported at the first
-call, because most clusters have no mesh. `context` is None if the dashboard calls a method.
+Followers forward each call to the leader. The implementation is imported at the first call, because most
+clusters have no mesh. `context` is None if the dashboard calls a method.
 """
 
 from google.protobuf.message import Message

@@ -1,8 +1,7 @@
 """The Streams gRPC service: exec, attach, port-forward and the kubelet's pages.
 
-This module authorizes a stream and runs admission control on it. `PodStreams` then connects the caller with
-the node agent (the kubelet). The masters are the control plane servers. Agents are connected only to the
-leading master, the one that runs the controllers, so any other master forwards the stream to that one.
+It authorizes a stream and runs admission on it. `PodStreams` then connects the caller with the agent, through
+the leader.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -28,17 +27,15 @@ class StreamsService:
         self._objects = objects
         self._pod_streams = pod_streams
 
-    # The decorator makes the requests arrive as bytes, so that they can be passed on without re-encoding.
+    # The requests are passed on without re-encoding.
     @with_encoded_requests
     async def Open(self, requests: AsyncIterator[bytes], context: Context) -> AsyncGenerator[bytes, None]:
         request = _request_in(await anext(requests, b""))
-        # The context variable CALLER holds the authenticated client of this call.
         caller = CALLER.get()
-        # `right_to_open` returns the permission that this type of stream needs, such as for pods/exec.
         await caller.require(right_to_open(request))
-        # A master that forwards a stream has run admission (`review_stream`) already, and adds the metadata
-        # key FORWARDED_BY. Any client could add that key, so it counts only from a superuser. Masters
-        # authenticate as superusers. `actor` is the authenticated user, before any impersonation.
+        # A master that forwards a stream has run admission already, and adds the metadata key FORWARDED_BY.
+        # Any client could add that key, so it counts only from a superuser. Masters authenticate as
+        # superusers. `actor` is the authenticated user, before any impersonation.
         if not (caller.actor.is_superuser and FORWARDED_BY in dict(context.invocation_metadata())):
             await review_stream(self._objects, request)
         async with aclosing(self._pod_streams.open(request, requests, context)) as outputs:
@@ -52,8 +49,8 @@ def _request_in(message: bytes) -> streams.StreamRequest:
         first = streams.StreamInput.FromString(message)
     except DecodeError:
         raise BadRequest("the first message is not a StreamInput") from None
-    # `what` is a protobuf oneof with one field for each type of stream. The type `use` connects to no pod: a
-    # client holds such a stream open to keep Orchestra from scaling a Service's idle workloads to zero.
+    # The type `use` connects to no pod: a client holds such a stream open to keep Orchestra from scaling a
+    # Service's idle workloads to zero.
     if not first.HasField("open") or first.open.WhichOneof("what") is None:
         raise BadRequest("the first message has to say what to open: exec, attach, port, use or kubelet")
     return first.open

@@ -2,7 +2,7 @@
 
 Objects are stored as encoded protobuf messages, so this saves decoding and encoding them again. In a
 response, each object is wrapped in an *envelope*: the message `api.Object`, a oneof with a field for each
-kind. `tag_of(kind)` is the protobuf tag of that field.
+kind.
 
 Source: https://protobuf.dev/programming-guides/encoding
 """
@@ -25,7 +25,7 @@ _FIELD_1_TAG: Final = b"\x0a"
 _FIELD_2_TAG: Final = b"\x12"
 # WatchResponse.initial_events_end (field 3) with the value true.
 _INITIAL_END: Final = b"\x18\x01"
-# `ObjectEvent.forms` is a dict that caches an event's encodings. This is the key of the gRPC encoding.
+# The key of the gRPC encoding in `ObjectEvent.forms`.
 _CACHE_KEY: Final = "grpc"
 # The first three bytes of a WatchEvent: the tag (0x08) and value of `type`, and the tag of `object`.
 _EVENT_HEADS: Final = {
@@ -58,7 +58,6 @@ def response_with_object(envelope: bytes, rest: Message) -> bytes:
 def watch_event(kind: Kind, event: ObjectEvent) -> bytes:
     """Returns one element of `api.WatchResponse.events`, with its tag. It is encoded once for all watches."""
     if (encoded := event.forms.get(_CACHE_KEY)) is None:
-        # `event.encoded()` returns the changed object as protobuf bytes.
         encoded = event.forms[_CACHE_KEY] = encode_event(kind, event.type, event.encoded())
     return encoded
 

@@ -1,8 +1,4 @@
-"""Runs admission for requests that open a stream, such as exec and port-forward: the operation CONNECT.
-
-The REST API and the gRPC service Streams call it before they connect, so that webhooks and admission policies
-can reject the request.
-"""
+"""Runs admission for requests that open a stream, such as exec and port-forward: the operation CONNECT."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -36,25 +32,14 @@ async def review_connect(
         "apiVersion": "v1",
         **{key: each for key, each in fields.items() if each},
     }
-    # CALLER is a context variable with the client of this call. Its `warn` adds a warning to the response.
     write_options = WriteOptions(warn=CALLER.get().warn)
-    # The dispatcher runs the admission webhooks and ValidatingAdmissionPolicies that match the request.
     await objects.review_dispatcher.review_subresource(
         kind, subresource, namespace, name, options_type, options, write_options=write_options
     )
 
 
 async def review_stream(objects: ObjectStore, request: streams.StreamRequest) -> None:
-    """Calls `review_connect` for a stream of the gRPC API.
-
-    The request has one of the fields of the protobuf oneof `what`:
-
-    - `exec` or `attach`, as in Kubernetes;
-    - `port`, to connect to a port of the pod. If `port.node` names a node, it is a port of that node instead;
-    - `kubelet`, to read a page of the kubelet's API;
-    - `use`, an Orchestra feature: it tells the cluster that a Service is in use, so that the Service's
-      workloads are scaled up from zero and keep running.
-    """
+    """Calls `review_connect` for a stream of the gRPC API."""
     if request.HasField("use"):
         # This stream connects to no pod or node.
         return

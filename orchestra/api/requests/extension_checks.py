@@ -1,13 +1,7 @@
-"""Finds broken webhooks and APIServices, for the diagnostic command `orchestra doctor`.
+"""Finds broken webhooks and APIServices, for `orchestra doctor`.
 
-`api/grpc/cluster_info.py` runs these checks. They send each admission or conversion webhook a synthetic
-review, over the same path as a real write, and read the conditions of the APIServices. They write nothing.
-
-A `Hook` is one admission webhook of a webhook configuration. It `fails_open` if its failurePolicy is Ignore.
-Its `spec` is the webhook as configured, and its `rules` are `spec.rules`, prepared for matching.
-A `RemoteError` is a failed call to a webhook, and its `why` is the type of failure, a `FailureCause`.
-
-`objects` is the API server's storage of Kubernetes objects, which also runs admission for their writes.
+The checks send each admission or conversion webhook a synthetic review, over the same path as a real write,
+and read the conditions of the APIServices. They write nothing.
 """
 
 import asyncio
@@ -63,13 +57,10 @@ class ExtensionChecks:
     async def faults(self) -> list[Fault]:
         """Returns the faults of admission webhooks, conversion webhooks and APIServices."""
         objects = self._objects
-        # The current Mutating- and ValidatingWebhookConfigurations.
         configurations = await objects.review_dispatcher.configurations.refresh()
-        # `memoized` returns `WebhookIndex(configurations)` from a cache. Its `all` lists every webhook.
         hooks = configurations.memoized(WebhookIndex).all
         built_in_and_custom_kinds = objects.kinds.stored()
-        # For each kind: its parsed CustomResourceDefinition, or None if it is built in. A definition's
-        # `webhook` is its conversion webhook, and `storage` is its storage version.
+        # None for a built-in kind.
         definitions: list[Any] = [objects.kinds.definition(kind) for kind in built_in_and_custom_kinds]
         webhook_faults = await asyncio.gather(
             *(self._check_admission(each) for each in hooks if each.rules),
@@ -86,8 +77,6 @@ class ExtensionChecks:
         title = f'webhook "{hook.name}" of {hook.kind.kind} "{hook.configuration}"'
         seconds = min(hook.spec.timeoutSeconds, PROBE_SECONDS)
         error = await self._probe(client, self._synthetic_review(hook), seconds) or self._recent_failure(hook)
-        # These are the pods that serve the webhook, if its failure would block their creation, so that it
-        # could never recover. Otherwise the result is None.
         own_pods = await webhook_pods.self_admitted_pods(self._objects, hook)
         deadlock_phrase = ""
         if own_pods is not None:
@@ -107,7 +96,6 @@ class ExtensionChecks:
         problem = f"{title} {_describe_failure(client, error)}. It {effect}: {_describe_writes(hook)}"
         if deadlock_phrase:
             problem += f". No new pod of it can start, because it {deadlock_phrase}"
-        # `bypass_advice` tells the user how to turn the webhook off, so that its pods can be created again.
         remedy = advice.bypass_advice(hook, error.why) if deadlock_phrase else advice.remedy(hook, error.why)
         return Fault(problem=problem, remedy=remedy, fatal=not hook.fails_open)
 
@@ -129,7 +117,6 @@ class ExtensionChecks:
         self, client_config: "WebhookClientConfig", review: bytes, seconds: float
     ) -> RemoteError | None:
         """Sends a review to a webhook. Returns why the webhook does not work, or None if it does."""
-        # `remote` is the HTTP client with which this API server also calls webhooks for real writes.
         send = self._objects.remote.send
         headers = [("content-type", "application/json")]
         time_and_size_limits: dict[str, Any] = {"seconds": seconds, "limit": _ANSWER_BYTES_MAX}
@@ -167,7 +154,6 @@ class ExtensionChecks:
 
     def _synthetic_review(self, hook: Hook) -> bytes:
         """Returns the AdmissionReview of a dry-run create, for a matching resource or else for a pod."""
-        # A `Resource` is a group, version and resource. `matches_form` compares group, version and scope.
         matching = (
             each
             for each in self._objects.kinds.resources()
@@ -213,7 +199,6 @@ def _describe_writes(hook: Hook) -> str:
         ]
         descriptions.append(f"{operations} of {_join_first(resources, ', ')}")
     selectors = {"namespaces": hook.selectors.namespaces, "objects": hook.selectors.objects}
-    # `everything` is true for a selector that matches any labels.
     limits = [f"{name} with {each}" for name, each in selectors.items() if not each.everything]
     return _join_first(descriptions, "; ") + (f" (only {' and '.join(limits)})" if limits else "")
 

@@ -1,8 +1,7 @@
-"""Forwards gRPC calls from a follower to the leading master, without decoding their messages.
+"""Forwards gRPC calls from a follower to the leader, without decoding their messages.
 
-A master is a control-plane server. Only the leader serves the node agents' sessions (one long stream from
-each node, which a follower may relay), so only it can serve logs, exec, metrics and the like. A forwarded
-call impersonates the original caller, whom the context variable CALLER holds.
+Only the leader serves the agents' sessions, so only it can serve logs, exec, metrics and the like. A
+forwarded call impersonates the original caller.
 """
 
 import asyncio
@@ -50,7 +49,6 @@ class Forwarding:
         # The number of calls on each channel. A channel to an earlier leader closes with its last call.
         self._calls: dict[Channel, int] = {}
         self._closed = False
-        # The interval and the timeout of the HTTP/2 pings that detect a dead connection.
         self._keepalive = SESSION_KEEPALIVE
         # The copies that `sibling` has made.
         self._siblings: list[Forwarding] = []
@@ -136,7 +134,7 @@ class Forwarding:
 
     @asynccontextmanager
     async def session(self, context: Context, metadata: Metadata = ()) -> AsyncIterator[Call]:
-        """Opens a Session stream to the leader, on behalf of the node agent that has called this master.
+        """Opens a Session stream to the leader, on behalf of the agent that has called this master.
 
         The stream's messages are serialized protobuf (`bytes`). It raises like `unary`.
         """
@@ -227,7 +225,6 @@ class Forwarding:
             await context.abort(error.code, error.details, error.trailing_metadata)
         translated = from_call_error(error, target=self._address)
         if isinstance(translated, Unavailable):
-            # `error.sent` is false if the leader has certainly not processed the request.
             raise _unavailable(
                 f"the leading master cannot be reached: {translated.message}", not_done=not error.sent
             ) from None

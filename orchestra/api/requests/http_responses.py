@@ -1,8 +1,4 @@
-"""Reads an HTTP/1.1 response from a `ByteStream` with h11.
-
-The REST API's proxy to pods uses it, and so does the API server's client for webhooks. The stream is the
-connection to the pod or the webhook.
-"""
+"""Reads an HTTP/1.1 response from a `ByteStream` with h11."""
 
 import asyncio
 from typing import Final

@@ -1,15 +1,7 @@
 """The gRPC service Insight, which supplies the dashboard's overview, explanations and history.
 
-The gRPC and REST APIs both call this class. Of the masters (control plane servers), only the leader, which
-runs the controllers, computes the answers, in `control/insight`. The others, the followers, forward each
-request to it. They also keep a copy of the history, so that it survives a change of leader.
-
-The overview is the current state of the cluster. An explanation says why an object is in its state. The
-history consists of samples of resource usage, and of marks. A mark is an entry on a timeline, such as an
-Event or a user's change of an object. Masters transfer the history in `HistoryPart` messages.
-
-CALLER is the context variable that says who has made the current request. A follower sends that identity
-along when it forwards the request. `MasterCaller` is the identity of a master's own background work.
+Only the leader computes the answers. Followers forward each request to it, with the caller's identity. They
+also keep a copy of the history, so that it survives a change of leader.
 """
 
 import asyncio
@@ -77,7 +69,6 @@ class Insight:
         # A history from this master's file may lack any series, so request all samples then.
         newest_sample_seconds = 0 if self.history.saved_at else self.history.series.newest
         # Request the ten minutes before our newest sample again, because our copy of them may be incomplete.
-        # STEP_SECONDS, five minutes, is the interval to which old samples are downsampled.
         request = pb.CopyRequest(since=max(0, newest_sample_seconds - 2 * STEP_SECONDS))
         try:
             async with aclosing(self._stream("CopyHistory", request, None)) as parts:
@@ -157,7 +148,6 @@ class Insight:
         """Streams the leader's history to a follower, which ends the call when the leader changes."""
         _require_master()
         if self._leader is None:
-            # `not_done` tells the caller that the request had no effect, so it can safely retry.
             raise Unavailable("this master does not lead", retry_after_ms=1000, not_done=True)
         async with aclosing(self.history.parts(request.since)) as parts:
             async for part in parts:
@@ -184,8 +174,8 @@ class Insight:
 
 def _require_master() -> None:
     """Raises Forbidden unless a master calls on its own behalf. Users must not forge the history."""
-    # `actor` is who sent the request, and `user` is on whose behalf. If a master forwards Alice's request,
-    # the actor is the master and the user is Alice. In a master's own calls, the user is API_SERVER.
+    # If a master forwards Alice's request, the actor is the master and the user is Alice. In a master's own
+    # calls, the user is API_SERVER.
     actor = CALLER.get().actor
     user = CALLER.get().user
     # With access control off, the actor is always the placeholder UNSECURED, even if a master calls.

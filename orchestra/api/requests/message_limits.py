@@ -1,7 +1,5 @@
 """Rejects a gRPC request with too many values before it is parsed.
 
-This protects Orchestra's own gRPC API, and the etcd-compatible API that Orchestra also serves.
-
 A value is one field or list element, at any depth. Two bytes can encode an empty message, which takes
 hundreds of bytes once it is parsed. So parsing a request of 4 MiB could take a gigabyte, and pause the event
 loop for most of a second.
@@ -31,8 +29,8 @@ _SHORT_BYTES: Final = 32 << 10
 _FEW_VALUES: Final = 1000
 # The messages of a stream are counted on the event loop, so they have a lower limit.
 _STREAMED_VALUES_MAX: Final = 10_000
-# The gRPC services whose streams have no limit. "Agents" receives large batches of statuses from the node
-# agents (Orchestra's kubelets). An unauthorized caller is refused before any of its messages is parsed.
+# The gRPC services whose streams have no limit. "Agents" receives large batches of statuses from the agents.
+# An unauthorized caller is refused before any of its messages is parsed.
 _UNLIMITED_STREAMS: Final = ("Agents",)
 
 
@@ -56,7 +54,7 @@ def with_value_limit(
     if method.streams_requests and descriptor.containing_service.name in _UNLIMITED_STREAMS:
         return method
     message = descriptor.input_type
-    # `method.decode` parses a request. It is None if the method's handler takes the raw bytes.
+    # `method.decode` is None if the handler takes the raw bytes.
     decode = method.decode or bytes
     # A value takes two bytes at least.
     short_bytes = min(_SHORT_BYTES, 2 * values_max)
@@ -73,7 +71,6 @@ def with_value_limit(
         if await _has_more_values_async(message, data, values_max):
             if refusal is not None:
                 await context.abort(*refusal)
-            # Unlike `context.abort`, `abort` takes an API error and converts it to a gRPC status. Both raise.
             await abort(context, too_many_values("the request", values_max))
         try:
             request = decode(data)
@@ -99,7 +96,6 @@ async def _has_more_values_async(message: Descriptor, data: bytes, limit: int) -
     # Most long requests are a few long strings, and need no thread.
     if not _has_more_values(message, data, _FEW_VALUES):
         return False
-    # Calls with the same `queue_name` run one at a time.
     return await compute_in_thread(partial(_has_more_values, message, data, limit), queue_name="counting")
 
 

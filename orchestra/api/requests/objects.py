@@ -1,11 +1,8 @@
 """The parts of list, watch and delete requests that the REST and gRPC APIs share.
 
 This module parses selectors and resource versions, and limits the size of pages and the number of watches on
-one master (control plane server). It also prevents two leaks: reading the old objects of a deleted namespace
-through a new one with the same name, and reading a Secret in the response to its deletion.
-
-`CALLER` is a context variable with the current request's caller. `caller.may(attributes)` asks the authorizer
-whether the caller may use a verb on a resource.
+one master. It also prevents two leaks: reading the old objects of a deleted namespace through a new one with
+the same name, and reading a Secret in the response to its deletion.
 """
 
 import asyncio
@@ -92,7 +89,6 @@ async def first_readable_revision(store: Store, attributes: Attributes, revision
     if revision <= 0 or not attributes.namespace or caller.user.is_superuser:
         return 0
     key = NAMESPACE.key(namespace="", name=attributes.namespace).encode()
-    # As in etcd, a serializable read uses this master's local data, without asking the Raft leader.
     namespaces = (await store.range(Range(key, keys_only=True, serializable=True))).kvs
     if (
         not namespaces
@@ -163,7 +159,6 @@ async def _items_that_fit(items: Sequence[bytes], bytes_max: int) -> list[bytes]
             break
         fitting.append(item)
         if not len(fitting) % 64:
-            # Lets other tasks run if building responses has taken too long in this event loop iteration.
             await yield_if_due(for_response=True)
     return fitting
 
@@ -225,14 +220,12 @@ class Watches:
                 self._objects, stored, namespace, selection.get("labels"), selection.get("fields")
             )
         kinds = self._objects.kinds
-        # The kind's CustomResourceDefinition in parsed form, or None for a built-in kind.
         definition_at_start = kinds.definition(kind)
 
         def end_if_changed(changed: Kind) -> None:
             if changed is kind and kinds.definition(kind) is not definition_at_start:
                 asyncio.get_running_loop().call_later(_DRAIN_SECONDS, watch.close)
 
-        # `follow` subscribes to changes of kinds, and returns the function that unsubscribes.
         unfollow = None if kind.is_built_in else kinds.follow(end_if_changed)
         self.count += 1
         try:

@@ -1,7 +1,7 @@
 """Paging of gRPC responses, so that each fits into the 4 MiB that gRPC libraries accept by default.
 
-This is for Orchestra's own gRPC API. `wants_pages` and `page_of` split a list only if the request has a
-`limit`, because older clients expect the whole list.
+`wants_pages` and `page_of` split a list only if the request has a `limit`, because older clients expect the
+whole list.
 """
 
 import zlib

@@ -1,20 +1,18 @@
 """Opens the streams for logs, exec, attach and port forwarding, for both the gRPC and the REST API.
 
-Masters (control plane servers) never connect to nodes. Each node's agent keeps one stream, its session, open
-to the leading master, whose `AgentHub` holds all sessions. To open a stream, the leader creates a relay and
-sends its ID through the session. The agent then makes a new gRPC call with that ID, and the relay copies
-messages between that call and the client. A follower forwards the whole request to the leader.
+Masters never connect to nodes. To open a stream, the leader creates a relay and sends its ID through the
+agent's session. The agent then makes a new gRPC call with that ID, and the relay copies messages between that
+call and the client. A follower forwards the whole request to the leader.
 
 Besides exec and attach, a StreamRequest can ask for:
 
 - `port`: a connection to a pod's port, or with `port.node` to a port of that node. `port.for_master` marks a
   tunnel that a master opens for itself, to call a webhook or an aggregated API server.
 - `kubelet`: a page of the kubelet's API, which the node's agent renders.
-- `use`: a stream without data that keeps a Service from counting as idle while it is open. (Orchestra can
-  scale an idle Service's workload to zero.) The leader serves it without an agent.
+- `use`: a stream without data that keeps a Service from counting as idle while it is open. The leader serves
+  it without an agent.
 
-An `Unavailable` error with `not_done` set tells the caller that the request had no effect, and may safely be
-retried. For example, this module sets it if a Ready node's agent has yet to connect to a new leader.
+`Unavailable` has `not_done` set if, for example, a Ready node's agent has yet to connect to a new leader.
 """
 
 import asyncio
@@ -278,7 +276,6 @@ async def open_stream(
     """
     relay = hub.relays.open(session.node, f"the {description}", inputs, for_master=for_master)
     try:
-        # The outbox is the queue of messages that go to the agent through its session.
         session.outbox.send(make_open_message(relay.id))
         async for message in relay.outputs():
             yield message

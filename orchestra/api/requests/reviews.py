@@ -20,12 +20,8 @@ def reviewed_user(name: str, groups: Sequence[str]) -> User:
 
 
 async def caller_rules(gate: Gate, namespace: str) -> list[rbac.PolicyRule]:
-    """Returns the current RBAC rules of the caller in a namespace. Raises: ApiError.
-
-    `gate` is the API server's object that authenticates and authorizes requests.
-    """
+    """Returns the current RBAC rules of the caller in a namespace. Raises: ApiError."""
     # Start the caches of roles and bindings, and wait until they have every write so far.
     gate.authorizer.cache_roles()
     await gate.authorizer.catch_up()
-    # CALLER is a context variable with the authenticated caller of the current request.
     return list(gate.authorizer.rules_of(CALLER.get().user, namespace))

@@ -25,7 +25,6 @@ def selection_attributes(verb: str, kind: Kind, namespace: str, field_selector: 
     if not field_selector:
         return object_attributes(verb, kind, namespace, "")
     fields = parse_field_selector(field_selector)
-    # `exact` returns the value that the selector requires a field to equal, or None.
     name = None if verb == "deletecollection" else fields.exact("metadata.name")
     attributes = object_attributes(verb, kind, namespace, name or "")
     return attributes._replace(node=fields.exact("spec.nodeName") or "")

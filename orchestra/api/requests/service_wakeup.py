@@ -1,11 +1,9 @@
-"""Wakes a Service that was scaled to zero, and keeps it awake while the API server sends it a request.
+"""Wakes a Service that was scaled to zero, and keeps it awake while a master sends it a request.
 
-Orchestra can scale an idle workload to zero, and scales it up again when its Service is used. For the `proxy`
-subresource and for webhooks, a master (control plane server) connects directly to a pod. Since that bypasses
-the Service, it must tell the leader (the master that runs the controllers) that the Service is in use.
-
-It does so in a streaming call with a `UseRequest`: the leader keeps the workload running while that call is
-open, and sends a message on it once an endpoint is ready. `PodStreams.open` routes the call to the leader.
+For the `proxy` subresource and for webhooks, a master connects directly to a pod. Since that bypasses the
+Service, it must tell the leader that the Service is in use. It does so in a streaming call with a
+`UseRequest`: the leader keeps the workload running while that call is open, and sends a message on it once an
+endpoint is ready.
 """
 
 import asyncio
@@ -48,14 +46,12 @@ async def keep_service_awake(
                 ready.set()
 
     async def hold_at_each_leader() -> None:
-        # CALLER is the context variable with the identity behind a request. The master makes these calls as
-        # itself, and not as the user whose request it serves.
+        # The master makes these calls as itself, and not as the user whose request it serves.
         CALLER.set(MasterCaller())
         try:
             while True:
                 with suppress(Unavailable):
-                    # `first_of` waits until one of its arguments finishes, and cancels any other. So a change
-                    # of leader ends the call, and the loop repeats it at the new leader.
+                    # A change of leader ends the call, and the loop repeats it at the new leader.
                     if leader_changed is None:
                         await first_of(hold_use_stream())
                     else:

@@ -1,16 +1,4 @@
-"""Issues ServiceAccount tokens: for TokenRequests in the gRPC and REST APIs, and for mounting in pods.
-
-The signing keys come from the `Gate`, the access control of a master (control plane server). Its `keys.trust`
-lists the cluster's certificate authorities, oldest first, and its `keys.keyring` has the private keys. Its
-`credential_cache` has the *credentials*: stored records, each with an ID, of the certificates and tokens with
-which nodes and users authenticate. A ServiceAccount token can be bound to an object, and is then valid only
-while that object exists.
-
-CALLER is a context variable with the authenticated client of the current request. Its `user.node` is the
-node's name if it is a node's agent (like the kubelet), and otherwise "". Agents call the leader, which is the
-master that runs the controllers. The object store's `review_dispatcher` runs admission webhooks and
-ValidatingAdmissionPolicies.
-"""
+"""Issues ServiceAccount tokens: for TokenRequests in the gRPC and REST APIs, and for mounting in pods."""
 
 import contextlib
 from collections.abc import Sequence
@@ -92,13 +80,11 @@ async def check_node_token(
 ) -> None:
     """Raises Forbidden unless a node requests a token that a volume of one of its own pods asks for."""
     audiences = list(request.audiences) or [""]
-    # `POD.message` is the protobuf class of pods.
     if not isinstance(bound, POD.message):
         raise Forbidden("node requested token not bound to a pod")
     if not request.boundObjectRef.uid:
         raise Forbidden("node requested token with a pod binding without a uid")
-    # Only the mirror pod of a static pod has this hash. A node creates such pods itself, so it gets no token
-    # for them.
+    # A node creates mirror pods itself, so it gets no token for them.
     is_mirror_pod = bool(mirrored_hash(bound))
     if bound.spec.nodeName != node or is_mirror_pod:
         raise Forbidden("node requested token bound to a pod scheduled on a different node")
@@ -203,7 +189,6 @@ def first_token_signer(gate: Gate, objects: ObjectStore, informers: Informers) -
         namespace = pod.metadata.namespace
         needs_token = spec.automountServiceAccountToken and not pod.status.HasField("startTime")
         is_mirror_pod = bool(mirrored_hash(pod))
-        # `has_keyring` is false while this master waits for the newest signing keys.
         if not needs_token or spec.nodeName != node or is_mirror_pod or not gate.keys.has_keyring:
             return b""
         account_name = account_of(pod)

@@ -1,9 +1,7 @@
 """A master's TCP connection to a pod or a node, tunneled through the node's agent, with optional TLS inside.
 
-A master is a control plane process, and an agent is the node daemon, like the kubelet. A master may have no
-route to the pod network, so the agent connects and relays the bytes (see `pod_streams.py`). "The server" is
-the program that the agent connects to. Port forwarding, the REST API's proxy and the calls to webhooks use
-these tunnels.
+A master may have no route to the pod network, so the agent connects and relays the bytes. "The server" is the
+program that the agent connects to.
 """
 
 import ssl

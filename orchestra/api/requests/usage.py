@@ -1,12 +1,6 @@
 """The gRPC service Metrics: the resource usage of nodes and pods, as the nodes' agents measure it.
 
-The gRPC API and the REST API's monitoring endpoints both call this class. An agent is the daemon on each
-node, like the kubelet. Of the masters (the control-plane processes), one is elected as the leader. Each agent
-keeps one stream, its session, open to the leader, whose `AgentHub` holds all sessions. So the other masters
-forward each request to the leader.
-
-A heartbeat is an agent's periodic message with its node's CPU and memory usage. `hub.usage(node)` returns the
-latest one. `hub.usage_queries.ask` requests new measurements from an agent, and returns None on a timeout.
+Followers forward each request to the leader.
 """
 
 import asyncio
@@ -95,8 +89,6 @@ class MetricsService:
             if report is None:
                 continue
             for usage in report.pods:
-                # Lets other tasks run if building API responses has taken too much of this event loop
-                # iteration.
                 await yield_if_due(for_response=True)
                 if usage.uid in running:
                     response.pods.append(usage)
@@ -154,7 +146,6 @@ class MetricsService:
         if request.name:
             return [(await self._objects.get(kind, namespace, request.name)).SerializeToString()], ""
         by_labels, by_fields = parse_selectors(kind, request.label_selector, fields)
-        # A request asks for pages by setting a `limit`.
         if wants_pages(request):
             # PAGE_BYTES_MAX limits the total size of the Nodes or Pods. The response stays below it too,
             # because an object's NodeUsage or PodUsage is smaller than the object.
@@ -180,7 +171,7 @@ async def _decoded(kind: Kind[ObjectT], items: Sequence[bytes]) -> AsyncIterator
 
 
 def _node_usage(hub: "AgentHub", node: core.Node) -> metrics.NodeUsage:
-    # As integers: millicores for CPU, and bytes for memory.
+    # Millicores for CPU, and bytes for memory.
     allocatable = amounts_of(node.status.allocatable)
     usage = metrics.NodeUsage(
         name=node.metadata.name,
@@ -189,7 +180,7 @@ def _node_usage(hub: "AgentHub", node: core.Node) -> metrics.NodeUsage:
         allocatable_cpu_millis=allocatable.get("cpu", 0),
         allocatable_memory_bytes=allocatable.get("memory", 0),
     )
-    # `free_bytes` has, by node name, the free space of the disk with the agent's data directory.
+    # The free space of the disk with the agent's data directory.
     disk_free_bytes = hub.resources.capacity.free_bytes.get(node.metadata.name)
     if disk_free_bytes is not None:
         usage.disk_free_bytes = disk_free_bytes

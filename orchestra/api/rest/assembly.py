@@ -1,7 +1,4 @@
-"""Assembles the REST API of a master (a control plane server) from its routes.
-
-`orchestra.master.web` calls this module when the first REST request arrives.
-"""
+"""Assembles a master's REST API from its routes, when the first REST request arrives."""
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING
@@ -38,12 +35,11 @@ def rest_api(
     """Returns the REST API with all its routes.
 
     server: the master's gRPC API, whose services, such as the streams to pods, the REST API uses too.
-    gate: authenticates and authorizes requests. If it is None, every request is allowed.
-    contact_problem: returns why this master has lost contact with the other masters, or "" if it has not.
-    The default, `str`, always returns "".
+    gate: if it is None, every request is allowed.
+    contact_problem: returns why this master has lost contact with the other masters, or "" if it has not. The
+    default, `str`, always returns "".
     """
-    # `server.objects` is the gRPC service for objects. Its `open_watches` counts and limits the master's
-    # watches, REST and gRPC together. `outbound` is the HTTP client for requests to aggregated API servers.
+    # `open_watches` limits the master's REST and gRPC watches together.
     routes = Routes(objects, server.objects.open_watches, Aggregator(objects, server.outbound))
     api = RestApi(routes, gate, contact_problem)
 
@@ -54,21 +50,15 @@ def rest_api(
 
     add_discovery(routes)
     add_openapi(routes)
-    # `Probes` runs this master's health checks.
     add_health(
         routes, Probes(routes, objects, contact_problem, lambda: api.is_stopping), contact_problem, metrics
     )
     if gate is not None:
-        # The resources of authentication.k8s.io and authorization.k8s.io, such as TokenReview.
         add_reviews(routes, gate)
-        # The subresource `serviceaccounts/token`, and OIDC discovery for those tokens.
         add_tokens(routes, objects, gate)
         _add_sign_in(routes, gate)
-    # The subresources of pods that need a stream to a node, such as `log` and `exec`.
     add_pod_streams(routes, objects, server.pod_streams)
-    # The resource usage that node agents measure, served for example as metrics.k8s.io.
     add_monitoring(routes, objects, server.usage, server.pod_streams)
-    # Orchestra's own /insight/v1, which gives its web dashboard a cluster overview, diagnoses and history.
     add_insight(routes, server.insight, server.sites)
     _add_compose(routes, objects, server)
     return api

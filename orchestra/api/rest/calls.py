@@ -1,16 +1,7 @@
 """The types with which the handlers of Kubernetes' REST API work: a route, and one request.
 
-`server.py` creates a `RestCall` for each HTTP request, finds its `RestRoute`, and calls the route's handler.
-The `RestCall` reads and decodes the request's body, and builds or streams the response. `BodyBudget` limits
-the memory that the bodies of all requests take together.
-
-A `Resource` is a kind as it is served in one API group and version. `Resource.stored` is the `Kind` in the
-store: both v1 and events.k8s.io/v1 serve the same stored Events, for example. A custom kind is defined by a
-CustomResourceDefinition.
-
-`CALLER` is a context variable. Its value has the authenticated user of the current request, and collects the
-warnings for that user. An `Attributes` is one action to authorize: a verb on a resource. A `RequestTarget` is
-the parsed path and query of a request.
+A `RestCall` reads and decodes the request's body, and builds or streams the response. `BodyBudget` limits the
+memory that the bodies of all requests take together.
 """
 
 from collections import Counter
@@ -46,7 +37,7 @@ FieldValidation = Literal["Strict", "Warn", "Ignore"]
 # The same limit on a request's body as in Kubernetes.
 BODY_BYTES_MAX: Final = 3 << 20
 # A body up to this size does not count against the BodyBudget. A body is decoded in a thread if its
-# `estimate_work_bytes` (its length, or more if it has many small fields) is above this size.
+# `estimate_work_bytes` is above this size.
 SMALL_BODY_BYTES: Final = 16 << 10
 # The limits of the BodyBudget: for the bodies of one user, and for those of all users.
 _USER_BYTES_MAX: Final = 48 << 20
@@ -127,7 +118,6 @@ class BodyBudget:
             raise TooManyRequests(
                 "this master holds too many large requests at once: try again",
                 retry_after_ms=1000,
-                # The request had no effect, so the client may safely retry it.
                 not_done=True,
             )
 
@@ -169,7 +159,6 @@ class RestRoute:
 
     @property
     def is_custom(self) -> bool:
-        """Whether the route belongs to a custom kind."""
         return self.resource is not None and not self.resource.stored.is_built_in
 
     @property
@@ -238,7 +227,6 @@ class RestCall:
 
     @property
     def media_type(self) -> str:
-        """The media type of the request's body."""
         return parse_media_type(self.request.header("content-type"))
 
     def warn(self, text: str) -> None:
@@ -295,12 +283,11 @@ class RestCall:
         """
         body = await self.read_body()
         resource = self.route.resource
-        # A `Strategy` subclass has the kind-specific code and limits. The base class has the default limit.
+        # The base class has the default limit.
         limit = (Strategy if resource is None else strategy_of(resource.stored)).values_max
         run_decode = partial(decode, self.media_type, body, values_max=limit)
         # YAML is slow to parse, and an alias (`*name`) can expand a few bytes into many values.
         is_slow_yaml = "yaml" in self.media_type and (b"*" in body or len(body) > _SHORT_YAML_BYTES)
-        # `is_slow_to_load` means that decoding would first have to compile a custom kind's large schema.
         is_slow = is_slow_yaml or (resource is not None and resource.is_slow_to_load)
         return await compute_in_thread_if(
             is_slow or estimate_work_bytes(body) > SMALL_BODY_BYTES, run_decode, queue_name="decoding"
@@ -314,8 +301,7 @@ class RestCall:
         """
         type_ = self.route.type
         validation = self.field_validation(options_kind)
-        # `custom_list_kind` (such as WidgetList) is empty unless the body is a custom object. In that case
-        # the resource is a `CustomVersion`, a subclass of `Resource` that has the object's schema.
+        # `custom_list_kind` is empty unless the body is a custom object.
         custom_version = cast("CustomVersion", self.resource) if type_.custom_list_kind else None
         decode = partial(decode_object, type_=type_, custom_version=custom_version)
         obj, field_warnings = await self.decode_body(decode)
@@ -389,7 +375,6 @@ class RestCall:
         previous = None
         async for chunk in chunks:
             if previous:
-                # `begin` sends the response's status and headers, and sets `has_begun`.
                 if not self.request.has_begun:
                     await self.request.begin(200, (*headers, *self.extra_headers()))
                 await self.request.write(previous, WRITE_TIMEOUT_SECONDS)

@@ -1,15 +1,12 @@
 """Decodes the body of a REST request into an object, from JSON, YAML or Kubernetes' protobuf encoding.
 
-`calls.py` and `writing.py` call it, possibly in a thread; it does no I/O. Error messages use the wording of
-kube-apiserver.
+It does no I/O, and may run in a thread. Error messages use the wording of kube-apiserver.
 
 A tree is a parsed JSON or YAML document. A field warning is the message about one unknown or duplicate field;
 the request's `fieldValidation` decides whether the caller treats it as an error, as a warning or not at all.
 
 `values_max` limits the number of values in a body, which bounds the CPU time of a write. In a tree, each
-scalar, list and map is one value. A `Strategy` holds the API rules of one kind, and its base class has the
-default limit. A `BodyType` has the apiVersion and kind that the URL path calls for, and their protobuf class
-(`message`).
+scalar, list and map is one value.
 """
 
 from typing import TYPE_CHECKING, Any, Final
@@ -143,8 +140,7 @@ def decode_object(
 
 
 def _check_value_count(type_: BodyType, encoded: bytes, values_max: int) -> None:
-    # `count_values` counts the fields that are set and the items of lists and maps. It adds a surcharge for
-    # each nested message that has many fields. Skip it for a short body, assuming at most two values a byte.
+    # Skip the count for a short body, assuming at most two values a byte.
     may_be_over = 2 * len(encoded) > values_max
     if may_be_over and count_values(type_.message.DESCRIPTOR, encoded, values_max) > values_max:
         raise too_many_values(_BODY, values_max)
@@ -158,18 +154,14 @@ def _check_custom_schema(
     An object without problems gets its defaults in place. Raises: BadRequest for any other problem than an
     unknown field.
     """
-    # `content` has the object's own fields, such as spec and status, in encoded form.
     original_content = obj.content
-    # `adopt` sets the object's apiVersion and kind to those of `version`, in place.
     obj = version.adopt(obj)
-    # `normalize` prunes and defaults `content`, and sets `schemaHash` so that this is not repeated later.
     problems = version.normalize(obj)
     if problems:
         # Undo `normalize`: this server's cached schema may be outdated, and would then drop valid fields.
         # The object is pruned again when the store writes it.
         obj.content = original_content
         obj.schemaHash = 0
-    # UNKNOWN is the reason for an unknown field. `violation()` gives a problem's field path and message.
     if errors := [each for each in problems if each.reason != UNKNOWN]:
         raise cannot_be_handled(type_, "; ".join(str(each.violation()) for each in errors[:10]))
     # The paths within metadata come last.
@@ -211,8 +203,8 @@ def _from_tree(tree: Any, type_: BodyType) -> tuple[Any, list[TreePath]]:
         raise cannot_be_handled(type_, "the body is not an object")
     _check_type(tree.pop("apiVersion", None), tree.pop("kind", None), type_)
     # `managedFields: []` asks to clear the managed fields, but protobuf cannot tell an empty list from a
-    # missing one. So `with_explicit_reset` replaces it by `[{}]`, which means the same.
-    # With `null_items`, a null in a list becomes an empty item, such as "" or 0, as in Kubernetes.
+    # missing one. So `with_explicit_reset` replaces it by `[{}]`, which means the same. A null in a list
+    # becomes an empty item, such as "" or 0, as in Kubernetes.
     decoded = decode(type_.message, with_explicit_reset(tree), null_items=True)
     unknown = [each for each in decoded.problems if each.reason == UNKNOWN]
     # The decoder reports only a limited number of problems, so unknown fields may hide real errors. To find
@@ -229,12 +221,10 @@ def _from_protobuf(body: bytes, type_: BodyType, values_max: int) -> Any:
     if not body.startswith(PROTOBUF_MAGIC):
         raise cannot_be_handled(type_, 'a body in protobuf begins with the bytes "k8s" and 0')
     try:
-        # `Unknown` is Kubernetes' runtime.Unknown, the envelope around every object in protobuf.
         envelope = Unknown.FromString(body[len(PROTOBUF_MAGIC) :])
         _check_type(envelope.typeMeta.apiVersion, envelope.typeMeta.kind, type_)
         raw = envelope.raw
         _check_value_count(type_, raw, values_max)
-        # `from_wire` parses the protobuf bytes, and replaces invalid UTF-8 in strings.
         return from_wire(type_.message, raw)
     except (DecodeError, ValueError) as error:
         raise cannot_be_handled(type_, f"the body is not valid protobuf: {error}") from None

@@ -3,12 +3,6 @@
 It serves both formats. Legacy discovery has one document for each group and version. Aggregated discovery
 (`APIGroupDiscoveryList`) has all resources in the response to /api or /apis. Both include custom kinds, and
 the APIs that an APIService delegates to an extension API server.
-
-A `RestRoute` has the handlers of one resource or subresource, such as "pods" or "pods/log" (its `name`).
-`route.resource` describes the kind in the API version of the URL, and `route.resource.stored` is the kind
-under which the store keeps those objects. `route.resource` is None if no stored objects are involved, as for
-TokenReviews and "pods/log". `route.kind_api_version` is "" unless the kind's apiVersion differs from the one
-in the URL: for "deployments/scale" it is "autoscaling/v1".
 """
 
 import base64
@@ -51,7 +45,7 @@ def group_routes(routes: Sequence[RestRoute]) -> Groups:
     for route in routes:
         group, _, version = route.api_version.rpartition("/")
         groups.setdefault(group, {}).setdefault(version, []).append(route)
-    # GROUP_ORDER is Kubernetes' order of the built-in groups. Other groups come last.
+    # Other groups come last.
     names = sorted(groups, key=lambda name: (*GROUP_ORDER, name).index(name))
     return {
         name: {
@@ -67,17 +61,14 @@ class _Discovery:
 
     def __init__(self, routes: Routes) -> None:
         self._routes = routes
-        # The cache of the CustomResourceDefinitions (CRDs).
         self._crds = routes.defined
-        # (`routes.kinds.version`, the result of `_groups()` at that time). That `version` is not an API
-        # version: it counts the changes to the served kinds.
+        # (`routes.kinds.version`, the result of `_groups()` at that time).
         self._cached_groups: tuple[int, Groups] = -1, {}
 
     async def _groups(self, only_group: str | None = None) -> Groups:
         """Returns all groups, or only one. Includes the kind of every Established CRD."""
         # The group of a custom kind always contains a dot.
         if only_group is None or "." in only_group:
-            # Waits until the cache is up to date.
             await self._crds.catch_up()
         if only_group is not None:
             return group_routes(await self._routes.all(only_group))
@@ -108,27 +99,22 @@ class _Discovery:
         is_core = call.target.path.rstrip("/") == "/api"
         local_groups = await self._groups("" if is_core else None)
         aggregator = self._routes.aggregator
-        # The APIServices by name. `merge_groups` adds their groups and versions to `local_groups`.
         services = {} if is_core else await aggregator.services()
         groups = {
             name: versions
             for name, versions in merge_groups(local_groups, services).items()
             if (name == "") == is_core
         }
-        # `as_kind` is the parameter `as` of the Accept header, or "".
         wants_aggregated_discovery = bool(response_format.as_kind)
         if wants_aggregated_discovery:
-            # The discovery documents downloaded from the extension API servers, by the APIService's name.
             fetched = {} if is_core else aggregator.documents(services)
-            # Waits a limited time for the first download from each newly registered server.
             await wait_for_first_fetch(fetched.values())
 
             def describe_version(
                 name: str, version: str, routes: Sequence[RestRoute] | None
             ) -> dict[str, Any]:
                 if routes is None:
-                    # An extension API server serves this version. `discovered` is the APIVersionDiscovery
-                    # that was downloaded from that server, if any.
+                    # An extension API server serves this version.
                     documents = fetched.get(f"{version}.{name}")
                     if documents is not None and documents.discovered:
                         return documents.discovered
@@ -183,8 +169,6 @@ class _Discovery:
             service = await aggregator.find(group, version)
             if service is None:
                 return await local_handler(call)
-            # This proxies the request to the extension API server, sends the response, and returns None. For
-            # metrics.k8s.io, which Orchestra also serves, it uses `local_handler` if that server is down.
             return await aggregator.forward(call, service, local_handler)
         versions = merge_groups(await self._groups(group), await aggregator.services(), group).get(group)
         if versions is None:
@@ -213,7 +197,6 @@ class _Discovery:
         if route.resource is None or "/" in route.name:
             return {}
         kind = route.resource.stored
-        # Only a custom kind has a definition, whose `storage` is the version in which objects are stored.
         definition = self._routes.kinds.definition(kind)
         stored = kind if definition is None else definition.storage
         digest = hashlib.sha256(f"{kind.group}/{stored.version}/{kind.kind}".encode()).digest()
@@ -238,7 +221,6 @@ def _api_group(name: str, versions: Iterable[str]) -> dict[str, Any]:
 
 def _verbs(route: RestRoute) -> list[str]:
     if route.is_custom:
-        # `CustomKind.verbs` has all verbs of a custom resource, in the order in which to list them.
         return [verb for verb in CustomKind.verbs if verb in route.handlers]
     return _PROXY_VERBS if ANY_VERB in route.handlers else sorted(route.handlers)
 

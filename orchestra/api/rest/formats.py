@@ -1,9 +1,7 @@
 """Content negotiation for the REST API, and the encoding of objects, lists and watch events.
 
-A response is JSON, YAML or Kubernetes' protobuf encoding. The handlers of the REST API call this module,
-which does no I/O. An object is always passed in as serialized protobuf (`encoded`), because the store has it
-in that form. `json_of` converts such bytes to compact JSON. `large_json` is a drop-in for the module `json`
-that lets other threads run while it works on a large document.
+A response is JSON, YAML or Kubernetes' protobuf encoding. This module does no I/O. An object is always passed
+in as serialized protobuf (`encoded`), because the store has it in that form.
 
 A custom object is stored as protobuf too, in a wrapper message with its ObjectMeta and a JSON text of its
 other fields. Kubernetes clients do not know that message, so they get custom objects only as JSON or YAML.

@@ -1,8 +1,4 @@
-"""The REST endpoints about a master (a control plane server) itself.
-
-These are /version, the health probes, /metrics and ComponentStatuses. `assembly.py` calls `add_health`. The
-probes (/healthz, /livez and /readyz) are in `healthz.py`.
-"""
+"""The REST endpoints about a master itself: /version, the health probes, /metrics and ComponentStatuses."""
 
 import platform
 from collections.abc import Awaitable, Callable
@@ -45,7 +41,6 @@ def add_health(
     it, and otherwise "". With an external etcd it always returns "".
     """
     statuses = _ComponentStatuses(contact_problem)
-    # A public path is served without credentials.
     routes.add_non_resource("/version", _version, is_public=True)
     for probe in PROBES:
         routes.add_non_resource(f"/{probe}", probes.answer, is_public=True)
@@ -59,7 +54,6 @@ def add_health(
             api_version="v1",
             name="componentstatuses",
             kind="ComponentStatus",
-            # Returns the kind's protobuf class.
             message=lambda: ComponentStatus,
             namespaced=False,
             handlers=handlers,
@@ -147,7 +141,6 @@ class _ComponentStatuses:
             )
             for each in ([name] if name else _COMPONENTS)
         ]
-        # `as_kind` is "Table" if the Accept header asks for one, and otherwise "".
         wants_table = bool(response_format.as_kind)
         if wants_table:
             cells = ["Unhealthy", "", error] if error else ["Healthy", "ok", ""]

@@ -1,13 +1,12 @@
 """Answers /healthz, /livez and /readyz with kube-apiserver's named checks, and /metrics/slis.
 
-Load balancers and monitoring systems request the first three paths, which are called "probes" here.
-The neighboring module `health.py` registers the HTTP routes, and passes the requests to `Probes`.
+The first three paths are called "probes" here.
 
-Most of kube-apiserver's checks report that a step of its start-up has finished, and never fail afterwards.
-A master (Orchestra's control plane server) starts differently, but reports the same check names. Each such
-check passes once the master has read certain objects from the store (see `_Dependency`), such as the
-APIServices. These reads are the "start-up steps". They are made while a request to this module is answered,
-not when the process starts. A read that has succeeded is not repeated.
+Most of kube-apiserver's checks report that a step of its start-up has finished, and never fail afterwards. A
+master starts differently, but reports the same check names. Each such check passes once the master has read
+certain objects from the store (see `_Dependency`), such as the APIServices. These reads are the "start-up
+steps". They are made while a request to this module is answered, not when the process starts. A read that has
+succeeded is not repeated.
 """
 
 import asyncio
@@ -93,11 +92,8 @@ class Probes:
         # The start-up steps that have not succeeded yet. Each is a function that reads from the store.
         self._pending: dict[_Dependency, Callable[[], Awaitable[object]]] = {
             "leader": self._read_permanent_namespaces,
-            # Reads the configurations of admission webhooks and admission policies.
             "admission": objects.review_dispatcher.configurations.refresh,
-            # `defined` is the master's cache of CustomResourceDefinitions. This waits until it is up to date.
             "definitions": routes.defined.catch_up,
-            # Lists the APIServices.
             "api services": routes.aggregator.services,
         }
         self._pending_reason = ""

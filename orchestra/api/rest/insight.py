@@ -1,9 +1,7 @@
 """Serves Orchestra's gRPC service `Insight` as JSON below /insight/v1, for the web dashboard.
 
-The service provides a live overview of the cluster, explanations of why an object or a URL does not work, and
-recent history. Each method is a GET, whose query parameters are the fields of the gRPC request. The overview
-is a stream of updates, as JSON lines or WebSocket messages. An update contains cards, which are the tiles of
-the dashboard. A card summarizes one node, workload or PersistentVolumeClaim, and lists its pods.
+Each method is a GET, whose query parameters are the fields of the gRPC request. The overview is a stream of
+updates, as JSON lines or WebSocket messages.
 """
 
 import json
@@ -35,7 +33,7 @@ M = TypeVar("M", bound=Message)
 
 _HEADERS: Final = (("content-type", formats.JSON), ("cache-control", "no-store"))
 # Overview updates and other replies that exceed these sizes as protobuf are converted to JSON in a thread, so
-# that they do not block the event loop. Conversions with the same `queue_name` run one at a time.
+# that they do not block the event loop.
 _LARGE_UPDATE_BYTES: Final = 32 << 10
 _LARGE_REPLY_BYTES: Final = 8 << 10
 
@@ -44,7 +42,6 @@ def add_insight(routes: Routes, insight: Insight, sites: SitesService) -> None:
     """Adds the paths. Every user may request them: the service returns only what that user may read."""
 
     async def why(call: RestCall) -> HttpResponse:
-        # A `Ref` names the object to explain, by its group, kind, namespace and name.
         return await _reply(await insight.Why(fill_request(pb.Ref(), call.query)))
 
     async def why_url(call: RestCall) -> HttpResponse:
@@ -80,7 +77,7 @@ def add_insight(routes: Routes, insight: Insight, sites: SitesService) -> None:
                         encode = partial(_update_line, update)
                         await send([await compute_in_thread_if(is_large, encode, queue_name="encoding")])
             except ApiError as error:
-                # `has_begun` is true once the headers are sent. Until then, an ordinary HTTP error works.
+                # Until the headers are sent, an ordinary HTTP error works.
                 if not call.request.has_begun:
                     raise
                 status = formats.typed_json(formats.STATUS, failure_status(error).SerializeToString())
@@ -97,7 +94,7 @@ def add_insight(routes: Routes, insight: Insight, sites: SitesService) -> None:
         else:
             await run(write)
 
-    # With `checks_rights`, every authenticated user reaches the handler. `insight` does the authorization.
+    # Every authenticated user reaches the handler. `insight` does the authorization.
     routes.add_non_resource("/insight/v1/overview", overview, checks_rights=True, is_stream=True)
     routes.add_non_resource("/insight/v1/why", why, checks_rights=True)
     routes.add_non_resource("/insight/v1/why-url", why_url, checks_rights=True)

@@ -1,11 +1,6 @@
 """The REST handlers for get and list of objects in the store, and the query parameters shared with watches.
 
-`routes.py` registers the handlers. Objects stay serialized as protobuf from the store to `rendering.py`,
-which converts them to the client's format. A revision is a resourceVersion as a number.
-
-`call.target` has the namespace and the name from the URL, and `call.resource` is the resource in the URL's
-API version. The store keeps the objects of all versions of a resource in one form, `call.resource.stored`.
-`renderer.conversion_target` is the API version to which the store must convert custom objects, or None.
+Objects stay serialized as protobuf from the store until they are rendered in the client's format.
 """
 
 from typing import Any, Final
@@ -66,8 +61,6 @@ def forbidden_option(field: str, why: str) -> Invalid:
 
 
 class ReadHandlers:
-    """The handlers of get and list."""
-
     def __init__(self, objects: ObjectStore) -> None:
         self._objects = objects
 

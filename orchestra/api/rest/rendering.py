@@ -1,16 +1,7 @@
 """Renders stored objects for a REST response: in full, as PartialObjectMetadata, or as a Table for kubectl.
 
-The handlers in `reading.py`, `writing.py` and `watching.py` create one `ObjectRenderer` for each request.
-`encoded` always is an object as serialized protobuf. A view is an API version of a built-in kind whose
-message type differs from the stored one, such as the HorizontalPodAutoscaler of `autoscaling/v1`. Objects are
-converted to a view here. Custom objects (those of CustomResourceDefinitions) are converted by the store.
-
-A `RestCall` is one HTTP request. Its `resource` is the kind in the API version that the URL names, and
-`resource.stored` is that kind in the version that the store uses. Both have an attribute `message`, their
-protobuf class. A `ResponseFormat` is the result of content negotiation: `as_kind` and `as_version` are the
-kind, such as Table, and the apiVersion to which the client wants the response converted, or "". A `BodyType`
-is the apiVersion, kind and protobuf class of an object in a body. `typed_json` writes an object as JSON,
-including the apiVersion and kind of its BodyType.
+`encoded` always is an object as serialized protobuf. Objects of a built-in kind are converted to a view here,
+such as the HorizontalPodAutoscaler of `autoscaling/v1`. Custom objects are converted by the store.
 """
 
 import json
@@ -148,8 +139,6 @@ class ObjectRenderer:
 
     async def object_response(self, encoded: bytes, status: int = 200) -> HttpResponse:
         """Returns the response with one encoded object."""
-        # `estimate_work_bytes` is like `len`, but counts extra for many small fields, which are slow to
-        # convert. `compute_in_thread` runs the functions with the same `queue_name` one at a time.
         if estimate_work_bytes(encoded) > OFFLOAD_THRESHOLD_BYTES and (
             self.response_format.media_type != formats.PROTOBUF or self._resource.is_view
         ):
@@ -173,7 +162,7 @@ class ObjectRenderer:
 
     async def write_response(self, obj: ApiObject, status: int = 200) -> HttpResponse:
         """Returns the response to a write request. `obj` is the object that the store has returned."""
-        # The store keeps managedFields in a compact encoding of its own. Clients need the standard FieldsV1.
+        # Clients need managedFields as standard FieldsV1, not in the store's compact encoding.
         return await self.object_response(with_expanded_fields(obj).SerializeToString(), status)
 
     async def send_list(self, metadata: meta.ListMeta, items: Sequence[bytes]) -> HttpResponse | None:
@@ -185,7 +174,6 @@ class ObjectRenderer:
             pieces = formats.encode_list(
                 self.response_format, self.type, metadata, lambda: map(self.convert, items)
             )
-        # `max_encoded_length` is the size of the largest item, in bytes.
         is_slow = self.is_slow_to_render or max_encoded_length(items) > LARGE_OBJECT_BYTES
         return await self._call.send_body(self.response_format.media_type, pieces, is_slow=is_slow)
 

@@ -1,6 +1,6 @@
 """Parses the path and the query of a REST request, like kube-apiserver's RequestInfoFactory.
 
-`server.py` calls `parse_target` for every request, before routing and authorization. It does no I/O.
+It does no I/O.
 """
 
 from functools import lru_cache

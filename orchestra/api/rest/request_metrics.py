@@ -1,11 +1,11 @@
 """Counts and times the requests of the REST API, under the metric names and labels of kube-apiserver.
 
-`server.py` records each request that has ended, and calls `add_to` for each scrape. Recording is on the path
-of every request, so it only looks up one key. The labels are derived from that key during the scrape.
+Recording is on the path of every request, so it only looks up one key. The labels are derived from that key
+during the scrape.
 
-`apiserver_request_total` has two forms, of which a scraper gets one (`health.py` chooses). Orchestra's own
-form has the verbs of authorization, such as CREATE, and users' dashboards depend on them. kube-apiserver's
-form has mostly HTTP methods, such as POST.
+`apiserver_request_total` has two forms, of which a scraper gets one. Orchestra's own form has the verbs of
+authorization, such as CREATE, and users' dashboards depend on them. kube-apiserver's form has mostly HTTP
+methods, such as POST.
 
 Source: Kubernetes, staging/src/k8s.io/apiserver/pkg/endpoints/metrics/metrics.go.
 """

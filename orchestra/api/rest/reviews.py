@@ -1,9 +1,6 @@
 """The review resources of Kubernetes' REST API, such as TokenReview and SubjectAccessReview.
 
-A client creates a review to ask who a token or the caller is, or what a user may do. The answer is in the
-status of the response, and nothing is stored. The answers come from the `Gate`, which authenticates and
-authorizes every request that the API server receives. `assembly.py`, which builds the REST API's routes,
-calls `add_reviews`.
+The answers come from the gate, and nothing is stored.
 """
 
 from collections.abc import Iterator, Sequence
@@ -42,7 +39,6 @@ def add_reviews(routes: Routes, gate: Gate) -> None:
                 f"{module.__name__.rpartition('.')[2]}.k8s.io/v1",
                 f"{kind.lower()}s",
                 kind,
-                # Returns the protobuf class of the kind.
                 partial(getattr, module, kind),
                 namespaced=kind.startswith("Local"),
                 handlers={"create": handler},
@@ -55,8 +51,7 @@ def add_reviews(routes: Routes, gate: Gate) -> None:
 def _self_review_rights(call: RestCall, attributes: Attributes) -> Sequence[Attributes]:
     """Returns the permissions that a Self* review needs: none for an authenticated user.
 
-    An anonymous caller needs `attributes`, the permission to create the review. CALLER holds the caller of
-    the current request.
+    An anonymous caller needs `attributes`, the permission to create the review.
     """
     return () if AUTHENTICATED in CALLER.get().user.groups else (attributes,)
 
@@ -66,15 +61,12 @@ async def _read_review(call: RestCall) -> Any:
     # This only validates the parameter dryRun: a review changes nothing anyway.
     is_dry_run(call.query.all("dryRun"), options_kind="CreateOptions")
     review = await call.read_object()
-    # Sets the review's namespace from the URL path, and rejects a body that contradicts the path.
     call.apply_url_to(review)
     review.ClearField("status")
     return review
 
 
 class _Reviews:
-    """The handlers of the reviews."""
-
     def __init__(self, gate: Gate) -> None:
         self._gate = gate
 
@@ -121,7 +113,6 @@ class _Reviews:
         try:
             status.allowed = await self._gate.allows(user, attributes)
             if status.allowed:
-                # The reason names the RBAC binding that allows the action, or is "".
                 reason = self._gate.authorizer.reason(user, attributes)
                 if reason:
                     status.reason = reason
@@ -137,8 +128,7 @@ class _Reviews:
         if not review.spec.namespace:
             raise BadRequest("no namespace on request")
         status = review.status
-        # `user.node` is set if the caller is a node. A node's permissions follow from the pods that run on
-        # it, so RBAC rules cannot list them.
+        # A node's permissions follow from the pods that run on it, so RBAC rules cannot list them.
         status.incomplete = bool(CALLER.get().user.node)
         for rule in await caller_rules(self._gate, review.spec.namespace):
             if rule.resources:

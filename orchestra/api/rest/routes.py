@@ -1,16 +1,7 @@
 """The routing table of Kubernetes' REST API: resources, subresources, and non-resource paths.
 
-`server.py` looks up each request here, and discovery and OpenAPI list the routes. The routes of stored kinds
-are derived from the store's registry of kinds, which changes with the CustomResourceDefinitions.
-`assembly.py`, which sets up the REST API, adds all others.
-
-A `Resource` is a kind in one API group and version, and its `message` is the protobuf class of its objects.
-Several can share their objects, as Events do in v1 and in events.k8s.io/v1. Their attribute `stored` is then
-the same `Kind`.
-
-`RestRoute(api_version, name, kind, message, ...)` is the route of one resource or subresource, with a name
-such as `pods` or `pods/log`. Its `kind` is the kind name of its request and response bodies, and `message()`
-returns their protobuf class. `kind_api_version` is their apiVersion, if it differs from the one in the path.
+The routes of stored kinds are derived from the store's registry of kinds, which changes with the
+CustomResourceDefinitions. All others are added when the API is assembled.
 """
 
 import asyncio
@@ -54,21 +45,16 @@ class Routes:
     """
 
     def __init__(self, objects: ObjectStore, watches: Watches, aggregator: Aggregator) -> None:
-        # Proxies the APIs that APIServices delegate to extension API servers.
         self.aggregator = aggregator
-        # The registry of all kinds that are served now.
         self.kinds = objects.kinds
-        # The cache of the CustomResourceDefinitions, which adds their kinds to the registry.
         self.defined = objects.defined
         self._reading = ReadHandlers(objects)
         self._writing = WriteHandlers(objects)
-        # `watches` opens the watches of all callers, and limits their total number.
         self._watching = WatchHandler(watches, objects.clock)
         # The routes passed to `add`, by (apiVersion, route name).
         self._added: dict[tuple[str, str], RestRoute] = {}
         # The routes built so far, by stored kind, then by served version, then by subresource ("" for none).
         self._built: dict[Kind, dict[Resource, Mapping[str, RestRoute]]] = {}
-        # The registry calls `_forget` with each kind whose definition changes or is deleted.
         self.kinds.follow(self._forget)
         # By path. A key that ends with "/*" matches every path below it.
         self._non_resource_routes: dict[str, NonResourceRoute] = {}
@@ -140,15 +126,13 @@ class Routes:
     async def _write_with_newest_schema(self, write: Handler, call: RestCall) -> HttpResponse | None:
         """Runs the write of a custom object. If it is rejected, retries it once if the schema was outdated.
 
-        The CustomResourceDefinition may have been changed through another API server, and this one may not
-        have seen the change yet.
+        The CustomResourceDefinition may have been changed through another master, and this one may not have
+        seen the change yet.
         """
         try:
             return await write(call)
         except (BadRequest, Invalid):
-            # Waits until the registry has the latest definitions.
             await self.defined.catch_up()
-            # The target is the parsed path of the request.
             target = call.target
             route = self.find(target.group, target.version, target.plural, target.subresource)
             # `call.resource` is the Resource of the failed attempt. If the new route has the same one, the
@@ -195,8 +179,6 @@ class Routes:
         served = [verb for verb in resource.verbs if (kind, verb) != (NAMESPACE, "deletecollection")]
         yield object_route(resource.plural, {verb: verbs[verb] for verb in served})
         subresources = ["status"] if resource.has_status else []
-        # As in kube-apiserver, a strategy has the behavior that is specific to one kind. It lists the kind's
-        # other subresources, such as a Namespace's `finalize`.
         subresources += strategy_of(kind).subresources
         for subresource in subresources:
             served = ["update"] if subresource == "finalize" else ["get", "patch", "update"]

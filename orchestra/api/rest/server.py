@@ -1,18 +1,11 @@
-"""The request pipeline of Kubernetes' REST API on a master (a control plane server).
+"""The request pipeline of Kubernetes' REST API.
 
-`orchestra.master.web` passes each HTTP request to `RestApi.answer`. That finds the handler, has the request
-authenticated and authorized, runs the handler under a deadline, and turns an error into a Status response.
+`RestApi.answer` finds the handler, has the request authenticated and authorized, runs the handler under a
+deadline, and turns an error into a Status response.
 
-The `Gate` is the master's access control: authentication, API Priority and Fairness (`gate.flows`),
-authorization and audit. A right is an action for which the caller must be authorized, described by
-`Attributes`. A stream is a long-running request, such as a watch or an exec. An open cluster accepts requests
-without credentials, and a secure cluster does not. `gate.keys` has the cluster's CA certificates and signing
-keys, and its `is_secure` is true in a secure cluster. The dashboard is Orchestra's web UI.
-
-A `RestCall` is a request as its handler sees it. A route holds the handlers of one resource, by verb. The
-attribute `call.route` exists only once a route has been found, hence the `hasattr` checks. `route.resource`
-is None unless the route serves objects from the store. `call.resource` is short for `call.route.resource`,
-and `call.resource.stored` is the kind under which those objects are stored.
+A stream is a long-running request, such as a watch or an exec. An open cluster accepts requests without
+credentials, and a secure cluster does not. `call.route` exists only once a route has been found, hence the
+`hasattr` checks.
 """
 
 import asyncio
@@ -81,7 +74,6 @@ class RestApi:
         self._routes = routes
         self._gate = gate
         self._contact_problem = contact_problem
-        # Limits the memory that large request bodies take, for each user and in total.
         self._body_budget = BodyBudget()
         # The time limit of every request that is not a stream.
         self._deadlines = SharedTimeout(UNARY_SECONDS_MAX)
@@ -89,7 +81,6 @@ class RestApi:
         self._streams: dict[asyncio.Task[Any], RestCall] = {}
         self.is_stopping = False
         self._requests = RequestMetrics()
-        # Calls `_forget_counts` whenever a kind is added to the API, replaced or removed.
         routes.kinds.follow(self._forget_counts)
 
     async def answer(self, request: HttpRequest) -> HttpResponse | None:
@@ -111,13 +102,11 @@ class RestApi:
             reply = self._error_response(request, call, error)
         finally:
             if call is not None:
-                # Gives the memory of the request's body back to `_body_budget`.
                 call.close()
         if call is not None:
             code = 200 if reply is None else reply.status
             self._record_request(call, code, time.monotonic() - began, EXCUSED_SECONDS.get() - excused_before)
-            # The extra headers are the warnings, and the `flow_headers`, which name the request's FlowSchema
-            # and priority level. The context stores warnings the gRPC way, as trailing metadata.
+            # The context stores warnings the gRPC way, as trailing metadata.
             if reply is not None and (call.flow_headers or context.trailing_metadata()):
                 return reply._replace(headers=(*reply.headers, *call.extra_headers()))
         return reply
@@ -134,7 +123,6 @@ class RestApi:
     def stop(self) -> None:
         """Ends all streams and refuses new ones, because they would delay the master's shutdown."""
         self.is_stopping = True
-        # The aggregator proxies requests to extension API servers.
         self._routes.aggregator.stop()
         for task in self._streams:
             task.cancel(_ENDED_BY_SERVER)
@@ -284,7 +272,6 @@ class RestApi:
         self, request: HttpRequest, call: RestCall | None, error: Exception
     ) -> HttpResponse | None:
         """Returns the Status response for an error, or None if the response has already begun."""
-        # `has_begun` is about the response: it is true once a part of that has been sent.
         is_disconnected = isinstance(error, ConnectionError) and request.has_begun
         converted = None if is_disconnected else _api_error(request, error)
         if converted is not None and not request.has_begun:
@@ -305,7 +292,7 @@ class RestApi:
         target = call.target
         verb = target.verb
         # A watch may end after its CustomResourceDefinition was deleted. It must not recreate the series that
-        # `_forget_counts` has dropped. `routes.kinds` has the kinds that are currently served.
+        # `_forget_counts` has dropped.
         is_gone = (
             hasattr(call, "route") and call.route.is_custom and call.resource.stored not in self._routes.kinds
         )
@@ -339,9 +326,7 @@ async def check_unauthenticated(gate: Gate, request: HttpRequest, token: str) ->
         error = Unauthorized(_NO_CREDENTIALS)
         gate.log_refusal(f"{request.method} {request.target:.500}", request.peer(), error)
         raise error
-    # Here `is_open` is about a session: it returns whether the token belongs to a current dashboard login.
     if is_from_browser(request) and not await BrowserSessions(gate.credential_cache).is_open(token):
-        # `token_id` is empty unless the text has the format of Orchestra's tokens.
         if token_id(token):
             raise Unauthorized("the token is not that of an open session: run `orchestra dashboard`")
         raise Forbidden("an open cluster takes no requests from web browsers: any web page could send them")
@@ -356,7 +341,6 @@ def _required_rights(call: RestCall) -> Sequence[Attributes]:
         if route is None or route.resource is None
         else _right_for_stored_objects(call)
     )
-    # A route may need other rights than `right`. Its function `required_rights` then returns them.
     return (right,) if route is None or route.required_rights is None else route.required_rights(call, right)
 
 
@@ -393,8 +377,8 @@ def _right_for_stored_objects(call: RestCall) -> Attributes:
         right = object_attributes(
             target.verb, resource.stored, target.namespace, target.name, target.subresource
         )
-    # `is_view` means that the objects are stored under another API group than the one in the URL, as the
-    # Events of events.k8s.io are stored as core Events. RBAC rules apply to the group in the URL.
+    # A view may be stored under another API group than the one in the URL, as the Events of events.k8s.io are
+    # stored as core Events. RBAC rules apply to the group in the URL.
     return right._replace(group=resource.group) if resource.is_view else right
 
 
@@ -408,10 +392,8 @@ async def _not_allowed(call: RestCall) -> HttpResponse:
 
 def _retry_elsewhere(call: RestCall, reason: str) -> HttpResponse:
     """Returns a 503 that closes the connection, so that the client's retry may reach another master."""
-    # `not_done` tells the client that the request has had no effect, and so is safe to repeat.
     error = Unavailable(f"nothing was done: {reason}", retry_after_ms=1000, not_done=True)
     reply = error_reply(call.request, error)
-    # CLOSE is the header `connection: close`.
     return reply._replace(headers=(*reply.headers, CLOSE))
 
 

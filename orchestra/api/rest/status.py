@@ -1,6 +1,6 @@
 """Converts Orchestra's API errors to Kubernetes' Status objects, with their HTTP status codes.
 
-The REST API uses it for error responses and for the ERROR events of watches. It does no I/O.
+It does no I/O.
 """
 
 import math
@@ -106,7 +106,7 @@ def failure_status(error: ApiError, group: str = "") -> Status:
             reason=each.reason, message=_sanitize(each.message), field=_sanitize(each.path) or None
         )
     # Clients retry any request that gets a Retry-After, even a write. So it is sent only if the request
-    # certainly had no effect, which is what `not_done` means.
+    # certainly had no effect.
     if error.retry_after_ms and (error.not_done or status.code == 429):
         details.retryAfterSeconds = math.ceil(error.retry_after_ms / 1000)
     return status
@@ -123,7 +123,7 @@ def _with_nil_paths(error: ApiError) -> ApiError:
         for each in error.violations
     ]
     # `invalid` builds a new error whose message lists the violations. So an error with a hand-written message
-    # (`message_lists_violations` is false) is left as it is.
+    # is left as it is.
     if violations == list(error.violations) or not error.message_lists_violations:
         return error
     return invalid(error.kind, error.name, violations)

@@ -2,7 +2,7 @@
 
 Their Kubernetes provider ignores annotations in the domain `kubernetes.io`, and plans to remove any other
 annotation that the user's configuration lacks. Orchestra's annotations cannot be renamed into that domain,
-because users' programs and the node daemons of earlier releases read them.
+because users' programs and the agents of earlier releases read them.
 
 So `rendering.py` omits them when it sends a single object to this provider, which it recognizes by its
 User-Agent. The provider's updates may then lack them, so `writing.py` keeps such an update from deleting
@@ -73,8 +73,6 @@ def without_hidden_annotations(user_agent: str, kind: Kind, encoded: bytes) -> b
     from orchestra.objects.ownership.hidden_annotations import hidden_from
 
     obj: ApiObject = kind.message.FromString(encoded)
-    # `hidden_from` returns the `keys` that the object has, except those that a user has set. A user has set a
-    # key if metadata.managedFields lists it under Terraform's manager, or under any Apply operation.
     for key in hidden_from(_FIELD_MANAGER, keys, obj):
         del obj.metadata.annotations[key]
     filtered: bytes = obj.SerializeToString()

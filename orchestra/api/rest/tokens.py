@@ -1,8 +1,6 @@
 """The TokenRequest API (`serviceaccounts/token`), and OIDC discovery for ServiceAccount tokens.
 
-Other systems verify these tokens with the issuer's discovery document and key set (JWKS). A "master" is a
-control plane server. Its `Gate` authenticates and authorizes requests, and has the keys that sign tokens.
-`assembly.py`, which builds the REST API's table of routes, calls `add_tokens`.
+Other systems verify these tokens with the issuer's discovery document and key set (JWKS).
 
 Source: OpenID Connect Discovery 1.0 §3, RFC 7517 §5.
 """
@@ -65,15 +63,12 @@ class _Tokens:
 
     async def create(self, call: RestCall) -> HttpResponse:
         """Answers a TokenRequest. A dry run gets no token."""
-        # The target has the parts of the request's URL. Its `name` is that of the ServiceAccount.
         target = call.target
         dry_run = is_dry_run(call.query.all("dryRun"), "CreateOptions")
         request: authentication.TokenRequest = await call.read_object()
         if not request.spec.HasField("expirationSeconds"):
-            # The default lifetime is one hour.
             request.spec.expirationSeconds = TOKEN_SECONDS
         write_options = parse_write_options(call, "CreateOptions")
-        # This runs admission control, and returns the request with the changes of mutating webhooks.
         request = await admit_token_request(
             self._objects,
             target.namespace,
@@ -86,7 +81,6 @@ class _Tokens:
         spec = request.spec
         _validate_token_request(request, target.name)
         metadata.name = target.name
-        # This sets the namespace from the URL, and rejects a body that names another namespace.
         call.apply_url_to(request)
         # The lifetime is known to be valid here, so only the length of the audiences can fail this check.
         check_audiences_and_lifetime(spec.audiences, spec.expirationSeconds)
@@ -98,11 +92,8 @@ class _Tokens:
             if spec.HasField("boundObjectRef")
             else None
         )
-        # This is the request's authenticated client. `user.node` is the node's name if the client is a node's
-        # agent (like the kubelet), and otherwise "".
         caller = CALLER.get()
         if caller.user.node:
-            # A node may request only a token that a volume of one of its own pods asks for.
             await check_node_token(self._objects, caller.user.node, bound, spec)
         # Unlike in Kubernetes, a token that a node requests records as its `holder` the ID of the credential
         # with which the node authenticated. Revoking that credential also invalidates the token.
@@ -112,7 +103,6 @@ class _Tokens:
         if isinstance(bound, POD.message) and bound.spec.nodeName:
             with contextlib.suppress(NotFound):
                 node = await self._objects.get(NODE, "", bound.spec.nodeName)
-        # This waits until this master can sign tokens.
         await self._gate.keys.wait_ready()
         token, claims = signed_token(
             self._gate,
@@ -144,7 +134,6 @@ class _Tokens:
         namespace = account.metadata.namespace if kind.namespaced else ""
         account_name = account.metadata.name
         bound = await self._objects.get(kind, namespace, reference.name)
-        # `POD.message` is the protobuf class of pods, and `account_of` returns a pod's ServiceAccount name.
         if isinstance(bound, POD.message) and account_of(bound) != account_name:
             raise BadRequest(
                 f'cannot bind token for serviceaccount "{account_name}" to pod running with different '
@@ -158,14 +147,13 @@ class _Tokens:
         """Answers with the discovery document or key set. A cluster without authentication has neither."""
         keys = self._gate.keys
         try:
-            # `credential_cache` watches the store, and copies new signing keys into `keys`. This waits until
-            # it has caught up, and raises NotSupported if authentication is off.
+            # This raises NotSupported if authentication is off.
             await self._gate.credential_cache.wait_ready()
         except NotSupported as error:
             raise NotFound(error.message) from None
         if call.target.path.startswith(KEY_SET_PATH):
-            # Orchestra creates a token signing key with each new certificate authority (CA) of the cluster,
-            # and gives both the same ID. Publish only the keys whose CA is still trusted (not "retired").
+            # A token signing key has the ID of the CA with which it was created. Publish only the keys whose
+            # CA is still trusted.
             valid = {
                 id_: key
                 for id_, key in keys.keyring.token_keys.items()

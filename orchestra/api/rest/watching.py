@@ -1,13 +1,8 @@
 """The REST handler for watches: a stream of events, over plain HTTP or a WebSocket.
 
-`routes.py` registers it for every stored kind. The store delivers events in batches. A batch without events
-only reports the revision that the watch has reached, which may be sent as a bookmark. A revision is a
-resourceVersion as a number. All watchers of a change share one `ObjectEvent`. Its `value` is the object as
-stored, and `encoded()` returns those protobuf bytes with the resourceVersion set. Its dictionary `forms`
+The store delivers events in batches. A batch without events only reports the revision that the watch has
+reached, which may be sent as a bookmark. All watchers of a change share one `ObjectEvent`, whose `forms`
 caches the event in each response format, so that watchers with the same format share the work.
-
-`call.target.namespace` is the namespace in the URL, and `call.resource` is the resource and API version
-there. `call.resource.stored` describes the same kind in the version that the store uses.
 """
 
 import asyncio
@@ -54,8 +49,6 @@ Send = Callable[[Iterable[bytes]], Awaitable[None]]
 
 
 class WatchHandler:
-    """The handler of the verb watch."""
-
     def __init__(self, watches: Watches, clock: Clock) -> None:
         self._watches = watches
         self._clock = clock
@@ -90,7 +83,6 @@ class WatchHandler:
             call.target.namespace,
             revision=revision,
             initial=initial,
-            # `form` is the API version to which the store has to convert custom objects, or None.
             form=renderer.conversion_target,
             **selector_arguments(call),
         ) as watch:
@@ -130,7 +122,6 @@ class _EventSender:
         self._format = renderer.response_format._replace(pretty=False)
         # This watch's key in `ObjectEvent.forms`. It is a string, because a string caches its hash.
         # `resource.serial` is a number that changes with each change of a CustomResourceDefinition.
-        # `renderer.included` is how much of each object is sent: "Object", "Metadata", or in a Table "None".
         self._cache_key = sys.intern(
             repr((*self._format, call.resource.api_version, call.resource.serial, renderer.included))
         )
@@ -151,7 +142,6 @@ class _EventSender:
         last_bookmark_at = loop.time()
         try:
             async for batch in watch:
-                # `initial_end` marks the last batch of the initial events, those for the existing objects.
                 if batch.events or batch.initial_end:
                     has_large_object = any(map(self._is_slow_to_encode, batch.events))
                     await send(
@@ -233,7 +223,6 @@ class _EventSender:
         return forms[key]
 
     def _encode_event(self, event_type: str, encoded: bytes) -> bytes:
-        # The apiVersion, the kind and the protobuf class of the objects in the response.
         object_type = self._renderer.type
         return formats.encode_watch_event(
             self._format, event_type, object_type, self._renderer.convert(encoded)
@@ -258,7 +247,6 @@ class _EventSender:
 async def _write(request: HttpRequest, pieces: Iterable[bytes]) -> None:
     for count, chunk in enumerate(formats.in_chunks(pieces, _CHUNK_BYTES, _CHUNK_EVENTS)):
         if count:
-            # Lets other tasks run if responses have taken up too much of this event loop iteration.
             await yield_if_due(for_response=True)
         await request.write(chunk, WRITE_TIMEOUT_SECONDS)
 

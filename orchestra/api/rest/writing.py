@@ -1,15 +1,8 @@
 """The REST handlers that write stored objects, and those of the subresources scale, eviction and binding.
 
-`routes.py` registers them. They parse the request and render the response; the `ObjectStore` does admission,
-validation and the write itself. The functions after `WriteHandlers` parse the query parameters of a write.
-Their argument `options_kind` is Kubernetes' name for those parameters, such as CreateOptions, which appears
-in errors.
-
-`call.target` has the namespace, name and subresource from the URL path, and `call.resource` describes the
-requested API version of the resource. The store keeps each kind in one version only: `resource.stored` is
-that kind, and `resource.to_stored` converts an object to it. `renderer.conversion_target` is set if the
-response's custom objects must first be converted to the requested version, which `converted_after_write`
-does. STATUS and TABLE stand for Kubernetes' response kinds Status and Table.
+They parse the request and render the response; the `ObjectStore` does admission, validation and the write
+itself. The argument `options_kind` is Kubernetes' name for a write's query parameters, such as CreateOptions,
+which appears in errors.
 """
 
 from collections.abc import Sequence
@@ -89,14 +82,11 @@ class WriteHandlers:
         self._objects = objects
 
     async def create(self, call: RestCall) -> HttpResponse:
-        """Creates the body's object."""
         renderer = ObjectRenderer(call, self._objects.clock)
         write_options = parse_write_options(call, "CreateOptions")
         dry_run = is_dry_run(call.query.all("dryRun"), "CreateOptions")
         obj = await call.read_object()
-        # This sets the object's namespace from the URL, and refuses a namespace or name that contradicts it.
         call.apply_url_to(obj)
-        # CALLER is a context variable with the request's caller. The name goes into the audit log.
         CALLER.get().set_audited_name(obj.metadata.name)
         created = await self._objects.create(
             call.resource.to_stored(obj), dry_run=dry_run, write_options=write_options
@@ -217,7 +207,6 @@ class WriteHandlers:
             raise BadRequest("a delete of a collection takes no continue token")
         # The deleted objects are kept serialized, which takes a fifth of the memory.
         items: list[bytes] = []
-        # The current revision of the key-value store that underlies the ObjectStore.
         revision = self._objects.store.revision
         await self._objects.delete_collection(
             kind,
@@ -229,15 +218,12 @@ class WriteHandlers:
         )
         first = 0
         for encoded in batches_by_weight(items, _DELETED_BATCH_SIZE, len, _DELETED_BATCH_BYTES):
-            # Lets other tasks run if rendering responses has taken too much of this event loop iteration.
             await yield_if_due(for_response=True)
             part = slice(first, first + len(encoded))
             first = part.stop
-            # `kind.message` is the kind's protobuf class.
             batch: Sequence[ApiObject] = [kind.message.FromString(each) for each in encoded]
             if renderer.conversion_target:
                 batch = await self._objects.converted_after_write(batch, call.resource, call.warn)
-            # `with_expanded_fields` converts metadata.managedFields from the store's compact form.
             items[part] = [
                 with_expanded_fields(await redact_deleted_secret(kind, obj)).SerializeToString()
                 for obj in batch
@@ -249,7 +235,6 @@ class WriteHandlers:
         response_format = call.negotiate_format(TABLE)
         target = call.target
         scale = await self._objects.scale(call.resource.stored, target.namespace, target.name, call.resource)
-        # `as_kind` is "Table" if the client has asked for a table, and otherwise "".
         if not response_format.as_kind:
             return call.object_response(scale, response_format=response_format)
         cells = [
@@ -273,7 +258,6 @@ class WriteHandlers:
         return call.object_response(scale, response_format=response_format)
 
     async def patch_scale(self, call: RestCall) -> HttpResponse:
-        """Patches an object's Scale."""
         response_format = call.negotiate_format()
         obj, _ = await self._apply_patch(call)
         return call.object_response(scale_of(obj, call.resource), response_format=response_format)
@@ -340,9 +324,8 @@ def parse_write_options(call: RestCall, options_kind: str) -> WriteOptions:
     parameters = tuple((each, call.query.text(each)) for each in _WEBHOOK_PARAMETERS if each in call.query)
     # None on a route that has no stored kind.
     resource = call.route.resource
-    # Terraform plans to remove any annotation that its configuration lacks. So the annotations that Orchestra
-    # adds to objects are hidden from it, and are missing from its updates. The store must keep them anyway.
-    # `hidden` has their keys if the client is Terraform, and is otherwise empty.
+    # The annotations that are hidden from Terraform are missing from its updates. The store must keep them
+    # anyway.
     hidden = hidden_annotations(call.request.header("user-agent"), resource.kind) if resource else ()
     return WriteOptions(
         manager=manager,

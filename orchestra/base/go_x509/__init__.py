@@ -6,15 +6,5 @@ certificates as Go. OpenSSL refuses a leaf whose subject equals its issuer's. `c
 explicitly encoded default such as `CA:FALSE`, and accepts critical extensions that Go does not know. So this
 package implements Go's rules, and uses `cryptography` only to verify signatures.
 
-    der           reads ASN.1 elements
-    certificate   parses one certificate
-    extensions    parses a certificate's extensions
-    signatures    parses public keys, and checks signatures
-    pem           finds the certificates in a caBundle
-    names         the syntax of names, and matching a name against a host
-    constraints   name constraints and certificate policies
-    chains        finds a valid chain to a trusted certificate
-
-`orchestra/security/pki/server_verification.py` and the validation of caBundles call this package.
 `tests/integration/api/test_go_verifier.py` compares it with Go.
 """

@@ -1,8 +1,4 @@
-"""Parses one DER certificate (RFC 5280, §4.1). It refuses the same certificates as Go's crypto/x509.
-
-Orchestra verifies the servers of webhooks and aggregated APIs by Go's rules, so that it accepts what
-Kubernetes accepts.
-"""
+"""Parses one DER certificate (RFC 5280, §4.1). It refuses the same certificates as Go's crypto/x509."""
 
 import re
 from dataclasses import dataclass
@@ -52,15 +48,7 @@ class Certificate:
 
 
 def parse_certificate(encoded: bytes) -> Certificate:
-    """Parses a certificate. Raises: Malformed.
-
-    A `DerReader` is a cursor in a series of DER elements, and is true while it has unread bytes. `enter`
-    returns a reader whose `data` is the contents of the next element, by default a SEQUENCE. `read` returns
-    those contents as bytes, and `read_encoded` includes the tag and the length. `is_at` checks the next tag
-    without consuming it. `what` is a label for error messages.
-
-    CONSTRUCTED (0xA0) and PRIMITIVE (0x80) are the tag bytes of ASN.1's `[0]`. Adding n gives those of `[n]`.
-    """
+    """Parses a certificate. Raises: Malformed."""
     whole = DerReader(encoded, what="certificate")
     outer = whole.enter()
     signed = outer.read_encoded()
@@ -102,7 +90,6 @@ def parse_certificate(encoded: bytes) -> Certificate:
         public_key=parse_public_key(DerReader(encoded_key, what="public key").enter()),
         extensions=extensions,
         algorithm=parse_algorithm(algorithm),
-        # Reads a BIT STRING as bytes. If its length is no multiple of 8, it is padded with leading zero bits.
         signature=outer.read_aligned_bits(),
         signed=signed,
     )

@@ -1,12 +1,4 @@
-"""Verifies a TLS server's certificate as Go's `Certificate.Verify` does, with Go's error messages.
-
-`security/pki/server_verification.py` calls `verify` for the servers of webhooks and aggregated APIs, so that
-Orchestra accepts the same certificates as Kubernetes.
-
-A certificate's `encoded` is its DER encoding, and `signed` is the part that its signature covers.
-`encoded_key` and `extensions.encoded_names` are the encodings of its public key and of its subject
-alternative names (SANs). `encoded_names` is None if the certificate has no SAN extension.
-"""
+"""Verifies a TLS server's certificate as Go's `Certificate.Verify` does, with Go's error messages."""
 
 from collections.abc import Sequence
 from datetime import datetime
@@ -115,12 +107,9 @@ class _ChainSearch:
         _check_certificate(issuer, self._now)
         if issuer.extensions.name_constraints is not None:
             permitted, excluded = issuer.extensions.name_constraints
-            # `extensions.names` has the subject alternative names. The tag is a name's type, such as DNS. A
-            # name is a str, unless it is an IP address.
+            # A name is a str, unless it is an IP address.
             for tag, name in (entry for each in below for entry in each.extensions.names):
                 for subtrees in (permitted, excluded):
-                    # `texts` has the constraints on DNS names, e-mail addresses and URIs, and `networks`
-                    # those on IP addresses.
                     constraints = subtrees.texts.get(tag, ()) if isinstance(name, str) else subtrees.networks
                     self._comparisons += len(constraints) or 1
                 if self._comparisons > _COMPARISONS_MAX:
@@ -131,7 +120,6 @@ class _ChainSearch:
         if not is_trusted and not issuer.extensions.is_ca:
             raise Untrusted("x509: certificate is not authorized to sign other certificates")
         intermediate_count = len(below) - 1
-        # A negative path_length means no limit.
         if 0 <= issuer.extensions.path_length < intermediate_count:
             raise Untrusted("x509: too many intermediates for path length constraint")
 
@@ -193,7 +181,6 @@ def _check_host(leaf: Certificate, host: str) -> None:
     alternative_names = leaf.extensions.names
     address = names.parse_ip(host)
     if address is not None:
-        # `unmapped` turns an IPv4-mapped IPv6 address into the IPv4 address.
         valid_for = [str(names.unmapped(name)) for _, name in alternative_names if not isinstance(name, str)]
         if str(names.unmapped(address)) in valid_for:
             return

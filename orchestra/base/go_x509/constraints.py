@@ -1,7 +1,6 @@
 """Checks the name constraints (RFC 5280, §4.2.1.10) and certificate policies (§6.1) of a certificate chain.
 
-The rules and the messages are those of Go's crypto/x509, so that Orchestra accepts the same certificates of
-webhooks and aggregated API servers as Kubernetes does. `chains.py` calls this module.
+The rules and the messages are those of Go's crypto/x509.
 """
 
 from collections.abc import Sequence
@@ -27,8 +26,6 @@ def check_name(tag: int, name: str | IpAddress, permitted: Subtrees, excluded: S
     """Checks one subject alternative name against a CA's name constraints. Raises: Untrusted.
 
     tag: the ASN.1 tag of the name's type, such as DNS.
-    permitted, excluded: the constraints. In each, `texts` maps a tag to the constraints for that type of name
-        (DNS name, e-mail address or URI), and `networks` lists the IP ranges.
     """
     if isinstance(name, str):
         if (tag == DNS and not names.is_domain(name)) or (tag == EMAIL and not names.parse_mailbox(name)):
@@ -38,7 +35,6 @@ def check_name(tag: int, name: str | IpAddress, permitted: Subtrees, excluded: S
         exclusions = [it for it in excluded.texts.get(tag, ()) if _matches(tag, name, it, is_excluded=True)]
         is_permitted = not allowed or any(_matches(tag, name, it, is_excluded=False) for it in allowed)
     else:
-        # `unmapped` turns an IPv4-mapped IPv6 address into its IPv4 address.
         what = f'IP address "{names.unmapped(name)}"'
         exclusions = [str(network) for network in excluded.networks if name in network]
         is_permitted = not permitted.networks or any(name in network for network in permitted.networks)

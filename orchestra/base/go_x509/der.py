@@ -1,8 +1,7 @@
 """Reads the ASN.1 elements of a certificate (DER, X.690), exactly as strictly as Go's crypto/x509 does.
 
-Kubernetes is written in Go, and a webhook's certificate that works with it has to work here too. Lengths and
-numbers must have their shortest form. Although DER forbids it, a field may be present with its ASN.1 DEFAULT
-value. Extra elements at the end of a sequence are no error unless the caller checks for them.
+Lengths and numbers must have their shortest form. Although DER forbids it, a field may be present with its
+ASN.1 DEFAULT value. Extra elements at the end of a sequence are no error unless the caller checks for them.
 """
 
 import re
@@ -97,7 +96,6 @@ class DerReader:
         return DerReader(self.read(tag), what or self._what)
 
     def read_boolean(self) -> bool:
-        """Reads a BOOLEAN."""
         contents = self.read(BOOLEAN)
         if contents not in (b"\x00", b"\xff"):
             raise self.malformed()

@@ -1,14 +1,6 @@
 """Parses those extensions of an X.509 certificate that Go's crypto/x509 knows (RFC 5280, §4.2).
 
-The aim is to accept the same certificates as Kubernetes, which is written in Go. So some extensions are
-parsed only because Go refuses a certificate in which they are malformed. `certificate.py` calls this module.
-
-A `DerReader` is a cursor in the DER elements of the bytes `data`. `bool(reader)` is True while elements are
-left. `is_at` tests the tag of the next element. `enter` returns a reader for the content of the next element,
-by default a SEQUENCE. `malformed` returns the error "x509: malformed ...", which ends with the reader's label
-`what`, such as "extension 2.5.29.19".
-
-The context-specific tag [n] is `PRIMITIVE + n` or `CONSTRUCTED + n`, so either constant by itself is [0].
+Some extensions are parsed only because Go refuses a certificate in which they are malformed.
 """
 
 import ipaddress

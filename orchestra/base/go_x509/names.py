@@ -1,7 +1,4 @@
-"""Validates the names in an X.509 certificate, and matches them against a host.
-
-It follows Go's crypto/x509, so that Orchestra accepts the same certificates of webhooks as Kubernetes.
-"""
+"""Validates the names in an X.509 certificate, and matches them against a host, as Go's crypto/x509 does."""
 
 import ipaddress
 import re

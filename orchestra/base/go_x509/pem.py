@@ -18,7 +18,7 @@ _BLOCK: Final = re.compile(
     rb"^-----END CERTIFICATE-----[ \t]*(?:\r?\n|\Z)",
     re.MULTILINE,
 )
-# `bundle_problem` runs on the API server's event loop, so the data that it parses is limited.
+# `bundle_problem` runs on a master's event loop, so the data that it parses is limited.
 _CHECKED_BYTES_MAX: Final = 16 * 1024
 _CHECKED_BLOCKS_MAX: Final = 100
 

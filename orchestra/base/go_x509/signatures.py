@@ -1,11 +1,6 @@
 """Parses public keys and checks certificate signatures, for the algorithms that Go's crypto/x509 accepts.
 
-Kubernetes is written in Go, and Orchestra has to accept the same certificates, so the error messages are Go's
-too. The library `cryptography` does the computation.
-
-A `DerReader` reads ASN.1 elements from bytes. `bool(reader)` tells whether any are left. `enter(tag)`
-consumes the next element, by default a SEQUENCE, and returns a reader for its contents. `is_at(tag)` tests
-the next element's tag. `malformed()` returns the error "x509: malformed WHAT", with the reader's `what`.
+The error messages are Go's too. The library `cryptography` does the computation.
 """
 
 from typing import Final, NamedTuple
@@ -75,7 +70,6 @@ def parse_public_key(fields: DerReader) -> PublicKey | None:
     Raises: Malformed.
     """
     algorithm = parse_algorithm(fields.enter())
-    # The key is a BIT STRING. If its length is no multiple of 8 bits, it is padded with leading zero bits.
     key = fields.read_aligned_bits()
     try:
         if algorithm.oid == _RSA:
@@ -143,7 +137,7 @@ def _pss_hash(parameters: bytes) -> hashes.HashAlgorithm | None:
 
     Go requires that MGF1 uses the same hash, and that the salt is as long as the digest. Raises: Malformed.
     """
-    # RFC 4055 tags the four fields [0] to [3]. CONSTRUCTED is 0xA0, the tag byte of [0]; [1] is 0xA1, etc.
+    # RFC 4055 tags the four fields [0] to [3].
     fields = DerReader(parameters, what="RSA-PSS parameters").enter()
     message_hash = parse_algorithm(fields.enter(CONSTRUCTED).enter())
     mask = parse_algorithm(fields.enter(CONSTRUCTED + 1).enter())

@@ -1,11 +1,9 @@
 """Runs restic (https://restic.net), the program that stores the data of volumes in scheduled backups.
 
-Masters, node agents and the command line all use this package. restic never gets the address or the
-credentials of the backups' destination. Instead it talks its REST protocol to a short-lived server on
-loopback, which hands each request to a Python function. On a node, that function forwards the request to the
-leading master, which decides what the node may read and write (`orchestra.master.backups.restic.gateway`).
-
-`locating.py` finds the program, `running.py` runs one restic command, and `rest_server.py` is that server.
+restic never gets the address or the credentials of the backups' destination. Instead it talks its REST
+protocol to a short-lived server on loopback, which hands each request to a Python function. On a node, that
+function forwards the request to the leading master, which decides what the node may read and write
+(`orchestra.master.backups.restic.gateway`).
 """
 
 from typing import Final

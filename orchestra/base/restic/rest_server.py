@@ -1,7 +1,7 @@
 """A server on loopback for restic's REST protocol, which hands each request to a function.
 
-`running.py` starts one for each restic command. The protocol is described in restic's manual, under
-"References, REST Backend". A path is `/config`, `/TYPE/NAME` for another file, or `/TYPE/` for a listing.
+The protocol is described in restic's manual, under "References, REST Backend". A path is `/config`,
+`/TYPE/NAME` for another file, or `/TYPE/` for a listing.
 """
 
 import base64

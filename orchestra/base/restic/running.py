@@ -1,7 +1,4 @@
-"""Runs one restic command on a repository whose files a Python function reads and writes. It blocks.
-
-The callers are the node agent's copier process, and `orchestra.master.backups.restic.repository`.
-"""
+"""Runs one restic command on a repository whose files a Python function reads and writes. It blocks."""
 
 import contextlib
 import json

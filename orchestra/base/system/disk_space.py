@@ -1,7 +1,7 @@
 """Keeps large writes, such as image pulls and backups, from filling a disk.
 
-A node evicts pods when the free bytes or inodes of its disk fall below the eviction thresholds. Code that
-writes much data asks a `DiskBudget` first, which keeps those thresholds plus a margin free.
+Code that writes much data asks a `DiskBudget` first, which keeps the node's eviction thresholds plus a margin
+free.
 """
 
 import errno

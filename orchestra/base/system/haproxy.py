@@ -1,8 +1,7 @@
-"""Finds the HAProxy program with which a node serves routes, that is, Ingresses and Gateway API routes.
+"""Finds the HAProxy program with which a node serves routes.
 
-It is either installed on the system, or bundled by Orchestra: `orchestra fleet` (the installer for remote
-hosts) copies one to each host, and `orchestra up` (a local cluster) downloads one. The node's agent, `up` and
-`orchestra doctor` (which checks a machine's setup) call `find_haproxy`.
+It is either installed on the system, or bundled by Orchestra: `orchestra fleet` copies one to each host, and
+`orchestra up` downloads one.
 
 The agent runs the program in a pod without an image. That pod sees the node's system folders, such as /usr.
 """

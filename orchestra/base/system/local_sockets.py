@@ -1,6 +1,6 @@
 """Asks the Linux kernel which user owns the peer of a local TCP connection, and for this machine's addresses.
 
-Servers use the owner to recognize clients on the same machine, as SO_PEERCRED would for a Unix socket.
+The owner identifies clients on the same machine, as SO_PEERCRED would for a Unix socket.
 
 Source: sock_diag(7), linux/inet_diag.h, proc_net(5).
 """

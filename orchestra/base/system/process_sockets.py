@@ -1,8 +1,6 @@
 """Finds the TCP connections of this process, whichever library holds them. Linux only.
 
-`orchestra.aio.rpc.grpcio` uses it to close unresponsive connections, whose sockets the grpcio library does
-not expose. API servers that share a virtual IP address use it too: when the address moves to another server,
-the previous holder closes the connections that clients had opened to that address.
+grpcio, for example, does not expose its sockets.
 """
 
 import os

@@ -1,8 +1,7 @@
 """Checks the prerequisites for rootless containers: user namespaces, subordinate IDs and slirp4netns.
 
 With them, a node's agent that does not run as root can give containers several user IDs and their own
-network. The agent calls the checks, and so do `orchestra up`, which starts a local cluster, and `orchestra
-doctor`. Each `why_no_...` function returns a message with the problem and its remedy, or "" if there is none.
+network. Each `why_no_...` function returns a message with the problem and its remedy, or "" if there is none.
 
 Source: subuid(5), newuidmap(1), slirp4netns(1).
 """
@@ -27,8 +26,8 @@ _SUBORDINATE_ID_MIN = 100_000
 _SUBORDINATE_ID_COUNT = 65_536
 # The most ranges that are used for one user, because the kernel limits /proc/PID/uid_map to one memory page.
 _RANGES_MAX: Final = 100
-# The node agent cannot use subordinate IDs while it has pods or images that were set up before it had any.
-# Its error then reads, for example, "the agent's images are older than its subordinate ids". `orchestra up`
+# The agent cannot use subordinate IDs while it has pods or images that were set up before it had any. Its
+# error then reads, for example, "the agent's images are older than its subordinate ids". `orchestra up`
 # searches the Node's conditions for this part of it.
 PREDATE_IDS_MESSAGE: Final = "are older than its subordinate ids"
 

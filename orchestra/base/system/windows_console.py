@@ -17,7 +17,6 @@ _ENABLE_VIRTUAL_TERMINAL_INPUT = 0x200
 _ENABLE_PROCESSED_OUTPUT = 0x1
 _ENABLE_VIRTUAL_TERMINAL_PROCESSING = 0x4
 _DISABLE_NEWLINE_AUTO_RETURN = 0x8
-# The file descriptor of standard output.
 _STDOUT: Final = 1
 # The size of one read, in UTF-16 code units.
 _READ_UNITS: Final = 4096

@@ -1,8 +1,6 @@
 """Finds wireguard-go, with which a node joins the mesh between sites if its kernel has no WireGuard.
 
-The program is either installed on the system, or copied to the host by `orchestra fleet` (the installer for
-remote hosts). The node's agent and `orchestra doctor` (which checks a machine's setup) call
-`find_wireguard_go`.
+The program is either installed on the system, or copied to the host by `orchestra fleet`.
 """
 
 import os

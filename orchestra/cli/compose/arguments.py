@@ -2,7 +2,7 @@
 
 In Compose, the position of a flag decides its meaning: in `compose -f a.yaml logs -f`, the first -f names a
 file and the second one follows the log. And everything after the service's name in `exec` and `run` is the
-container's command. `main.py` calls `normalize_arguments` before it parses the flags.
+container's command.
 """
 
 from collections.abc import Sequence

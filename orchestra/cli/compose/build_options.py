@@ -1,6 +1,6 @@
 """Translates the `build` section of a Compose service into options for docker, podman or buildah.
 
-`builds.py` calls it. Each key is applied, or else reported with the reason. The module does no I/O.
+Each key is applied, or else reported with the reason. The module does no I/O.
 """
 
 from collections.abc import Mapping

@@ -1,9 +1,8 @@
 """Builds the images of Compose services with the user's docker, podman or buildah, and stores them.
 
-An image goes to the registry of the masters (the control plane servers), from which the nodes pull it. The
-service then runs it by its digest, so that a new build replaces the containers. `images.py` and
-`compose build` import this module only if there is something to build, since the registry's client is slow to
-import.
+An image goes to the masters' registry, from which the nodes pull it. The service then runs it by its digest,
+so that a new build replaces the containers. This module is imported only if there is something to build,
+since the registry's client is slow to import.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""Defines `orchestra compose` and its subcommands, with the flags of Docker Compose. `main.py` imports it.
+"""Defines `orchestra compose` and its subcommands, with the flags of Docker Compose.
 
 The code of a subcommand is imported only when it runs, so that the help and `compose ps` do not load builders
 or the registry's client.

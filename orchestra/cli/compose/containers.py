@@ -1,6 +1,6 @@
 """Presents the pods of a Compose project as Docker presents containers: by service, number and state.
 
-`compose ps`, `logs`, `exec` and the wait of `up` use this module. It does no I/O.
+It does no I/O.
 """
 
 from collections import Counter

@@ -1,7 +1,6 @@
 """Converts a Compose project for a cluster, and applies the result.
 
-`compose up`, `compose run` and the verbs that take a Compose file with -f all go through `prepare`, which
-provides the images and changes no object, and then through `Update.apply`.
+`prepare` provides the images and changes no object. `Update.apply` then changes the objects.
 """
 
 import contextlib

@@ -1,4 +1,4 @@
-"""Implements `orchestra compose exec`. `one_off.py` shares its handling of variables and terminals."""
+"""Implements `orchestra compose exec`."""
 
 import os
 from typing import Final

@@ -1,4 +1,4 @@
-"""Reads from the cluster what the conversion of a Compose project needs to know, for `deploying.py`."""
+"""Reads from the cluster what the conversion of a Compose project needs to know."""
 
 import asyncio
 import secrets

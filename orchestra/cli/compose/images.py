@@ -1,7 +1,4 @@
-"""Provides the images of a Compose project before it is applied: it builds, finds or pulls each of them.
-
-`deploying.py` calls `provide_images`, and passes the result to the conversion.
-"""
+"""Provides the images of a Compose project before it is applied: it builds, finds or pulls each of them."""
 
 import asyncio
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""Prints the logs of a Compose project's containers with their names, for `compose logs` and `compose up`.
+"""Prints the logs of a Compose project's containers with their names.
 
 Docker has one log for each container, and Kubernetes one for each of its runs. To follow a container across
 restarts, its log is opened again for each run. All lines are requested with timestamps, by which those that

@@ -1,4 +1,4 @@
-"""Finds and pulls the images of a Compose project on the cluster's nodes, for `images.py` and `compose pull`.
+"""Finds and pulls the images of a Compose project on the cluster's nodes.
 
 As in Docker, images are pulled before any container is replaced, so that a wrong tag leaves the running
 version alone. A node also knows an image's VOLUMEs without asking a registry, so `up` works offline.

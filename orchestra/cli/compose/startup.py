@@ -1,8 +1,8 @@
 """Decides whether the services of a Compose project have started, are still starting, or have failed.
 
-`waiting.py` feeds it the project's objects again and again. Many states are normal for a moment and a failure
-if they last: a pod is unschedulable until its volume exists, and a web server exits until its database is up.
-So each state has a *patience*, the time after which it counts as a failure. The module does no I/O.
+Many states are normal for a moment and a failure if they last: a pod is unschedulable until its volume
+exists, and a web server exits until its database is up. So each state has a *patience*, the time after which
+it counts as a failure. The module does no I/O.
 """
 
 import math

@@ -1,7 +1,7 @@
 """Waits until the services of a Compose project have started, and explains a failure.
 
-`startup.py` decides what the objects' states mean. This module reads them, prints the progress, and adds the
-last lines of a crashed container's log and the cluster's warnings to an error.
+It reads the objects' states, prints the progress, and adds the last lines of a crashed container's log and
+the cluster's warnings to an error.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""Stops, starts and deletes the workloads of a Compose project, for `up`, `down`, `stop` and `start`.
+"""Stops, starts and deletes the workloads of a Compose project.
 
 Kubernetes has no stopped container. So a *stopped* service keeps its workload, without pods: a Deployment
 or a StatefulSet has zero replicas, a Job is suspended, and a DaemonSet selects no node.

@@ -1,10 +1,7 @@
 """The flags for getting TLS certificates from an ACME certificate authority, such as Let's Encrypt.
 
-They apply to the public host names of Ingresses and Gateways. `orchestra master` converts the flags to
-settings. `orchestra up`, which runs a whole cluster on this machine, takes the same flags, and passes them on
-to the masters (control plane servers) that it starts.
-
-The parameter `options` is the parsed command line, with attributes such as `acme_ca_file`.
+They apply to the public host names of Ingresses and Gateways. `orchestra up` takes the same flags as
+`orchestra master`, and passes them on to the masters that it starts.
 """
 
 import os
@@ -87,7 +84,6 @@ def master_arguments(options: Any) -> list[str]:
     acme_settings(options)
     arguments = []
     for flag in FLAGS:
-        # `flag.attribute` is the flag's name with underscores.
         if value := getattr(options, flag.attribute):
             if flag.name.endswith("-file"):
                 value = Path(value).absolute()

@@ -1,7 +1,7 @@
-"""The flags of `orchestra master` that give all masters (control plane servers) one common address.
+"""The flags of `orchestra master` that give all masters one common address.
 
 That address is a virtual IP that moves between the masters, a DNS name, or a load balancer. A kubeconfig can
-then name a single server and still survive the loss of a master. `master_flags.py` includes these flags.
+then name a single server and still survive the loss of a master.
 """
 
 from dataclasses import replace
@@ -55,7 +55,6 @@ def parse_cluster_address(text: str) -> tuple[str, int]:
         ip = ip_address(host.removeprefix("[").removesuffix("]"))
     except ValueError:
         name = host.lower()
-        # `dns_subdomain` returns a description of the problem if the name is invalid.
         if dns_subdomain(name) or name.rpartition(".")[2].isdecimal():
             raise invalid from None
         return name, port

@@ -1,9 +1,9 @@
 """Implements the master's flag --follow-address, for a machine whose IP address comes from DHCP.
 
-A master (control plane server) publishes the address of --advertise once, when it starts. With this flag it
-starts with the machine's present address if the machine lacks the configured one, and it exits when the
-address changes, so that its service manager starts it again. `orchestra install` sets the flag. `master.py`
-and `master_flags.py` import this module only if the flag is set.
+A master publishes the address of --advertise once, when it starts. With this flag it starts with the
+machine's present address if the machine lacks the configured one, and it exits when the address changes, so
+that its service manager starts it again. `orchestra install` sets the flag. This module is imported only if
+the flag is set.
 """
 
 import asyncio

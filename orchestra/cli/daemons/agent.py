@@ -1,9 +1,6 @@
-"""Implements `orchestra agent`, which runs a node: converts the flags to AgentSettings, and starts the agent.
+"""Implements `orchestra agent`: converts the flags to AgentSettings, and starts the agent.
 
-The agent is Orchestra's equivalent of the kubelet and kube-proxy, and a "master" is a control plane server. A
-"join string" is the output of `orchestra token create`: a bootstrap token, the cluster CA's public key and
-the masters' addresses. `options` has an attribute for each flag's value, and `given_flags` names the flags
-that were set explicitly. Most imports are lazy, because agents run on machines with little memory.
+Most imports are lazy, because agents run on machines with little memory.
 """
 
 import contextlib
@@ -55,7 +52,6 @@ def run_agent_command(session: Session) -> int:
     """Runs an agent until it is stopped, or with --reset removes its data. Returns the exit code."""
     if session.arguments:
         raise UsageError(f"agent takes no arguments, got {session.arguments[0]!r}")
-    # Flags come from the command line, from environment variables, and from the file of --config.
     sources = FlagSources("agent", FLAGS, session.options, session.given_flags)
     if session.options.reset:
         import asyncio
@@ -64,7 +60,6 @@ def run_agent_command(session: Session) -> int:
         from orchestra_agent.network.rootless import user_namespace
 
         options = sources.read().options
-        # Raise the verbosity of -v by one level for a reset.
         logging.configure(options.v + 1)
         # A rootless agent's pods create files under subordinate uids, which can be deleted only from within
         # a user namespace that maps those uids. This enters one, and does nothing for root.
@@ -75,8 +70,6 @@ def run_agent_command(session: Session) -> int:
 
     from orchestra.cli.daemons.reloading import DaemonConfiguration
 
-    # `config.live` holds the current AgentSettings in its `value`. While the block `config.reloading()` runs,
-    # SIGHUP reads the flags again and replaces that value.
     config = DaemonConfiguration(sources, settings_of, RELOADABLE)
     options = config.options
     if options.token and not is_join_string(options.token):
@@ -94,7 +87,6 @@ def run_agent_command(session: Session) -> int:
     if os.geteuid():
         from orchestra_agent.network.rootless.setup import enter_namespaces
 
-        # A rootless agent needs Linux namespaces of its own.
         enter_namespaces(config.live.value)
 
     async def main(stop: Event) -> int:
@@ -103,7 +95,6 @@ def run_agent_command(session: Session) -> int:
                 await run_agent(config.live.value, stop, config.live, [reloader])
         return 0
 
-    # SIGINT and SIGTERM set `stop`. With --with-parent, so does the end of stdin, a pipe from the parent.
     return run_until_stopped(main, with_parent=options.with_parent)
 
 
@@ -217,8 +208,7 @@ def _reboot_command(options: Any) -> Sequence[str]:
     from orchestra_agent.node.reboots import default_command
 
     text = options.reboot_command
-    # --with-parent is set for the agents of `orchestra up`, which runs a whole cluster on the user's machine.
-    # They must not reboot that machine.
+    # --with-parent is set for the agents of `orchestra up`, which must not reboot the user's machine.
     if options.with_parent or text == "none":
         return ()
     if not text:
@@ -271,7 +261,6 @@ COMMANDS = (
     # To remove the node from the cluster, run orchestra delete node pi-kitchen, and then on its machine
     orchestra agent --name pi-kitchen --reset
     """,
-        # Unlike other commands, this one is called outside an event loop, and creates its own.
         run_standalone=run_agent_command,
     ),
 )

@@ -1,7 +1,7 @@
-"""The flags of `orchestra agent`, which runs a node, and the functions that check and parse their values.
+"""The flags of `orchestra agent`, and the functions that check and parse their values.
 
-`agent.py` converts the parsed flags to AgentSettings. Each function raises UsageError for a bad value. Most
-imports are lazy, because agents run on machines with little memory.
+Each function raises UsageError for a bad value. Most imports are lazy, because agents run on machines with
+little memory.
 """
 
 from collections.abc import Sequence
@@ -55,7 +55,6 @@ def _check_labels(values: list[str]) -> None:
     for key, value in parse_pairs("--labels", values).items():
         if problem := qualified_name(key) or label_value(value):
             raise UsageError(f'"{key}={value}" is not valid: {problem}')
-        # This check rejects the labels that a node must not give itself.
         if problem := self_assigned_node_label(key):
             raise UsageError(problem)
 
@@ -79,7 +78,6 @@ def parse_quantities(flag: str, values: list[str]) -> dict[str, str]:
             amount = parse_quantity(text)
         except ValueError as error:
             raise UsageError(f"{flag} {name}: {error}") from None
-        # `nanos` is the amount in billionths, and NANO is a billion.
         if "/" in name and (amount.nanos < 0 or amount.nanos % NANO):
             raise UsageError(f'{flag} {name}: an extended resource is counted in whole numbers, got "{text}"')
     return found

@@ -1,7 +1,6 @@
-"""The flags of `orchestra master` (a control plane server) for scheduled backups of the cluster.
+"""The flags of `orchestra master` for scheduled backups of the cluster.
 
 S3_FLAGS describe an S3-compatible object store. Other commands that handle backups use them too.
-`options` is the parsed command line. It has each flag's value in the attribute that `Flag.attribute` names.
 """
 
 import re

@@ -1,9 +1,4 @@
-"""The flags with which `orchestra master` stores the cluster's state in an external etcd cluster.
-
-The default is the "embedded" store, which the masters (control plane servers) replicate among themselves.
-`master_flags.py` includes these flags. In the functions below, `options` is the parsed command line, like an
-`argparse.Namespace`, and `given_flags` has the names of the flags that were set explicitly.
-"""
+"""The flags with which `orchestra master` stores the cluster's state in an external etcd cluster."""
 
 import os
 import ssl
@@ -51,7 +46,6 @@ def etcd_settings(options: Any, given_flags: set[str]) -> tuple[tuple[str, ...],
         for flag in (*_TLS_FILES, "etcd-user", "etcd-password-file"):
             if flag in given_flags:
                 raise UsageError(f"--{flag} goes with --store=etcd://HOST:PORT")
-        # OPEN_ACCESS means no TLS and no login.
         return (), OPEN_ACCESS
     if not store.startswith(_SCHEMES):
         raise UsageError(f'--store is "{EMBEDDED}" or {_STORE_SYNTAX}, got "{store}"')
@@ -63,7 +57,6 @@ def etcd_settings(options: Any, given_flags: set[str]) -> tuple[tuple[str, ...],
         scheme = next((each for each in _SCHEMES if part.startswith(each)), scheme)
         schemes.add(scheme)
         if address := part.removeprefix(scheme).removesuffix("/"):
-            # `check_address` returns a well-formed address, and raises UsageError for any other.
             addresses.append(check_address(address))
     if not addresses:
         raise UsageError(f"--store={store} names no address: {_STORE_SYNTAX}")

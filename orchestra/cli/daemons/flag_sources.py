@@ -1,13 +1,9 @@
 """Merges the flags of `orchestra master` and `orchestra agent` from their three sources.
 
-These commands run a control plane server and a node daemon (like the kubelet). The command line takes
-precedence over environment variables (ORCHESTRA_AGENT_LABELS for `agent --labels`), and those over the YAML
-file of --config. Each value remembers its origin, so that an error can point to it. `reloading.py` reads the
-sources at the start and at each SIGHUP.
+The command line takes precedence over environment variables (ORCHESTRA_AGENT_LABELS for `agent --labels`),
+and those over the YAML file of --config. Each value remembers its origin, so that an error can point to it.
 
-A "join string" is the secret output of `orchestra token create`, with which a machine joins a cluster. It is
-given in a flag or in the environment variable JOIN_VARIABLE (ORCHESTRA_JOIN). Errors must not show it, so
-`without_join_strings` redacts it.
+A join string is secret, so errors must not show it.
 """
 
 import contextlib
@@ -61,7 +57,6 @@ class MergedFlags(NamedTuple):
     overridden: tuple[str, ...] = ()
 
     def value(self, name: str) -> Any:
-        """The value of a flag."""
         return getattr(self.options, name.replace("-", "_"))
 
     def with_values_from(self, names: Iterable[str], other: "MergedFlags") -> "MergedFlags":
@@ -132,7 +127,6 @@ class FlagSources:
         )
 
     def _read_variables(self, prefix: str, environment: Mapping[str, str]) -> Iterator[tuple[str, _Value]]:
-        # A flag's `attribute` is its name with underscores instead of hyphens.
         known = {prefix + flag.attribute.upper(): flag for flag in self.flags.values()}
         for variable, text in environment.items():
             if not text or not variable.startswith(prefix):
@@ -162,7 +156,6 @@ def check_values(flags: Iterable[Flag], values: Mapping[str, object], origin: st
 
 
 def _by_name(flags: Iterable[Flag]) -> dict[str, Flag]:
-    # VERBOSITY is the flag -v.
     return {flag.name: flag for flag in (*flags, VERBOSITY)}
 
 
@@ -227,7 +220,7 @@ def _convert(flag: Flag, written: object) -> Any:
     if flag.type not in ("list", "array"):
         return parse_flag_value(flag, _text(written))
     if isinstance(written, Mapping):
-        # A list of pairs, such as labels, may be written as a map. The separator is a text such as "=".
+        # A list of pairs, such as labels, may be written as a map.
         if not flag.pair_separator:
             raise ValueError("takes a list, not a map")
         return [f"{_text(key)}{flag.pair_separator}{_text(value)}" for key, value in written.items()]

@@ -1,12 +1,4 @@
-"""The flags of `orchestra master` for unattended node reboots, pod rebalancing, and the node autoscaler.
-
-That command runs a control plane server. The node autoscaler runs a user's program, the provider, to add and
-remove machines. A "shape" is a type of machine that the provider can add, like a node group. If the file of
---node-shapes marks a shape as "removable", the autoscaler may remove a node of that shape that is "unneeded":
-its pods fit on other nodes.
-
-`master_flags.py` includes these flags. The parameter `options` has an attribute with the value of each flag.
-"""
+"""The flags of `orchestra master` for unattended node reboots, pod rebalancing, and the node autoscaler."""
 
 import os
 from pathlib import Path

@@ -1,7 +1,6 @@
-"""Implements `orchestra master`, which runs a control plane server until it is stopped.
+"""Implements `orchestra master`, which runs a master until it is stopped.
 
-One master has the API server, the store, the scheduler and the controllers. Its flags are in
-`master_flags.py`. They may also come from environment variables and from a file, which SIGHUP reloads.
+Its flags may also come from environment variables and from a file, which SIGHUP reloads.
 """
 
 import asyncio
@@ -25,8 +24,6 @@ def run_master_command(session: Session) -> int:
     """Runs a master until it is stopped. Returns the exit code."""
     if session.arguments:
         raise UsageError(f"master takes no arguments, got {session.arguments[0]!r}")
-    # `sources` merges the flags of the command line, the environment and the file. `settings_of` converts
-    # them to the master's settings. A reload applies only the flags in RELOADABLE; others need a restart.
     sources = FlagSources("master", FLAGS, session.options, session.given_flags)
     config = DaemonConfiguration(sources, settings_of, RELOADABLE)
     if config.options.processes != "1":
@@ -34,7 +31,6 @@ def run_master_command(session: Session) -> int:
     from orchestra.aio.lifetime import run_until_stopped
     from orchestra.master.run import run_master
 
-    # `config.live` holds the current settings, and gets new ones at each reload.
     initial_settings = config.live.value
 
     async def main(stop: asyncio.Event) -> int:
@@ -53,7 +49,6 @@ def run_master_command(session: Session) -> int:
             finally:
                 watcher.cancel()
 
-    # --with-parent makes the process exit when its standard input closes.
     return run_until_stopped(main, with_parent=config.options.with_parent)
 
 
@@ -81,7 +76,6 @@ COMMANDS = (
     orchestra master --listen 10.0.0.1:7070 --store https://10.0.0.1:2379,https://10.0.0.2:2379 \\
       --etcd-cafile ca.crt --etcd-user orchestra --etcd-password-file password
     """,
-        # A standalone command is called outside an event loop, and creates its own.
         run_standalone=run_master_command,
     ),
 )

@@ -1,12 +1,7 @@
-"""The flags of `orchestra master` (a control plane server), and their conversion to MasterSettings.
+"""The flags of `orchestra master`, and their conversion to MasterSettings.
 
-The other `*_flags` modules contribute groups of flags. By default the masters keep the cluster's state in an
-"embedded" store, which they replicate with Raft; the alternative is an external etcd. As in etcd, a "peer
-address" is where a master listens for Raft traffic. The "leader" is the master that runs the controllers, and
-an "agent" is a node's daemon, like the kubelet.
-
-In the functions here, the argument `options` has an attribute with the value of each flag, and `given_flags`
-has the names of the flags that were set explicitly.
+The other `*_flags` modules contribute groups of flags. The "embedded" store is the one that the masters
+replicate with Raft, as opposed to an external etcd.
 """
 
 from collections.abc import Mapping
@@ -48,7 +43,7 @@ _EMBEDDED_ONLY = (
     "backup-to",
     "watch-progress-notify-interval",
 )
-# The flags whose values a running master reloads on SIGHUP. The other `*_flags` modules define them.
+# The flags whose values a running master reloads on SIGHUP.
 RELOADABLE = (
     "audit-level",
     "audit-log-path",
@@ -57,7 +52,6 @@ RELOADABLE = (
     "auto-reboot",
     "reboot-window",
     "rebalance-interval",
-    # The limits for each API client: requests per second, open streams, and objects that it may create.
     "caller-requests",
     "caller-streams",
     "caller-objects",
@@ -67,7 +61,6 @@ DEFAULT_LISTEN = "127.0.0.1:7070"
 DEFAULT_DATA_DIR = "./orchestra-master"
 
 FLAGS = (
-    # This is --config, a file with values for the other flags.
     CONFIG,
     Flag("name", "The name of this master, unique in the cluster.", default="m1"),
     Flag(
@@ -172,9 +165,7 @@ FLAGS = (
 
 def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
     """Validates the flags, and returns the settings that they describe. Raises: UsageError."""
-    # A join string, printed by `orchestra token create`, has a token and the addresses of existing masters.
-    # This call returns None if the user has given none. With one, it also changes defaults in `options`: for
-    # example, --name becomes the host name.
+    # With a join string, this also changes defaults in `options`: for example, --name becomes the host name.
     join_string = security_flags.apply_join_string(options, given_flags)
     if options.follow_address:
         from orchestra.cli.daemons.address_following import present_address
@@ -232,7 +223,6 @@ def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
         maintenance=maintenance_flags.maintenance_settings(options),
         etcd=etcd,
         etcd_access=etcd_access,
-        # The cluster's IP address ranges, such as --pod-cidr.
         ranges=network_flags.requested_ranges(options),
         acme=acme_flags.acme_settings(options),
         backups=backup_flags.backup_settings(options),
@@ -242,8 +232,6 @@ def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
     if settings.history_seconds and not 1 <= settings.history_seconds <= 300:
         raise UsageError("--history-interval must be 0, or between 1s and 5m")
     settings = security_flags.with_security(settings, options, join_string)
-    # --virtual-ip is a floating IP address, which fails over between the masters. --cluster-address is the
-    # address to put into kubeconfigs, such as that of a load balancer in front of the masters.
     return address_flags.with_addresses(settings, options.virtual_ip, options.cluster_address)
 
 

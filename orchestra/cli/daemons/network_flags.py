@@ -1,12 +1,10 @@
 """The flags for the cluster's address ranges and DNS domain.
 
-`orchestra master` converts them to settings. `orchestra up`, which runs a cluster on this machine, takes the
-same flags, and passes them on to the masters (control plane servers) that it starts. The argument `options`
-has an attribute with the value of each flag.
+`orchestra up` takes the same flags as `orchestra master`, and passes them on to the masters that it starts.
 
-A flag can also be set in a configuration file or an environment variable. The flag parser calls `Flag.check`
-only for values from those two sources, so that the error can name the file or the variable. Afterwards
-`requested_ranges` validates all values, including those from the command line.
+`Flag.check` is called only for values from a configuration file or an environment variable, so that the error
+can name the file or the variable. Afterwards `requested_ranges` validates all values, including those from
+the command line.
 """
 
 from collections.abc import Callable

@@ -1,7 +1,7 @@
 """The flags of `orchestra master` for OpenID Connect, which are kube-apiserver's.
 
-`master_flags.py` includes them. The package `oidc` is imported only if one of them is set. `orchestra sign-in
-enable` is the alternative that configures all masters (control plane servers) at once.
+The package `oidc` is imported only if one of them is set. `orchestra sign-in enable` is the alternative that
+configures all masters at once.
 """
 
 from collections.abc import Sequence

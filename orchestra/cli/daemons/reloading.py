@@ -1,7 +1,7 @@
 """Reads the configuration of `orchestra master` or `orchestra agent` at the start, and again at each SIGHUP.
 
-FlagSources merges the command line, environment variables and a configuration file. This module converts the
-result to the daemon's settings, and publishes them in a LiveSettings, whose subscribers see each change.
+It converts the merged flags to the daemon's settings, and publishes them in a LiveSettings, whose subscribers
+see each change.
 """
 
 import asyncio
@@ -37,7 +37,7 @@ class DaemonConfiguration(Generic[T]):
         # "v" is the flag -v, the log level.
         self._reloadable = {"v", *reloadable}
         self._effective = sources.read()
-        # `configure` takes 0 for warnings, 1 for info and 2 for debug. So a daemon logs info even with -v 0.
+        # A daemon logs info even with -v 0.
         logging.configure(self.options.v + 1)
         for warning in sources.warnings:
             log.warning(warning)
@@ -49,8 +49,6 @@ class DaemonConfiguration(Generic[T]):
         return self._effective.options
 
     def _settings(self, merged: MergedFlags) -> T:
-        # `origins` says for each flag that is set where its value came from. `annotating_errors` adds that to
-        # an error that mentions the flag.
         with merged.annotating_errors():
             # A copy, because `settings_of` may modify the options, for example to fill in defaults.
             return self._settings_of(copy.copy(merged.options), set(merged.origins))
@@ -73,7 +71,6 @@ class DaemonConfiguration(Generic[T]):
         self.live.set(settings)
         if unapplied := self._differences(after, wanted):
             log.warning("these changes need a restart", keys=unapplied)
-        # The keys of the file that have no effect, because the command line or the environment sets them too.
         if wanted.overridden:
             log.warning("flags or variables override these keys", keys=",".join(wanted.overridden))
         log.info("reloaded", file=path, changed=self._differences(before, after) or "nothing")
@@ -85,9 +82,7 @@ class DaemonConfiguration(Generic[T]):
     async def reloading(self) -> AsyncIterator[Supervisor]:
         """Reloads at each SIGHUP during the block. Without a configuration file, SIGHUP is not handled."""
         async with Supervisor("config") as supervisor:
-            # The supervisor restarts its task after a crash, and cancels it at the end of the block.
             if self._sources.path:
-                # An asyncio.Event, which each SIGHUP sets.
                 hangup = listen_for_hangups()
                 supervisor.start("reload", lambda: self._reload_at_each(hangup))
             yield supervisor

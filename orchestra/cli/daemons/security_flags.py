@@ -1,9 +1,4 @@
-"""The flags of `orchestra master` for authentication, joining, per-client limits and the audit log.
-
-`master_flags.py` includes them. A "join string" is the output of `orchestra token create`: a bootstrap token
-together with the addresses of the cluster's masters (control plane servers). `options` has an attribute with
-the value of each flag, and `given_flags` has the names of the flags that were set explicitly.
-"""
+"""The flags of `orchestra master` for authentication, joining, per-client limits and the audit log."""
 
 import os
 from dataclasses import replace
@@ -24,7 +19,6 @@ _DEFAULT_LIMITS = CallerLimits()
 _DEFAULT_AUDIT = AuditSettings()
 
 FLAGS = (
-    # The flag --insecure starts an "open" cluster: one without TLS, in which every client may do everything.
     INSECURE,
     Flag(
         "token",
@@ -104,7 +98,7 @@ def apply_join_string(options: Any, given_flags: set[str]) -> JoinString | None:
     Raises: OrchestraError.
     """
     from_join_flag = ",".join(options.join)
-    # JOIN_VARIABLE is the environment variable ORCHESTRA_JOIN, which keeps the token out of the process list.
+    # The environment variable keeps the token out of the process list.
     from_variable = "" if options.initial_cluster else os.environ.get(JOIN_VARIABLE, "")
     # --join may hold plain addresses, and --token a shared secret, so they count only if they look like a
     # join string. ORCHESTRA_JOIN is the fallback even if it does not look like one. A typo in it then causes
@@ -123,7 +117,7 @@ def apply_join_string(options: Any, given_flags: set[str]) -> JoinString | None:
         options.listen = options.listen.replace("127.0.0.1", "0.0.0.0")
     port = options.listen.rpartition(":")[2]
     if port.isdecimal() and int(port):
-        # Other masters connect to `peer_listen`. By default it is the port after the API's.
+        # By default, the peer port is the one after the API's.
         options.peer_listen = options.peer_listen or f"{host_of(options.listen)}:{int(port) + 1}"
         # `advertise` is the API address that others connect to, so it cannot be a wildcard such as 0.0.0.0.
         if is_wildcard(options.listen) and not options.advertise:
@@ -161,7 +155,6 @@ def with_security(settings: MasterSettings, options: Any, join: JoinString | Non
     from orchestra.security.pki.certificates import alternative_name
 
     for name in options.tls_san:
-        # None means that it cannot be a subject alternative name: it is neither an IP address nor a DNS name.
         if alternative_name(name) is None:
             raise UsageError(
                 f'--tls-san takes IP addresses and DNS names in ASCII, without a port; got "{name}"'

@@ -1,8 +1,5 @@
 """The flags for building a container image from a local folder that contains a script or a binary.
 
-They belong to `orchestra push`, which uploads the image to a cluster, and to `orchestra up`, which starts a
-local cluster. A flag of the type "array" may be repeated, and one of the type "list" is also split at commas.
-
 A folder can be built without a Dockerfile: its files are then packed into an image, except for those that
 .dockerignore or .gitignore excludes. If that image has no base image, its container uses the interpreter and
 the libraries that are installed on the node.
@@ -42,8 +39,6 @@ PLATFORM = Flag(
 
 def registries_file(session: Session) -> Path:
     """Returns the path of --registries, a file with the mirrors and credentials of image registries.
-
-    That flag is declared in `cli/flags.py`.
 
     Raises: UsageError if the flag is given and the file does not exist. The default file may be missing.
     """

@@ -1,10 +1,7 @@
-"""Opens the image registry that is built into the masters (control plane servers).
+"""Opens the masters' registry, and lists and removes its images for `orchestra image --masters`.
 
-It also lists and removes that registry's images, for `orchestra image` with --masters. A reference to such an
-image does not begin with a registry's host name: it is just REPOSITORY:TAG or REPOSITORY@DIGEST.
-
-A `Session` holds the settings and credentials of the running CLI command. Its `gather` awaits coroutines and
-returns their results. A FormatError means that a digest or an image manifest breaks the OCI specification.
+A reference to such an image does not begin with a registry's host name: it is just REPOSITORY:TAG or
+REPOSITORY@DIGEST.
 """
 
 from collections.abc import Sequence
@@ -33,18 +30,15 @@ class Tag(NamedTuple):
 def masters_registry(session: Session, up_server: str = "") -> RegistryClient:
     """Returns a client for the masters' registry, with the session's server addresses and credentials.
 
-    If `up_server` is set, the client uses those comma-separated addresses instead, without credentials. The
-    command `orchestra up`, which starts a local development cluster, passes that cluster's masters there.
+    If `up_server` is set, the client uses those comma-separated addresses instead, without credentials.
     """
     credentials = Credentials() if up_server else session.credentials
-    # `check_address` returns its argument if that is HOST:PORT or unix:PATH, and raises otherwise.
     addresses = [
         check_address(each.strip())
         for each in (up_server or session.settings.server).split(",")
         if each.strip()
     ]
-    # `tls` returns the TLS settings for an address, and `metadata` the headers for the token and
-    # impersonation. Each request calls it, because the token of `orchestra login` may expire during a push.
+    # Each request calls `metadata`, because the token of `orchestra login` may expire during a push.
     endpoints = [master_endpoint(each, credentials.tls(each)) for each in addresses]
     return RegistryClient([replace(each, current_headers=credentials.metadata) for each in endpoints])
 
@@ -95,7 +89,6 @@ async def remove_all(session: Session, references: Sequence[Reference]) -> list[
                 raise UsageError(f"{each} is an image of {each.host}: those of the masters name no host")
         for each in references:
             try:
-                # `version` is the reference's digest, or else its tag.
                 await registry.delete_manifest(each.repository, each.version)
             except RegistryError as error:
                 absent = f"the masters do not have {each}: see orchestra image ls --masters"

@@ -1,12 +1,4 @@
-"""Pushes and finds container images, for `orchestra push`, `up --watch`, `image save` and `image load`.
-
-Unlike in Kubernetes, the masters (control plane servers) have a built-in registry, to which images are
-pushed. The name of an image in it has no registry host: it is simply `web:1`, for example.
-
-An `ImageTree` is an image's manifest with its blobs, or an index with its images. A `Recipe` describes how to
-build an image, and a `BuildWorkspace` has a command's temporary folder, and prints its progress (`report`).
-The `Session` has the command's API client, the values of its flags (`options`), and the arguments after `--`
-(`trailing_arguments`), which become the image's command.
+"""Pushes container images to the masters' registry, and finds images there and in other registries.
 
 This module imports aiohttp, which is slow, so import it lazily.
 """
@@ -83,7 +75,6 @@ def nodes_of(objects: Sequence["core.Node"]) -> list[TargetNode]:
             # An image can use the Python and the C library that are installed on the node, so `target` also
             # has their versions, which the node publishes as labels.
             target = NodeTarget.from_labels(platform, node_labels)
-            # Whether the node's runtime isolates containers in Linux namespaces.
             has_namespaces = node_labels.get(RUNTIME_LABEL, NAMESPACES) == NAMESPACES
             found.append(TargetNode(each.metadata.name, target, has_namespaces))
     return found
@@ -109,14 +100,13 @@ class RegistryAccess:
         try:
             return TargetCluster(nodes_of((await (self._client or self.session.client).list(NODE)).items))
         except Forbidden:
-            # `why_none` is the reason that later messages give for not knowing any node.
             return TargetCluster(why_none="you may not list the cluster's nodes")
 
     def _builder(self, source: Path) -> str:
         """Returns the Dockerfile builder that the user has chosen, such as "podman", or "" for automatic.
 
-        The flag --builder (BUILDER) takes precedence over the environment variable $ORCHESTRA_BUILDER. In
-        both, the value NO_BUILDER means to ignore the Dockerfile, and pack the files of `source` directly.
+        The flag --builder takes precedence over the environment variable $ORCHESTRA_BUILDER. In both, the
+        value NO_BUILDER means to ignore the Dockerfile, and pack the files of `source` directly.
 
         The variable may have been set for other projects. So a builder from it, unlike one from the flag, is
         ignored if `source` has no Dockerfile, or if the user passes an option for builds without one: --base,
@@ -159,7 +149,6 @@ class RegistryAccess:
             if not error.status:
                 raise Unavailable(f"cannot reach the registry: {error}") from error
             raise
-        # `size` counts the uploaded bytes, and `total` those of the whole image.
         if not sent.size:
             return f"the masters already have all {size_text(sent.total)}"
         return f"sent {size_text(sent.size)} of {size_text(sent.total)}"
@@ -171,9 +160,6 @@ class RegistryAccess:
 
         Returns its name, which has no host if the masters have the image, and the image. The image must exist
         for all `platforms`. With `may_lack`, it may lack all but one of them.
-
-        A reference's `version` is its digest or else its tag. `qualified` turns nginx:1 into
-        docker.io/library/nginx:1.
         """
         from orchestra.images.distribution.helpers import saved_logins
         from orchestra.images.distribution.registries import load_registries
@@ -194,11 +180,8 @@ class RegistryAccess:
                 elif error.status != 404:
                     raise
                 errors.append(str(error))
-        # `places` returns where to look: the mirrors in the file that --registries names, and then the
-        # image's own registry. A location's `endpoints` are its URLs, each with its connection settings.
         for location in load_registries(registries_file(self.session)).places(name.qualified()):
             configured_login = location.endpoints[0].login
-            # The user's logins from Docker's credential helpers and config.json.
             saved = await saved_logins(location.host, location.repository, warn=errors.append)
             logins = filter(None, (configured_login, *saved))
             # Try each login, and then anonymous access, for as long as the registry refuses them.

@@ -1,6 +1,5 @@
-"""The user's side of `orchestra install` and `orchestra uninstall`, whose flags are in `verbs/install.py`.
+"""The user's side of `orchestra install` and `orchestra uninstall`.
 
-`commands.py` asks the questions and prints the results. `accounts.py` finds the Unix users to set up, and
-`contexts.py` writes and removes their contexts and kubeconfigs. `orchestra.hosts.install` changes the
-machine.
+It asks the questions, prints the results, and writes the users' contexts and kubeconfigs.
+`orchestra.hosts.install` changes the machine.
 """

@@ -1,8 +1,6 @@
 """Runs `orchestra install` and `orchestra uninstall`: validates the flags, asks the user, and reports.
 
-Both commands treat this machine as the only host of a "fleet", the list of hosts that `orchestra fleet`
-manages. `machine.installed` describes what is installed on it, and a "release" is one build of Orchestra. A
-"join string" is the output of `orchestra token create`, with which another machine joins the cluster.
+Both commands treat this machine as the only host of a fleet.
 """
 
 import os

@@ -4,7 +4,7 @@
 
 - a context in Orchestra's configuration file, with the token of an administrator of the user's own;
 - a context in the kubeconfig, with the same token. It names 127.0.0.1, so it survives a change of address;
-- a saved "fleet" (a list of hosts), with which `orchestra fleet` manages the cluster from here.
+- a saved fleet, with which `orchestra fleet` manages the cluster from here.
 
 The saved fleet is also what identifies the context later: it is the one that has this machine as a local
 host. Functions that take no `Account` work on the current user's files.

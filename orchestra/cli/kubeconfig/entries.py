@@ -1,18 +1,11 @@
 """Builds a cluster's entries for a kubeconfig: chooses the server, and finds or creates the credentials.
 
-The entries are a kubeconfig's cluster, user and context. `orchestra config kubeconfig` calls this module, and
-so does `renewal.py`, which rewrites the entries after a cluster on this machine has been recreated.
-
 The server is the first of these that applies:
 
-- the "cluster's address", if the masters (control plane servers) were started with --virtual-ip or
-  --cluster-address: one address that always leads to a working master;
+- the "cluster's address", if the masters were started with --virtual-ip or --cluster-address: one address
+  that always leads to a working master;
 - a single master, if there is only one or the user asks for that;
-- the "forwarder": a TCP proxy on FORWARDER_ADDRESS (127.0.0.1) to whichever master is ready, which the
-  kubeconfig's credential plugin starts.
-
-A "profile" is the private file with the masters' addresses and the user's credentials, which the plugin and
-the forwarder read. The profiles are in FOLDER, a directory below the user's home.
+- the forwarder.
 
 An "open" cluster has neither TLS nor authentication, and its `whoami` returns the user UNSECURED. In other
 clusters, Orchestra's own client needs no credentials on a master's machine if it runs as root or as the same
@@ -106,13 +99,7 @@ async def build_entries(
     """Builds the entries that are called `name`. It also saves a profile for a forwarder or an owner's token.
 
     `masters` are the addresses of the masters to use. `origin` records how the entries were requested, and is
-    stored with them so that `renewal.py` can build them again:
-
-    - `origin.direct`: the flag --direct, which makes the first master the server;
-    - `origin.masters`: the addresses that the user has given with --master, if any;
-    - `origin.local_master`: a master on this machine from which `renewal.py` can get new credentials, or "".
-
-    Raises: OrchestraError.
+    stored with them so that `renewal.py` can build them again. Raises: OrchestraError.
     """
     user = (await client.whoami()).name
     is_open = user == UNSECURED.name
@@ -205,7 +192,6 @@ async def _probe_address(address: str, authorities: bytes) -> str:
         async with asyncio.timeout(_ADDRESS_SECONDS):
             while True:
                 try:
-                    # `dial` returns a connected TCP socket.
                     _, writer = await asyncio.open_connection(
                         sock=await dial(host, port), ssl=tls, server_hostname=host if tls else None
                     )
@@ -235,7 +221,6 @@ async def _owners_token(client: "Client", user: str, warn: Callable[[str], None]
     if ids:
         await client.revoke("user", user)
         warn(f'warning: {FOLDER} has no token of "{user}", so earlier files with it work no more')
-    # SUPERUSERS is the group system:masters.
     return str((await client.create_user(user, [SUPERUSERS])).token)
 
 
@@ -280,7 +265,6 @@ def _plugin_user(path: str) -> dict[str, object]:
             "apiVersion": f"{API_GROUP}/{_PLUGIN_VERSION}",
             "command": command[0],
             "args": command[1:],
-            # This variable tells the plugin which version of ExecCredential to print.
             "env": [{"name": VERSION_VARIABLE, "value": _PLUGIN_VERSION}],
             "interactiveMode": "Never",
             "installHint": _INSTALL_HINT,

@@ -2,8 +2,6 @@
 
 An "entry" is an item of the file's `clusters`, `users` or `contexts`. Orchestra writes one of each, marks
 them with an item in their `extensions` list, and changes no others unless the user passes --overwrite.
-`orchestra config kubeconfig` calls this module, and so does `renewal.py`, which updates the entries when a
-cluster is created or removed. A "master" is a control plane server.
 """
 
 import contextlib
@@ -25,7 +23,7 @@ from orchestra.objects.syntax.encodings import decode_text
 from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_writer import yaml_text
 
-# The extension that marks an entry as written by Orchestra. MARK_NAME is "orchestra.dev".
+# The extension that marks an entry as written by Orchestra.
 _MARK: Final = {"name": MARK_NAME, "extension": {"written-by": "orchestra config kubeconfig"}}
 # A cluster's entry keeps its Origin in the extension of this name.
 _ORIGIN_EXTENSION: Final = f"{MARK_NAME}/origin"
@@ -161,8 +159,7 @@ def without_entries(content: Any, name: str) -> dict[str, Any]:
 def _read(file: str) -> dict[str, Any]:
     try:
         with open(os.path.expanduser(file), "rb") as opened:
-            # `read_value` parses YAML or JSON, and rejects more than BYTES_MAX. The extra byte reveals a file
-            # that is too long.
+            # The extra byte reveals a file that is longer than BYTES_MAX.
             return _validated_kubeconfig(read_value(opened.read(BYTES_MAX + 1)))
     except Unreadable as problem:
         # The file is not valid YAML or JSON.
@@ -215,7 +212,6 @@ def _rewrite(file: str, change: Callable[[Any], dict[str, Any]]) -> tuple[Any, l
     up first.
     """
     unresolved_path = Path(os.path.expanduser(file))
-    # This resolves symbolic links, so that the new file replaces a link's target, and not the link.
     path = file_to_replace(unresolved_path)
     remarks = []
     try:
@@ -236,7 +232,6 @@ def _rewrite(file: str, change: Callable[[Any], dict[str, Any]]) -> tuple[Any, l
                 copy = path.with_name(f"{path.name}.{time.strftime('%Y%m%d-%H%M%S')}.bak")
                 write_file(copy, data, is_secret=True)
                 remarks.append(f"The file's comments are only in its copy {copy}.")
-            # `is_secret` makes the file readable only by its owner.
             write_file(path, text, is_secret=True)
     except Unreadable as problem:
         raise OrchestraError(f"{file}:{problem.line}: {problem.message}: the file is unchanged") from None

@@ -1,8 +1,7 @@
 """The forwarder: a background process that relays a port of 127.0.0.1 to whichever master is ready.
 
-It lets a kubeconfig, which names one server, use a cluster with several masters (control plane servers). The
-kubeconfig's credential plugin (`plugin.py`) starts it with the path of a "profile", the file that has the
-port and the masters' addresses.
+It lets a kubeconfig, which names one server, use a cluster with several masters. The kubeconfig's credential
+plugin starts it with the path of a profile.
 
 If the masters use TLS, the forwarder does not terminate it. So clients still verify the master, and another
 local user who connects gains no access. The masters of an "insecure" cluster have no TLS. There the forwarder
@@ -62,14 +61,7 @@ def has_living_clients(path: str) -> bool:
 
 
 class Forwarder(MasterRelay):
-    """The relay for one profile.
-
-    The base class accepts connections, calls `_serve` for each, and stops when `_should_keep_running` returns
-    False. It keeps the open connections in `_connections`, and the time when the last one ended in
-    `_used_at`. Its `_choose_master` probes the masters, and returns an address ("" if none answers) and an
-    error message. `_assign_master` returns only the address, and records it for the current connection. If
-    that master later fails while another one is ready, the base class closes the connection.
-    """
+    """The relay for one profile."""
 
     def __init__(self, path: str) -> None:
         self._path = path
@@ -115,7 +107,7 @@ class Forwarder(MasterRelay):
                 # That byte is the record type of a TLS handshake.
                 master = await self._assign_master()
                 if master:
-                    # `own_key` is the forwarder's TLS private key. It is set only for an insecure cluster.
+                    # `own_key` is set only for an insecure cluster.
                     relay = self._relay_without_tls if self._profile.own_key else relay_bytes
                     await relay(client, first, master)
 
@@ -145,7 +137,6 @@ class Forwarder(MasterRelay):
                     await loop.sock_sendall(client, tls.encrypt(data))
 
         with contextlib.closing(writer):
-            # When either direction ends, this cancels the other.
             await first_of(to_master(), to_client())
 
 
@@ -185,8 +176,8 @@ class _Tls:
 
 async def _main(path: str) -> None:
     # A master requires no credentials from a local process that runs as the master's Unix user. Any local
-    # user could exploit that by connecting through this process. `marked_as_relay` sets a marker that a
-    # master reads from /proc, and that makes it require credentials on this process's connections.
+    # user could exploit that by connecting through this process. The marker makes a master require
+    # credentials on this process's connections.
     with marked_as_relay():
         await Forwarder(path).run()
 

@@ -8,8 +8,7 @@ import os
 from collections.abc import Mapping
 from typing import Final
 
-# An entry of a kubeconfig is a cluster, a user or a context. This name in an entry's `extensions` marks it as
-# written by Orchestra.
+# This name in an entry's `extensions` marks it as written by Orchestra.
 MARK_NAME: Final = "orchestra.dev"
 
 _HOME_KUBECONFIG: Final = os.path.join("~", ".kube", "config")

@@ -1,10 +1,8 @@
 """The credential plugin that a kubeconfig names: `python -m orchestra.cli.kubeconfig.plugin PROFILE`.
 
-The "profile" is a private file with the user's credentials and the addresses of the cluster's masters
-(control plane servers). The plugin makes sure that the profile's "forwarder" runs, a local TCP proxy to
-whichever master is ready, and then prints the credentials. For a user of `orchestra login` it also renews
-the token, and is used even without a forwarder. Each run of kubectl waits for it, so it imports
-almost nothing.
+It makes sure that the profile's forwarder runs, and then prints the credentials. For a user of `orchestra
+login` it also renews the token, and is used even without a forwarder. Each run of kubectl waits for it, so it
+imports almost nothing.
 
 Source: Kubernetes, "client-go credential plugins".
 """
@@ -48,8 +46,8 @@ def ask_forwarder(path: str, port: int, seconds: float = _WAIT_SECONDS) -> str |
 
     Raises: PortTaken.
     """
-    # `hello` is a line with a checksum of `path`. Only this profile's forwarder sends the same line back. It
-    # then sends the reason why it reaches no master, or nothing.
+    # Only this profile's forwarder sends the same line back. It then sends the reason why it reaches no
+    # master, or nothing.
     hello = greeting(path)
     with socket.socket() as connection:
         # A short timeout, because on Windows connecting to a closed port takes seconds to fail.

@@ -1,7 +1,6 @@
 """Reads and writes profiles: JSON files with one cluster's addresses and a user's credentials.
 
-`orchestra config kubeconfig` writes a profile. Two programs read it: the kubeconfig's credential plugin, and
-the "forwarder", a local TCP proxy to whichever master (control plane server) is ready.
+`orchestra config kubeconfig` writes a profile. The credential plugin and the forwarder read it.
 """
 
 import contextlib
@@ -12,9 +11,7 @@ from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
 
-# The folder of the profiles.
 FOLDER: Final = "~/.orchestra/kubeconfig"
-# The address on which forwarders listen.
 FORWARDER_ADDRESS: Final = "127.0.0.1"
 # The plugin tells its client, such as kubectl, to cache the credentials for this long. The client then runs
 # the plugin again, and the plugin restarts the forwarder if that has died.

@@ -1,16 +1,9 @@
 """Updates a user's kubeconfig when `orchestra up` or `orchestra fleet` creates or removes a cluster.
 
-`up` runs a cluster on this machine, and `fleet` on other machines over SSH. When a cluster is removed
-permanently, its entries are removed too. If a new cluster replaces one whose entries still exist, they get
-the new CA certificate and credentials. Only entries that `orchestra config kubeconfig` has written are
-touched. Failures do not stop the command: they are shown to the user through `report`.
-
-`Entries` are a kubeconfig's cluster, user and context of one name. A "master" is a control plane server. A
-"profile" is a private file with credentials, which the entries' credential plugin reads.
-
-The entries' `Origin` records where their credentials came from. It has either `local_master`, the address of
-a master on this machine, or `context`, the name of a context in Orchestra's own configuration file (not the
-kubeconfig). `Origin.masters` has the addresses given to `orchestra config kubeconfig --master`, if any.
+When a cluster is removed permanently, its entries are removed too. If a new cluster replaces one whose
+entries still exist, they get the new CA certificate and credentials. Only entries that `orchestra config
+kubeconfig` has written are touched. Failures do not stop the command: they are shown to the user through
+`report`.
 """
 
 import base64
@@ -65,7 +58,6 @@ async def renew_entries(cluster: KnownCluster, credentials: Credentials, report:
                 if await _is_current(old, client, masters):
                     continue
                 built = await build_entries(client, credentials, masters, old.name, origin, report)
-            # `use=False` leaves the file's current-context as it is.
             remarks = merge_into(file, built.entries, use=False)
         except OrchestraError as error:
             report(f'warning: the context "{old.name}" in {file} may be that of an earlier cluster: {error}')
@@ -168,14 +160,13 @@ async def _is_current(entries: Entries, client: "Client", masters: Sequence[str]
         # The cluster runs without access control, and so serves plain HTTP. Entries that were written for an
         # earlier cluster with TLS do not fit it.
         if profile:
-            # kubectl runs a credential plugin only over TLS, so the entries name a TLS proxy on this machine.
-            # `own_key` is that proxy's TLS key. Only a profile for a plain HTTP cluster has one.
+            # kubectl runs a credential plugin only over TLS, so the forwarder serves TLS. Only a profile for
+            # a plain HTTP cluster has `own_key`.
             is_trusted = bool(profile.own_key)
         else:
             is_trusted = "certificate-authority-data" not in entries.cluster
     else:
         is_trusted = _trusts_one_of(entries, await client.authorities())
-    # `cluster_address` is the address of a load balancer or virtual IP for the masters, or "".
     servers = {*masters, (await client.version()).cluster_address}
     # The load balancer that `orchestra up` runs on this machine gets a new port if its old one is already
     # taken. The entries may then still name the old port.

@@ -1,8 +1,8 @@
 """The background process of `orchestra up -d`: it runs the masters and agents until `orchestra down`.
 
-`detached.py` starts this module with `python -m`, in a session of its own and with its output in a log file.
-It only starts the cluster's processes, records the cluster, and restarts processes that exit. The command in
-the user's terminal waits for the nodes and applies the manifests.
+It is started with `python -m`, in a session of its own and with its output in a log file. It only starts the
+cluster's processes, records the cluster, and restarts processes that exit. The command in the user's terminal
+waits for the nodes and applies the manifests.
 
 The arguments are the data directory, the verbosity, and the `ClusterFlags` as JSON.
 """

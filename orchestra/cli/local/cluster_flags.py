@@ -62,7 +62,6 @@ FLAGS: Final = (
     *acme_flags.FLAGS,
     NODE_EVICTION_GRACE,
     INSECURE,
-    # Whether pods get addresses of their own, and whether traffic between nodes always uses VXLAN.
     NETWORK,
     Flag(
         "shared-ports",
@@ -71,9 +70,7 @@ FLAGS: Final = (
         "allows it.",
         type="bool",
     ),
-    # With --images=ignore, no image is pulled: a container runs a program installed on this machine.
     IMAGES,
-    # The file with the mirrors and credentials of image registries.
     REGISTRIES,
     Flag(
         "runtime",
@@ -186,9 +183,7 @@ def create_cluster(
             *([f"--stop-pods-grace-period={_KEPT_PODS_GRACE_SECONDS}s"] if data_dir else []),
             *([f"--registries={registries}"] if registries else []),
         ],
-        # A temporary data directory is not removed if persistent volumes have data in it.
         keeps_volumes=True,
-        # With several masters, also start a load balancer in front of them. Kubeconfigs get its address.
         balanced=True,
         own_ports=not options.shared_ports,
         verbosity=verbosity,

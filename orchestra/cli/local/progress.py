@@ -1,4 +1,4 @@
-"""Prints the progress of `orchestra up`, which runs a whole cluster on this machine."""
+"""Prints the progress of `orchestra up`."""
 
 import sys
 import time

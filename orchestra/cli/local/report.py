@@ -1,8 +1,7 @@
 """Prints the summary of `orchestra up` once its local cluster runs: the objects, and how to reach them.
 
-`verbs/up.py` calls it. The summary has tables of the nodes, pods and Services, the applications' URLs, a link
-to the dashboard, and the commands that point the `orchestra` CLI and kubectl at this cluster's masters
-(control plane servers).
+The summary has tables of the nodes, pods and Services, the applications' URLs, a link to the dashboard, and
+the commands that point the `orchestra` CLI and kubectl at this cluster's masters.
 """
 
 import os
@@ -38,7 +37,7 @@ async def print_state(client: "Client", cluster: ClusterRecord, ingress_url_line
     from orchestra.objects.network.dns_service import is_served_by_nodes
 
     # Orchestra's built-in kube-dns Service and its Ingress proxy are left out, since they are not the user's
-    # applications. `is_served_by_nodes` is true only for that Service.
+    # applications.
     services = [each for each in (await client.list(SERVICE)).items if not is_served_by_nodes(each)]
     for kind in (NODE, POD, SERVICE):
         found = services if kind is SERVICE else (await client.list(kind)).items
@@ -48,21 +47,17 @@ async def print_state(client: "Client", cluster: ClusterRecord, ingress_url_line
             print("\n" + TablePrinter(kind, options).text(found, time.time_ns()), end="")
     print()
     # Cluster IPs are reachable from this machine only if the cluster runs as root and has a pod network.
-    # `pod_network_obstacle` returns the reason why a node cannot give pods their own IP addresses, if any.
     has_cluster_ips = not os.geteuid() and not await pod_network_obstacle(client)
     for service in services:
         nodes = [cluster.address(name) for name in await serving_nodes(client, cluster, service)]
         for line in _service_url_lines(service, nodes, has_cluster_ips=has_cluster_ips):
             print(line)
-    # `cluster.server` has the API addresses of all masters, separated by commas.
     first_server = cluster.server.partition(",")[0]
-    # The master issues a secret code, with which the link signs a browser in as the current user.
     sign_in_code = (await client.create_session()).code
     link = sign_in_link(f"http://{first_server}/dashboard/", sign_in_code)
     instructions = how_to_reach(cluster.server, cluster.data_dir, os.environ, is_detached=cluster.is_detached)
     print("\n".join([*ingress_url_lines, f"to see it in a browser: {link}", *instructions]))
-    # `is_server_configured` means that the current context or $ORCHESTRA_SERVER names a server. Without
-    # --server, the command below would use that server, or else the default address.
+    # Without --server, the command below would use the configured server, or else the default address.
     needs_server_flag = resolve_settings().is_server_configured or first_server != DEFAULT_SERVER
     flag = f" --server={first_server}" if needs_server_flag else ""
     print(f"for kubectl, helm and k9s: {own_command()} config kubeconfig{flag}", flush=True)
@@ -102,7 +97,7 @@ def _belongs_to_ingress_proxy(obj: ApiObject) -> bool:
     """Whether an object belongs to the built-in proxy that serves Ingresses, or to its relay.
 
     On a node that runs without root, the proxy cannot listen on the host's ports. A second pod, the relay,
-    listens on them and forwards the connections to the proxy. PROXY and RELAY are the pods' name prefixes.
+    listens on them and forwards the connections to the proxy.
     """
     return bool(obj.metadata.namespace == "kube-system" and obj.metadata.name.startswith((PROXY, RELAY)))
 

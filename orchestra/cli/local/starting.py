@@ -58,7 +58,6 @@ async def finish_start(client: "Client", cluster: ClusterRecord, progress: Progr
 
         this_cluster = KnownCluster(masters=list(cluster.servers.values()))
         await renew_entries(this_cluster, Credentials(), progress.say)
-        # Warn if kubectl's current context is for another local cluster, which is not running.
         warn_of_stopped_cluster(this_cluster, progress.say)
     # Report what the nodes lack, such as a pod network, before the applications can fail because of it.
     for text in await find_node_limitations(client, cluster.data_dir):

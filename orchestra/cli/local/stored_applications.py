@@ -1,7 +1,7 @@
 """Lets `orchestra up -d` wait for the applications that a restarted cluster has from its last run.
 
 They all start at once, so a web server commonly exits a few times until its database is back. The states come
-from the dashboard's overview, which has a `Card` for each application: BUSY means starting, and BAD failing.
+from the dashboard's overview, in which BUSY means starting, and BAD failing.
 """
 
 import asyncio

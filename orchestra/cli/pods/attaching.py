@@ -1,8 +1,4 @@
-"""Attaches to the standard streams of a container, for `attach`, `run`, `debug` and `compose run`.
-
-An "exchange" is a bidirectional gRPC stream that carries the container's input and output. `session.hint`
-prints advice on standard error, unless the flag --quiet is given.
-"""
+"""Attaches to the standard streams of a container, for `attach`, `run`, `debug` and `compose run`."""
 
 import asyncio
 
@@ -42,10 +38,8 @@ async def attach_to(
         stdin=stdin,
         size=terminal_size(stdin_fd),
         from_start=from_start,
-        # If true, the client disconnects when its own stdin ends, and the container keeps running.
         detach_at_end=spec is not None and not spec.stdinOnce,
     )
-    # Copies data between the terminal and the container until the exchange ends.
     return await run_exchange(session, exchange, stdin_fd, tty=tty and has_tty)
 
 
@@ -102,7 +96,6 @@ async def _wait_until_started(
                 # A BOOKMARK event has no object.
                 if pod is None or pod.metadata.resourceVersion == seen_version:
                     continue
-                # FINISHED holds the phases Succeeded and Failed.
                 is_pod_finished = pod.status.phase in FINISHED
                 ephemeral_statuses = list(pod.status.ephemeralContainerStatuses)
                 for status in (*pod.status.containerStatuses, *ephemeral_statuses):

@@ -1,8 +1,7 @@
 """Finds the pod and the container that `POD` or `TYPE/NAME` names, for logs, exec, attach, cp and others.
 
 A workload "sleeps" if Orchestra has scaled it to zero because it was idle. A connection to its Service wakes
-it. A `Session` is one run of a command, with its options, its API client and its output. `Reported` is an
-error that carries formatted lines for the user.
+it.
 """
 
 from contextlib import suppress
@@ -37,7 +36,6 @@ DEFAULT_CONTAINER_ANNOTATION = "kubectl.kubernetes.io/default-container"
 
 async def selected_pods(client: "Client", obj: ApiObject) -> list[core.Pod]:
     """Lists the pods that a workload or a Service selects, ready ones first."""
-    # `strategy_of` returns the logic that is specific to a kind, such as where its pod selector is.
     if strategy_of(kind_of(obj)).pod_selector(obj) is None:
         raise OrchestraError(f"{object_name(obj)} has no pods: name a pod, a workload or a service")
     return await pods_of(client, obj)
@@ -49,7 +47,7 @@ async def object_named(session: Session, argument: str, namespace: str = "") -> 
     Raises: UsageError, ApiError; Reported if there is no such pod but a workload of that name.
     """
     type_and_name = argument if "/" in argument else f"pod/{argument}"
-    # This parses the argument into `targets`, a list of (kind, name). It raises if TYPE is a custom resource.
+    # This raises if TYPE is a custom resource.
     selection = await select_built_in(session, [type_and_name])
     kind, name = selection.targets[0]
     namespace = (namespace or session.namespace) if kind.namespaced else ""
@@ -85,7 +83,7 @@ async def no_pods_error(client: "Client", obj: ApiObject, argument: str) -> Orch
     """Returns the error for a workload or a Service without pods, with a hint if it is scaled to zero."""
     kind = kind_of(obj)
     message = f"no pods found for {argument}"
-    # The replica count to which the workload will be scaled when it wakes. It is 0 if it is not sleeping.
+    # 0 if the workload is not sleeping.
     replicas = waking_replicas(obj) if kind.scalable else 0
     if replicas:
         how = f"or now with `orchestra scale {argument} --replicas={replicas}`"
@@ -95,7 +93,6 @@ async def no_pods_error(client: "Client", obj: ApiObject, argument: str) -> Orch
 
         with suppress(Forbidden):
             # While a workload sleeps or is waking, new connections to its Service wait until a pod is ready.
-            # `are_connections_held` reads from the Service's EndpointSlices whether that is so.
             if are_connections_held(await service_slices(client, obj.metadata.namespace, obj.metadata.name)):
                 return OrchestraError(f"{message}: they sleep, and wake at a connection")
     return OrchestraError(message)

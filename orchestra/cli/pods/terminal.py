@@ -1,10 +1,4 @@
-"""Connects the user's terminal to a process in a container, for `exec`, `attach`, `run` and `debug`.
-
-An `Exchange` is the API client's bidirectional stream with that process: it takes input and window sizes, and
-yields output messages. Its method `end` closes the process's standard input. A message's `data` has bytes
-from the process's standard output (or its TTY, if it has one), and its `stderr` has bytes from standard
-error.
-"""
+"""Connects the user's terminal to a process in a container, for `exec`, `attach`, `run` and `debug`."""
 
 import asyncio
 import os
@@ -153,6 +147,5 @@ async def run_exchange(session: Session, exchange: Exchange, fd: int, *, tty: bo
     """
     async with exchange:
         with raw_terminal(fd) if tty and is_terminal(fd) else nullcontext():
-            # `session.out` and `session.err` are the CLI's stdout and stderr, which are text streams.
             await copy_streams(exchange, fd, ByteWriter(session.out).write, ByteWriter(session.err).write)
     return exchange.exit_code

@@ -1,4 +1,4 @@
-"""Formats the leader's report on backups, for `orchestra backup` and `orchestra status`."""
+"""Formats the leader's report on backups."""
 
 from collections.abc import Iterator
 from datetime import UTC, datetime

@@ -1,7 +1,6 @@
 """Implements `-o custom-columns=NAME:.metadata.name,…` and `get --sort-by`, on objects in their JSON form.
 
-Both name fields by JSONPath. `relaxed_path` parses a path such as `{.spec.replicas}` or `spec.replicas` into
-a list of "steps" (field names, indexes, filters). `find` returns the values that these select in an object.
+Both name fields by JSONPath.
 """
 
 import re

@@ -1,12 +1,7 @@
 """Prints custom objects for `get` and `describe`, as kubectl does.
 
-A built-in kind has its columns and its description in its Strategy, the class with the kind's rules for
-writes and for printing. CustomPrinter provides the same methods for a custom resource, from the printer
-columns of its CustomResourceDefinition.
-
-A `CustomKind` is one version of a custom kind. Its `served.columns` are that version's printer columns, as
-the API server reports them. A `ParsedObject` is a custom object whose `content` is a dict of its fields other
-than apiVersion, kind and metadata. In a `CustomObject`, the server's form of it, `content` is encoded JSON.
+A built-in kind has its columns and its description in its strategy. CustomPrinter provides the same methods
+for a custom resource, from the printer columns of its CustomResourceDefinition.
 """
 
 import re
@@ -62,7 +57,6 @@ class CustomPrinter(Strategy[ParsedObject]):
         out.field("Namespace", obj.metadata.namespace)
         out.labels("Labels", obj.metadata.labels)
         out.annotations(obj.metadata.annotations)
-        # The whole object as a dict, as it would appear in a manifest.
         data = manifest_of(obj)
         for shown_above in ("name", "namespace", "labels", "annotations", "managedFields"):
             data["metadata"].pop(shown_above, None)

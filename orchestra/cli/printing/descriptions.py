@@ -1,7 +1,7 @@
 """Formats the output of `orchestra describe`.
 
-Each kind's strategy (the class with that kind's specific behavior) writes the fields into a Description, with
-tabs between labels and values. This module adds the events, and aligns the text.
+Each kind's strategy writes the fields into a Description, with tabs between labels and values. This module
+adds the events, and aligns the text.
 """
 
 from collections.abc import Sequence
@@ -21,11 +21,9 @@ def describe(
     `related` has the other objects that the description mentions, such as a node's pods. `events` is None if
     the user has turned them off.
     """
-    # For a built-in kind, the printer is its strategy. A custom resource gets a generic printer.
     printer = printer_of(kind_of(obj))
     out = Description(now_ns)
     printer.describe(out, obj, related)
-    # When this kind's description ends with an Events section: "always", "never" or "if any" events exist.
     when = printer.describes_events
     if events is not None and (when == "always" or (when == "if any" and events)):
         out.events(events)
@@ -34,6 +32,6 @@ def describe(
 
 def format_description(description: Description) -> str:
     """Returns a description's text. Each of its sections, a list of lines, gets its own column widths."""
-    # `printable` escapes the characters with which an object's content could control the terminal.
+    # An object's content must not control the terminal.
     sections = ("\n".join(map(printable, lines)) for lines in description.sections)
     return "\n".join(align(section) for section in sections if section) + "\n"

@@ -1,10 +1,4 @@
-"""Formats the members of the cluster's Raft group, for `orchestra member` and `orchestra cluster-info`.
-
-Each member is a master (control plane server). `member.started` is true if it has run at least once. It has
-addresses for the other masters (`peer_addresses`) and for the cluster's API. A master can also serve an
-etcd-compatible API, at `etcd_address`. If it has a problem, `reason` is a code for programs, and `problem` is
-a sentence for people.
-"""
+"""Formats the members of the cluster's Raft group, for `orchestra member` and `orchestra cluster-info`."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -67,7 +61,6 @@ def sorted_members(members: Sequence[api.ClusterMember]) -> list[api.ClusterMemb
 def members_data(response: api.MembersResponse) -> dict[str, Any]:
     """The data of -o yaml and -o json."""
     return {
-        # The cluster's id.
         "cluster": response.cluster,
         "members": [
             {

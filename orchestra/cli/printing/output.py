@@ -48,7 +48,6 @@ class OutputFormat(NamedTuple):
         """Prints the objects. A Go template may produce bytes that are not UTF-8, such as a Secret's."""
         text = self.text(objects, as_list=as_list)
         if self.name == "go-template":
-            # `ByteWriter` writes to the binary buffer that underlies `out`.
             ByteWriter(out).write(text.encode(errors="surrogateescape"))
         else:
             write_text(out, text)
@@ -56,7 +55,6 @@ class OutputFormat(NamedTuple):
     def text(self, objects: Sequence[ApiObject], *, as_list: bool) -> str:
         """Returns the objects in the format. With `as_list`, even a single one becomes a `kind: List`."""
         if self.name == "name":
-            # Each line is like `deployment.apps/web`.
             return "".join(object_name(obj) + "\n" for obj in objects)
         # Imported here, so that printing a table or names does not load these modules.
         from orchestra.cli.printing.columns import CustomColumns
@@ -64,7 +62,6 @@ class OutputFormat(NamedTuple):
         from orchestra.objects.syntax.jsonpath import Template
         from orchestra.objects.syntax.yaml_writer import yaml_text
 
-        # A manifest is an object as JSON data, with its apiVersion and kind.
         manifests = [manifest(obj, managed_fields=self.managed_fields) for obj in objects]
         if self.name == "custom-columns":
             return CustomColumns(self.argument, headers=self.headers).text(manifests)
@@ -76,7 +73,6 @@ class OutputFormat(NamedTuple):
         if self.name == "go-template":
             from orchestra.cli.printing.go_template.template import GoTemplate
 
-            # `fill` renders a template with the data.
             return GoTemplate(self.argument).fill(data)
         template = Template(self.argument)
         if self.name == "jsonpath-as-json":

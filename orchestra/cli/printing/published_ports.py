@@ -1,4 +1,4 @@
-"""Says where the published ports of a Service answer, for `orchestra up` and `orchestra compose up`."""
+"""Says where the published ports of a Service answer."""
 
 from collections.abc import Iterator, Sequence
 from typing import Final

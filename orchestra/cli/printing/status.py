@@ -1,9 +1,7 @@
 """Formats the answer of `orchestra status` from the leader's overview of a cluster, without I/O.
 
-The overview is the one behind the dashboard (`insight_v1.proto`). It has a summary with counts and problems,
-and a "card" for each of the first nodes and applications, the unhealthy ones first. An application is a
-workload, or a pod that belongs to no workload. The state BAD needs attention, and BUSY means that something
-is starting, or for a problem that it is only a warning.
+The overview has cards only for the first nodes and applications, the unhealthy ones first. The state BAD
+needs attention, and BUSY means that something is starting, or for a problem that it is only a warning.
 """
 
 import re

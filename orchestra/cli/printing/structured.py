@@ -1,7 +1,4 @@
-"""Converts objects to their JSON form, and formats data for `-o json` and `-o yaml`.
-
-A `ParsedObject` is a custom resource. Objects of built-in kinds are protobuf messages.
-"""
+"""Converts objects to their JSON form, and formats data for `-o json` and `-o yaml`."""
 
 import json
 from collections.abc import Callable, Sequence

@@ -1,7 +1,4 @@
-"""Formats tables, aligned as kubectl's are: tables of objects for `get`, and tables of plain text.
-
-Each kind has a `Strategy`, an object with the behavior specific to that kind, including its table columns.
-"""
+"""Formats tables, aligned as kubectl's are: tables of objects for `get`, and tables of plain text."""
 
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple, cast
@@ -75,7 +72,6 @@ class TablePrinter:
         cells = self._strategy.table_row(obj, now_ns)
         if options.with_kind and "NAME" in self._strategy.columns:
             index = self._strategy.columns.index("NAME")
-            # The kind is qualified with its API group, as in `deployment.apps/web`.
             cells[index] = f"{qualified_kind(self._kind)}/{cells[index]}"
         if not options.wide:
             del cells[len(self._strategy.columns) :]

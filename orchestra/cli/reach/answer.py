@@ -1,22 +1,7 @@
 """Evaluates NetworkPolicies for `orchestra can-reach`, and explains the result as text or as JSON data.
 
-A `Path` is one possible connection. It stands for all its `sources` and `targets`, which no policy can tell
-apart, such as the pods of one Deployment. A `TrafficEndpoint` is the source or the destination of a
-connection. Its `Role` says whether it is a pod, the proxy for Ingresses or the DNS server (Orchestra runs
-both on each node), anything else on a node, or an address outside the cluster.
-
-`PolicyEvaluator` returns a `SideVerdict` for each direction (egress at the source, ingress at the
-destination). A verdict's `policies` are those that isolate the pod, and its `best_rule` is a `RuleMatch` for
-the rule that allows the connection, or else the rule that comes nearest to allowing it. A "peer" is an entry
-of a rule's `from` or `to`. A RuleMatch has the rule's closest `peer`, how well that matches (`fit`), and
-whether the rule allows the port (`has_port`).
-
-Nodes translate addresses, so a path has its connection twice: `leaving` as the egress policies see it, and
-`arriving` as the ingress policies see it. A connection's `version` is its IP version. Each of a path's
-`targets` has an `end`: the TrafficEndpoint that finally receives the connection. If the client dials a node
-port or a hostPort, the target's `entry` is the pair (TrafficEndpoint of the dialed node, dialed port).
-
-`cluster` holds the objects that the command has read, and its `note` adds a sentence to the report.
+Each path gets a verdict for each direction: egress at the source, and ingress at the destination. The
+explanation shows the rule that allows the connection, or else the rule that comes nearest to allowing it.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -248,8 +233,6 @@ def _explain_direction(
     }
     if side.reason in exemptions:
         return DirectionVerdict(True, side.reason, (exemptions[side.reason],), side)
-    # The user may not read the policies of the namespaces in `hidden_policies`, nor the labels of those in
-    # `hidden_labels`.
     if pod.namespace in cluster.hidden_policies:
         return DirectionVerdict(
             None, "Forbidden", (f"you may not list the policies of namespace {pod.namespace}",), side
@@ -277,7 +260,6 @@ def _explain_direction(
             f"but {miss}" for miss in _mismatches(cluster, side.best_rule, direction, other, connection)
         ]
     node = cluster.nodes.get(pod.node)
-    # Why the node cannot enforce NetworkPolicies, or "" if it can.
     why = why_no_policies(node) if node is not None else ""
     if why:
         return DirectionVerdict(
@@ -333,7 +315,6 @@ def _peer_text(peer: networking.NetworkPolicyPeer, policy_namespace: str) -> str
     namespaces = selector_from(peer.namespaceSelector)
     if not peer.HasField("namespaceSelector"):
         return f"{pods} in {policy_namespace}"
-    # `exact` returns the labels for which the selector requires one exact value.
     if len(namespaces.requirements) == 1 and NAME_LABEL in namespaces.exact():
         return f"{pods} in {namespaces.exact()[NAME_LABEL]}"
     return f"{pods} in all namespaces" if namespaces.everything else f"{pods} in namespaces with {namespaces}"
@@ -389,7 +370,6 @@ def _named_port_hint(rule_match: RuleMatch, connection: PolicyConnection) -> str
     for port in rule_match.rule.ports:
         name = intstr.value_of(port.port)
         if isinstance(name, str):
-            # `ports` maps the protocol and name of each named container port to its number.
             number = connection.destination.ports.get((port.protocol, name))
             return f', and "{name}" is {number} there' if number else f', and no port there is named "{name}"'
     return ""

@@ -1,7 +1,7 @@
 """Reads the objects that `orchestra can-reach` needs, and records which of them the user may not read.
 
-That command reports whether NetworkPolicies allow a connection. If the user may not read some object, the
-command still answers: it either says that the result is unknown, or adds a caveat to the result.
+If the user may not read some object, the command still answers: it either says that the result is unknown, or
+adds a caveat to the result.
 """
 
 from collections.abc import Iterable
@@ -21,7 +21,6 @@ class ReachabilityReader:
     """The objects that one `can-reach` command has read, and the notes for its answer."""
 
     def __init__(self, session: Session) -> None:
-        # Has the API client, and the namespace in which the command runs.
         self.session = session
         self.nodes: dict[str, core.Node] = {}
         self.policies: list[networking.NetworkPolicy] = []

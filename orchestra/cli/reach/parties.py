@@ -1,19 +1,11 @@
 """Resolves the SOURCE, DESTINATION and PORT arguments of `orchestra can-reach`.
 
-That command reports whether NetworkPolicies allow a connection. Unlike Kubernetes, Orchestra has an ingress
-proxy and a DNS server built into each node. This module uses these terms:
+The terms of this package:
 
-- An "end" (`TrafficEndpoint`) is the source or the destination of a connection. Its `Role` says what it is: a
-  POD, a NODE (anything in a node's own network namespace), an address OUTSIDE the cluster, or a node's PROXY
-  or DNS server. PROXY_ENDPOINT and DNS_ENDPOINT are ends without an address, which stand for any node's proxy
-  and DNS server. `host_endpoint` returns the NODE end for a Node object.
+- An "end" (`TrafficEndpoint`) is the source or the destination of a connection.
 - A "party" is what one argument names: some ends, such as the pods of a workload, or a Service.
 - A "target" is an end and a port at which connections to the destination finally arrive, after a Service, a
   node port or a hostPort has been translated.
-
-`PolicyEvaluator` is used here only for `endpoint_at`, which finds the end that has an IP address.
-`cluster` reads objects from the API, and `cluster.note` adds a remark to the command's output. A kind's
-`message` is its protobuf class.
 """
 
 from collections.abc import Iterator
@@ -125,7 +117,6 @@ async def resolve_party(cluster: ReachabilityReader, argument: str, *, is_source
         return Party([end for end in ends if end.role is Role.PROXY] or [PROXY_ENDPOINT])
     if argument == "dns" and not is_source:
         return Party([DNS_ENDPOINT])
-    # `ip_problem` returns an error message unless its argument is an IP address.
     if not ip_problem(argument):
         return await _party_at_address(cluster, canonical_address(argument), is_source=is_source)
     namespace, _, rest = argument.partition("/")
@@ -136,7 +127,7 @@ async def resolve_party(cluster: ReachabilityReader, argument: str, *, is_source
         namespace = ""
         rest = argument
     try:
-        # Fetches the object, and returns its kind with it. The namespace "" means the user's current one.
+        # The namespace "" means the user's current one.
         _, obj = await object_named(cluster.session, rest, namespace)
     except NotFound:
         if "." not in argument or "/" in argument:
@@ -157,8 +148,6 @@ async def resolve_party(cluster: ReachabilityReader, argument: str, *, is_source
 
 async def _pods_of(cluster: ReachabilityReader, obj: ApiObject, argument: str) -> list[core.Pod]:
     """Returns the live pods of a workload or a Service, or else a stand-in built from the pod template."""
-    # A strategy has the code that is specific to one kind, as in Kubernetes' API server. It is a
-    # `WorkloadStrategy` if the kind has a `spec.template`.
     strategy = strategy_of(kind_of(obj))
     if isinstance(obj, CRON_JOB.message):
         template = obj.spec.jobTemplate.spec.template
@@ -243,7 +232,6 @@ def _targets_at_port(end: TrafficEndpoint, port: Port, version: int) -> Iterator
         yield ConnectionTarget(
             end, port.protocol or ("UDP" if end.role is Role.DNS else "TCP"), port.value, version
         )
-    # `end.ports` has the numbers of the end's named ports.
     for (protocol, name), number in end.ports.items():
         if name == port.value and port.protocol in ("", protocol):
             yield ConnectionTarget(end, protocol, number, version)
@@ -291,8 +279,7 @@ async def _service_targets(
     by_name = {name_of(pod): pod for pod in pods}
     has_ready = any(is_ready(endpoint) for each in slices for endpoint in each.endpoints)
     # Without a ready endpoint, terminating ones that still serve are used as a last resort. That is not so
-    # for a headless Service, nor while connections are "held": Orchestra can scale an idle workload to zero,
-    # and then keeps new connections waiting until it has a ready pod again.
+    # for a headless Service, nor while new connections are held for a workload that was scaled to zero.
     falls_back = not has_ready and not are_connections_held(slices) and service.spec.clusterIP != "None"
     is_used = is_last_resort if falls_back else is_ready
     targets = []
@@ -341,7 +328,6 @@ async def _targets_behind_node(
         end = pod_endpoint(pod)
         if not end.addresses:
             continue
-        # These are the ports of the regular containers and of the sidecars.
         for declared in long_running_ports(pod.spec):
             if (declared.hostPort, declared.protocol) == wanted:
                 entry = node_end, declared.hostPort

@@ -1,18 +1,6 @@
 """Lists the possible connections between a source and a destination, for `orchestra can-reach`.
 
-That command tells whether the NetworkPolicies ("policies") allow a connection. An "end" (`TrafficEndpoint`)
-is a source or a destination. `end.node` is the name of its node, and `end.role` is one of these:
-
-    POD         a pod
-    PROXY, DNS  the Ingress proxy and the DNS server that Orchestra runs on each node
-    NODE        any other process in a node's own network namespace
-    OUTSIDE     an address outside of the cluster
-
 The destination DNS_ENDPOINT is a placeholder for the DNS server of the source's node.
-
-A "target" is an end and a port at which the connection arrives, through its `service` if it has one. Its
-`version` is an IP version, or 0 for any. If the client connects to a node port or a hostPort, the target's
-`entry` is a pair: the end for the node to which the client connects, and that port.
 
 Nodes translate addresses on the way, so the egress and the ingress policies may see different connections. A
 node's "gateway" is its own address in the pod network, which it uses as the source of translated connections.
@@ -118,7 +106,7 @@ class PathFinder:
         """Returns a value that is equal for ends that the policies treat alike.
 
         It has the end's labels and named ports, and the IP blocks that contain it. It has the end's node only
-        if that is among `distinct_nodes`, or cannot enforce policies (`why_no_policies` is then not empty).
+        if that is among `distinct_nodes`, or cannot enforce policies.
         """
         node = self._nodes.get(end.node) if end.role is Role.POD else None
         addresses = list(map(ip_address, end.addresses))
@@ -140,7 +128,6 @@ class PathFinder:
             entry, port = target.entry
             if source.role is Role.POD:
                 node = self._nodes.get(source.node) or core.Node(metadata=meta.ObjectMeta(name=source.node))
-                # This is an end with the role NODE and the node's InternalIP addresses.
                 source = host_endpoint(node)
             leaving = replace(sent, destination=entry, port=port)
             if entry.node == pod.node:
@@ -176,9 +163,9 @@ class PathFinder:
             # client is then on the pod's machine, and the pod sees the gateway of its own node as the source.
             yield self._gateway(pod.node)
         else:
-            # Orchestra gives each Node a POD_NETWORK condition, whose reason says how it reaches other nodes'
-            # pods. With "VXLAN" (a tunnel) and "UserNamespace" (a rootless node), the source is the gateway
-            # address. "Mixed" means that some routes use a tunnel and others are direct.
+            # The condition's reason says how the node reaches other nodes' pods. With "VXLAN" (a tunnel) and
+            # "UserNamespace" (a rootless node), the source is the gateway address. "Mixed" means that some
+            # routes use a tunnel and others are direct.
             routing = next((each.reason for each in node.status.conditions if each.type == POD_NETWORK), "")
             uses_gateway = via_service or not address or routing in ("VXLAN", "UserNamespace")
             if not uses_gateway:

@@ -1,8 +1,4 @@
-"""Loads the manifests of -f and applies them, client-side or server-side, for `apply` and `diff`.
-
-A `Session` is one run of the command line: its flags (`options`), its `settings` such as the namespace, and
-its API client. `Reported` is an error that carries formatted lines for the user.
-"""
+"""Loads the manifests of -f and applies them, client-side or server-side, for `apply` and `diff`."""
 
 from functools import partial
 from typing import Any, Final
@@ -52,7 +48,6 @@ class Applier:
             )
         if not filenames(session):
             raise UsageError("must specify -f: a file, a folder, or - for standard input")
-        # --validate decides whether an unknown field is an error.
         validate = getattr(options, "validate", "strict")
         # A manifest for server-side apply may be partial: it has only the fields that its manager owns.
         return cls(
@@ -69,7 +64,6 @@ class Applier:
         # In a dry run, the objects that earlier calls of `apply` would have stored.
         self._planned = PlannedObjects()
         self.objects = namespaces_first(self.loaded.objects)
-        # Objects without a namespace get this one. If it was given with -n, no object may name another.
         set_namespaces(self.objects, session.settings.namespace, session.settings.is_namespace_explicit)
         if options.selector:
             selector = parse_label_selector(options.selector)
@@ -85,7 +79,6 @@ class Applier:
             await validate_locally(self._session, self.loaded, obj)
             return obj, "created"
         send = partial(self._send, obj)
-        # This calls `send`, and reports validation errors with their positions in the manifest's file.
         result, outcome = await write_manifest(self._session, self.loaded, obj, send, dry_run=dry_run)
         if dry_run:
             self._planned.add(result)
@@ -103,7 +96,6 @@ class Applier:
         manifest: Any = obj
         if kind_of(obj).is_built_in:
             # Send the manifest as it is written: a protobuf message cannot represent null or an empty list.
-            # `loaded.manifests` has the JSON from which each object was decoded.
             parsed_manifest = self.loaded.manifests[id(obj)]
             manifest = parsed_manifest.data
             if kind_of(obj).namespaced:

@@ -5,9 +5,8 @@ which saves a request for most commands. The functions here take them as `custom
 each served version of each CustomResourceDefinition. A server that is too old to have custom resources
 answers that request with NotSupported.
 
-The server stores each kind in one API version, and may serve it in others too. A `Kind` of a built-in type
-stands for the stored version. Each other version is a "view", of the class `Resource`. For example,
-`hpa.v1.autoscaling` names a view, whose attribute `stored` is the `Kind` for autoscaling/v2.
+A `Kind` of a built-in type stands for the stored version. Each other version is a view: for example,
+`hpa.v1.autoscaling` names a view, whose `stored` is the `Kind` for autoscaling/v2.
 """
 
 from collections.abc import Callable, Sequence
@@ -53,7 +52,6 @@ def parse_kind(word: str, custom: Sequence[Kind] = ()) -> Kind:
     if kind is None and custom:
         from orchestra.objects.kinds.served import served_named
 
-        # Looks the word up among the names of the custom kinds, with or without version and API group.
         kind = served_named(custom, word)
     if kind is None:
         raise UnknownType(word, _suggest_kind(word.lower(), custom))
@@ -76,7 +74,6 @@ def _suggest_kind(word: str, custom: Sequence[Kind]) -> str:
         for kind in custom
         if difflib.get_close_matches(name, (kind.plural, kind.singular), n=1, cutoff=0.7)
     ]
-    # `kind.resource` is PLURAL.GROUP, such as `widgets.example.com`.
     known = [name for kind in alike for name in (kind.resource, f"{kind.plural}.{kind.version}.{kind.group}")]
     return next(iter(difflib.get_close_matches(word, known, n=1, cutoff=0.5)), "")
 

@@ -1,8 +1,7 @@
 """Prints what a command has changed, such as `deployment.apps/web scaled`, and interprets --dry-run and -o.
 
 Every subcommand that writes objects, such as `orchestra scale`, creates one ChangePrinter, reports each
-change to it, and calls `finish`. The `Session` has the command's parsed flags (`options`), the server and
-namespace to use (`settings`), its client, and its output.
+change to it, and calls `finish`.
 """
 
 from orchestra.base.errors import UsageError
@@ -32,7 +31,6 @@ class ChangePrinter:
         self._dry_run: str = getattr(options, "dry_run", "none")
         self._output: OutputFormat = parse_output_format(
             getattr(options, "output", ""),
-            # Whether the printed objects include metadata.managedFields.
             managed_fields=getattr(options, "show_managed_fields", False),
             allowed=_ALLOWED_FORMATS,
         )
@@ -67,7 +65,6 @@ class ChangePrinter:
 
     def report(self, obj: ApiObject, action: str) -> None:
         """Prints or collects one changed object. `action` is a past participle, such as "scaled"."""
-        # `_output.name` is the format of -o, or "" without that flag.
         if self._output.name == "name":
             self._session.print_line(object_name(obj))
         elif self._output.name:

@@ -117,7 +117,6 @@ def _folder_entries(folder: Path, warn: Callable[[str], None]) -> Iterator[tuple
             # `folder` may be a ConfigMap volume. Skip its internal folders, such as `..data`.
             continue
         if not file.is_file():
-            # The message names the type of the file, such as "a pipe" or "a device".
             warn(f"warning: {file} is {kind_of_file(file.stat().st_mode)}: skipped")
         elif (problem := names.config_key(file.name)) is not None:
             raise UsageError(
@@ -131,7 +130,6 @@ def _folder_entries(folder: Path, warn: Callable[[str], None]) -> Iterator[tuple
 def _read_env_file(path: str, environment: Mapping[str, str]) -> Iterator[tuple[str, str]]:
     """The `NAME=value` lines of an env file. A line with only NAME takes the value from `environment`."""
     try:
-        # `decode_text` accepts UTF-8, UTF-16 and UTF-32, and raises the exception `Unreadable` otherwise.
         text = decode_text(read_file(path))
     except Unreadable as error:
         raise UsageError(f"{path}:{error.line}: {error.message}") from None
@@ -201,5 +199,4 @@ def _in_base64(values: Mapping[str, bytes]) -> dict[str, str]:
 
 
 def environment() -> Mapping[str, str]:
-    """The environment variables of this process."""
     return os.environ

@@ -1,8 +1,8 @@
-"""Loads manifests that may contain custom resources, for the commands (verbs) that take -f, such as `apply`.
+"""Loads manifests that may contain custom resources, for the verbs that take -f, such as `apply`.
 
 `files.load` returns a custom object as a plain dictionary, because its kind is unknown. This module looks the
 kind up, in the CustomResourceDefinitions among the same manifests or on the server, and replaces the
-dictionary by a ParsedObject: the kind, the metadata as a protobuf message, and the other fields as JSON.
+dictionary by a ParsedObject.
 """
 
 from collections.abc import Sequence
@@ -55,14 +55,13 @@ async def load_with_custom_kinds(
 ) -> LoadedManifests:
     """Loads manifests with `load`, and resolves the kinds of custom objects, asking the server if needed.
 
-    `session` is this run of the command line, with its options and its client. `names` are the values of -f.
+    `names` are the values of -f.
     """
     loaded = load(names, recursive=getattr(session.options, "recursive", False), custom=True, **load_options)
     if needed_types := {_api_version_and_kind(obj) for obj in loaded.objects if isinstance(obj, dict)}:
         aggregated: Sequence[str] = ()
         kinds = defined_kinds(loaded)
         remedy = "apply its CustomResourceDefinition first"
-        # `loaded.by_name` is True for a verb that only looks objects up by name, such as `delete -f`.
         if loaded.by_name or needed_types - {(kind.api_version, kind.kind) for kind in kinds}:
             try:
                 served = await session.custom_kinds()
@@ -102,12 +101,10 @@ def resolve_custom_objects(
     objects = []
     for obj in loaded.objects:
         if isinstance(obj, dict):
-            # `loaded.manifests` maps the id() of each object to its source, which has the file and line.
             source = loaded.manifests.pop(id(obj))
             if (kind := by_type.get(_api_version_and_kind(obj))) is None:
                 version = obj["apiVersion"]
                 advice = use_kubectl_hint([version]) if version in aggregated else remedy
-                # KINDS has the built-in kinds.
                 loaded.problems.append(_unknown_type_error(source, [*KINDS, *kinds], advice))
                 continue
             obj = custom_object(kind, obj)
@@ -128,11 +125,7 @@ def _api_version_and_kind(manifest: dict[str, Any]) -> tuple[str, str]:
 
 
 def _unknown_type_error(source: ManifestObject, kinds: Sequence[Kind], remedy: str) -> str:
-    """Returns the error for a manifest whose type is not served, with a suggestion if there is one.
-
-    `nearest` returns the most similar of some words, or None. `source.problem(field_path, message)` adds the
-    file name and the line number of that field to the message.
-    """
+    """Returns the error for a manifest whose type is not served, with a suggestion if there is one."""
     api_version, name = _api_version_and_kind(source.data)
     group = api_version.partition("/")[0]
     same_name_kinds = [kind for kind in kinds if kind.kind == name]

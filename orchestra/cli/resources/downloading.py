@@ -1,4 +1,4 @@
-"""Downloads a manifest for a command such as `orchestra apply -f URL`, which works like kubectl's."""
+"""Downloads a manifest for `-f URL`, as kubectl does."""
 
 import time
 import urllib.request

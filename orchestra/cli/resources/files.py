@@ -1,7 +1,6 @@
 """Loads manifests from files, folders, kustomizations, URLs and standard input, for the verbs that take -f.
 
-Errors in a manifest are collected as lines for the user, so that all of them can be reported at once. The
-exception `Reported` carries such lines.
+Errors in a manifest are collected as lines for the user, so that all of them can be reported at once.
 """
 
 import sys

@@ -1,13 +1,9 @@
 """Gets the objects that a command line names by arguments, selectors or manifests.
 
 Most verbs start by calling `find`. An object that does not exist does not stop the command: the verb handles
-the other objects, and then raises `Reported`, an error that carries a formatted line for each failure.
+the other objects, and then raises `Reported` with a line for each failure.
 
-A `Session` is one run of a command: its flags (`options`), positional `arguments` and API client. Its
-`namespace` is "" with --all-namespaces, and otherwise `settings.namespace`, from -n or the kubeconfig.
-
-A `Selection` is the parsed arguments. It has `kinds`, and `targets` with the kind and name of each named
-object. The argument `all`, as in `get all`, stands for a set of common kinds. It differs from the flag --all.
+The argument `all`, as in `get all`, stands for a set of common kinds. It differs from the flag --all.
 """
 
 from collections.abc import Sequence
@@ -75,7 +71,6 @@ async def get_all(
             return obj
 
     found = FoundObjects(as_list=len(targets) != 1)
-    # `session.gather` awaits the requests, and returns their results in order.
     for answer in await session.gather(get_one(*target) for target in targets):
         if isinstance(answer, NotFound):
             found.failures.append(answer)
@@ -194,14 +189,12 @@ async def targets_in_manifests(
     from orchestra.cli.resources.files import set_namespaces
     from orchestra.objects.selectors import parse_label_selector
 
-    # With `by_name`, only the fields that identify each object are parsed.
     loaded = await load_with_custom_kinds(session, filenames(session), by_name=True)
     if not custom:
         loaded.objects[:] = [obj for obj in loaded.objects if kind_of(obj).is_built_in]
     load_errors = [Reported(loaded.problems)] if loaded.problems else []
     if not loaded.objects:
         raise load_errors[0] if load_errors else UsageError("no objects passed")
-    # Objects without a namespace get the command's. With an explicit -n, another namespace is an error.
     set_namespaces(loaded.objects, session.settings.namespace, session.settings.is_namespace_explicit)
     # As with `apply -l`, the selector applies to the labels in the manifests.
     selector = parse_label_selector(getattr(session.options, "selector", ""))

@@ -1,7 +1,4 @@
-"""Builds objects from the flags of `orchestra run` and `orchestra create`.
-
-Other commands also use this module's parsers, such as `parse_key_values`.
-"""
+"""Builds objects from the flags of `orchestra run` and `orchestra create`."""
 
 import re
 from collections.abc import Mapping, Sequence

@@ -1,9 +1,6 @@
 """Validates custom objects against their schemas on the client side, for the CLI's dry runs.
 
-`manifest_errors.validate_locally` calls it. Validation rules in CEL are skipped: only the server evaluates
-them. A DefinedKind is a kind whose CustomResourceDefinition is among the manifests, and its `props` is that
-definition's schema. `kind.served` is the kind's entry in API discovery, with its resource name and its
-subresources. A ParsedObject is a custom object together with its kind.
+Validation rules in CEL are skipped: only the server evaluates them.
 """
 
 import json
@@ -36,8 +33,8 @@ async def schema_for(session: Session, kind: CustomKind) -> CustomSchema:
             data = json.loads((await session.client.kind(kind.served.resource, with_schema=True)).schema)
         _drop_rules(data)
         props = apiextensions.JSONSchemaProps()
-        # Converts the JSON into `props`. `strict` is off, because a schema from a newer server may have
-        # keywords that this version does not know. Other problems go to `report`, which ignores them.
+        # `strict` is off, because a schema from a newer server may have keywords that this version does not
+        # know.
         SchemaReader(report=lambda *_: None, strict=False).fill(props, data, path=None)
         kind.schema = CustomSchema(props)
     schema: CustomSchema = kind.schema
@@ -57,10 +54,10 @@ def _drop_rules(schema: Any) -> None:
 
 def violations_in(schema: CustomSchema, obj: ParsedObject) -> list[Violation]:
     """Validates a new object as the server would. If it has unknown fields, only those are returned."""
-    # `manifest_of` returns the object as parsed JSON. The steps below modify it in place, so it is copied.
+    # A copy, because the steps below modify it in place.
     data = clone(manifest_of(obj))
-    # `prune` removes unknown fields, and returns a problem with the reason UNKNOWN for each. Its other
-    # problems are about malformed fields in embedded objects (x-kubernetes-embedded-resource).
+    # Apart from unknown fields, the problems are about malformed fields in embedded objects
+    # (x-kubernetes-embedded-resource).
     problems = schema.prune(data)
     if unknown := [each.violation() for each in problems if each.reason == UNKNOWN]:
         return unknown

@@ -1,9 +1,8 @@
 """Reports the server's validation errors with the file and line of the manifest that caused them.
 
 The command line validates most objects while it loads them, but only the server validates custom objects and
-CEL expressions. So `apply`, `create`, `replace` and `diff` send each object through `write_manifest`, which
-maps the field paths in an Invalid error back to the manifest. A `TreeNode` is a value in the manifest's
-syntax tree, with its position, and `Reported` is an error that carries formatted lines for the user.
+CEL expressions. So the verbs send each object through `write_manifest`, which maps the field paths in an
+Invalid error back to the manifest.
 """
 
 import json
@@ -69,8 +68,7 @@ async def write_manifest(
 
     Raises: Reported for validation errors, with their lines in the manifest; ApiError.
     """
-    # `manifest` has the object's file (`source`) and line. Its syntax tree (`node`) is kept only for custom
-    # objects and objects with CEL expressions, and is otherwise None.
+    # The manifest's syntax tree (`node`) is kept only for custom objects and objects with CEL expressions.
     manifest = loaded.manifests[id(obj)]
     try:
         return await write(dry_run)
@@ -84,7 +82,6 @@ async def write_manifest(
         if error.name or " webhook " not in error.message:
             raise
         raise type(error)(f"{manifest.source}:{manifest.line}: {error.message}") from None
-    # UNKNOWN marks a field that is not in the schema, and a ParsedObject is a custom object.
     unknown = [each for each in violations if each.reason == UNKNOWN]
     if unknown and isinstance(obj, ParsedObject) and _drop_unknown(obj, manifest.node, unknown):
         # The server has stopped validating at the unknown fields, so the object is sent again without them.
@@ -107,10 +104,8 @@ async def is_kind_pending(session: Session, obj: ApiObject) -> bool:
     The server cannot make a dry run for such an object.
     """
     kind = kind_of(obj)
-    # A DefinedKind comes from a CustomResourceDefinition in the manifests.
     if not isinstance(kind, DefinedKind):
         return False
-    # `served.resource` is the kind's plural name, version and API group, as in "widgets.v1.example.com".
     return all(each.served.resource != kind.served.resource for each in await session.custom_kinds())
 
 
@@ -134,7 +129,6 @@ async def validate_locally(session: Session, loaded: LoadedManifests, obj: ApiOb
 
 def _drop_unknown(obj: ParsedObject, node: TreeNode, unknown: Sequence[Violation]) -> bool:
     """Removes unknown fields from an object. Returns whether it has removed any."""
-    # `content` is the object's JSON without apiVersion, kind and metadata.
     before = obj.content
     for violation in unknown:
         path = parse_field_path(node, violation.path)
@@ -164,7 +158,6 @@ def violation_lines(manifest: ManifestObject, violations: Sequence[Violation]) -
             (violation.path, f".{violation.path}")
         ):
             path = parse_field_path(node, violation.path)
-            # `problem` adds the file, the line and the field path to the message.
             problems.append(manifest.problem(path, _reworded(violation, node.at(path))))
     return [str(each) for each in sorted(dict.fromkeys(problems), key=lambda each: each.line)]
 
@@ -186,7 +179,6 @@ def parse_field_path(node: TreeNode, text: str) -> TreePath:
             word = max(matching_keys, key=len) if matching_keys else rest[1:].partition("]")[0]
             # A number of ten digits or more is too large for an index.
             is_index = not matching_keys and word.isascii() and word.isdecimal() and len(word) < 10
-            # A MapKey is a string that is printed as `labels[app]`, and not as `labels.app`.
             step = int(word) if is_index else MapKey(word)
             rest = rest[len(word) + 2 :]
         else:
@@ -215,10 +207,8 @@ def _reworded(violation: Violation, node: TreeNode | None) -> str:
         return message
     type_error = re.search(r": must be of type ([a-z,]+): ", message)
     if type_error and type_error[1] in _TYPES:
-        # `describe_value` returns a text such as `5 (a number)`.
         explanation = f"expected {_TYPES[type_error[1]]}, got {describe_value(node.value)}"
         if type_error[1] == "string" and isinstance(node.value, int | float):
-            # This completes the message with the value to write, such as `"1.10"` for the number 1.10.
             return with_quoting_hint(f"{explanation}: put it in quotes", node)
         return explanation
     values = message.partition(": supported values: ")[2]

@@ -1,8 +1,6 @@
 """Implements `apply --prune`, which deletes objects that were applied earlier and are in no manifest now.
 
 As in kubectl, an applied object is recognized by its last-applied-configuration annotation.
-A `Session` is one run of a command, with the values of its flags (`options`) and its API client. A
-`ChangePrinter` prints a line for each changed object, and knows the value of --dry-run.
 """
 
 from collections.abc import Sequence
@@ -53,7 +51,6 @@ async def kinds_to_prune(session: Session) -> list[Kind]:
             )
         group, version, name = word.split("/")
         kind_name = name if group in ("", "core") else f"{name}.{version}.{group}"
-        # `with_custom_kinds` tries the built-in kinds first, and then those of the cluster's CRDs.
         kinds.append(await with_custom_kinds(session, partial(parse_kind, kind_name)))
     default_kinds = [BY_PLURAL[plural] for plural in _DEFAULT_RESOURCES.split()]
     # With -n, cluster-scoped kinds are left alone. kubectl 1.34 still prunes them, but calls that deprecated.
@@ -79,7 +76,6 @@ async def prune(
                     continue
                 try:
                     if not changes.is_client_dry_run:
-                        # `target_of` returns the object's kind, namespace and name.
                         await session.client.delete(
                             *target_of(obj), uid=obj.metadata.uid, dry_run=changes.is_server_dry_run
                         )

@@ -2,11 +2,6 @@
 
 A subcommand passes `change_all` a function that modifies one object in place. `change_all` gets the objects,
 calls that function, and sends the differences to the server as patches.
-
-A `Session` is one run of a command: its flags' values (`options`), its arguments and its API client. A
-`ChangePrinter` prints a line for each change, or with -o the changed objects when `finish` is called.
-`FoundObjects` has the objects that were found, and the `failures` to report at the end. `Reported` is the
-error that bundles several messages for the user.
 """
 
 from collections.abc import Callable, Sequence
@@ -137,6 +132,5 @@ async def _change(
         # Only `set selector` has the flag --resource-version.
         if version := getattr(session.options, "resource_version", ""):
             patch["metadata"] = {"resourceVersion": version}
-        # `target_of` returns the object's kind, namespace and name.
         obj = await session.client.patch(*target_of(obj), patch, dry_run=changes.is_server_dry_run)
     changes.report(obj, action if patch else "unchanged")

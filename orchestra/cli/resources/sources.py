@@ -1,8 +1,8 @@
 """Recognizes what a path of -f is, apart from plain manifests: a kustomization, a Helm chart or an example.
 
-`main.py` calls `gather_sources` before a command with -f runs. It moves everything that the command is to
-read into the value of -f, so that verbs need to know only that flag. A kustomization stands there as
-KUSTOMIZATION_PREFIX and its folder, and `files.py` has `kustomize.py` build it.
+Before a command with -f runs, `gather_sources` moves everything that the command is to read into the value of
+-f, so that verbs need to know only that flag. A kustomization stands there as KUSTOMIZATION_PREFIX and its
+folder.
 """
 
 import os

@@ -47,7 +47,6 @@ async def top_routes(session: Session, kind: str, name: str) -> int:
         if getattr(options, flag.replace("-", "_")):
             raise UsageError(f"--{flag} does not apply to {kind.lower()} objects")
     try:
-        # `session.namespace` is "" with --all-namespaces.
         answer = await session.client.route_traffic(kind, session.namespace, name)
     except NotSupported:
         raise OrchestraError("the masters are too old to count requests: upgrade them") from None

@@ -1,7 +1,7 @@
-"""Makes each master (control plane server) contact its OpenID Connect providers, and lists what is wrong.
+"""Makes each master contact its OpenID Connect providers, and lists what is wrong.
 
-`orchestra sign-in status` and `orchestra doctor` use it. Every master fetches a provider's keys itself, and
-may have flags of its own, so one master's answer says nothing about the others.
+Every master fetches a provider's keys itself, and may have flags of its own, so one master's answer says
+nothing about the others.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """The user's side of signing in: the authorization code flow with a browser, and the device flow.
 
-`login.py` calls it. A master (a control plane server) talks to the OpenID Connect provider. This module only
-shows the provider's page to the user, and waits for the result.
+A master talks to the OpenID Connect provider. This module only shows the provider's page to the user, and
+waits for the result.
 
 Source: RFC 8252 §7.3 (loopback redirects), RFC 8628 (device flow).
 """

@@ -2,7 +2,7 @@
 
 `login` saves a context in Orchestra's configuration file, and the tokens in that context's "login file" (see
 `orchestra/client/logins.py`). It never changes a context that has other credentials, so an administrator
-keeps those for the time when the provider is down. A master is a control plane server.
+keeps those for the time when the provider is down.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """Pins: the public key of a cluster's certificate authority (CA), as a word that fits on a command line.
 
-`orchestra sign-in status` prints the pin, and `orchestra login --pin` verifies the masters with it. It is
-not a secret. The string with which a machine joins a cluster contains the same text.
+`orchestra sign-in status` prints the pin, and `orchestra login --pin` verifies the masters with it. It is not
+a secret. A join string contains the same text.
 """
 
 import base64

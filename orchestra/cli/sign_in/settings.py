@@ -1,7 +1,7 @@
 """Implements `orchestra sign-in`, which sets, removes and checks the cluster's OpenID Connect provider.
 
-The masters (control plane servers) store the setting, and contact the provider. They also validate the flags'
-values, so that other clients of the API get the same checks.
+The masters store the setting, and contact the provider. They also validate the flags' values, so that other
+clients of the API get the same checks.
 """
 
 import contextlib

@@ -5,7 +5,6 @@ maps verbs to modules, and imports a module only when its verb is typed. A large
 such as `create_job.py`. No module uses the private names of another. Start reading with `taint.py`, which is
 short and typical.
 
-A command's function takes a `Session` (`cli/session.py`), which holds the parsed command line, the API client
-and the output streams. It returns the exit code, or raises an error that `cli/main.py` prints. Many imports
-are inside functions, so that each command loads only what it needs and starts quickly.
+A command's function takes a `Session`. It returns the exit code, or raises an error that `cli/main.py`
+prints. Many imports are inside functions, so that each command loads only what it needs and starts quickly.
 """

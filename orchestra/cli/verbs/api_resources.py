@@ -1,11 +1,7 @@
 """Implements `orchestra api-resources` and `orchestra api-versions`, which work like kubectl's.
 
-Unlike kubectl, they do not use API discovery for the built-in kinds, which `built_in` lists. Only the kinds
-of CustomResourceDefinitions ("custom kinds") are fetched from a master (a control plane server).
-
-A `Session` is one run of a command, with its parsed flags, its output streams and its API client. A `Kind`
-describes a type of object, and a `Resource` one API version in which a kind is served. Both have the
-attributes that `api-resources` prints.
+Unlike kubectl, they do not use API discovery for the built-in kinds. Only the custom kinds are fetched from a
+master.
 """
 
 from collections.abc import Sequence
@@ -34,7 +30,6 @@ async def _fetch_custom_kinds(session: Session) -> Sequence[Kind]:
         session.warn(f"Warning: custom kinds are left out: {error}")
         return ()
     if aggregated := await aggregated_versions(session):
-        # `hint` prints nothing with --quiet.
         session.hint(f"Warning: {use_kubectl_hint(aggregated)}")
     return custom_kinds
 
@@ -42,14 +37,11 @@ async def _fetch_custom_kinds(session: Session) -> Sequence[Kind]:
 def _select_resources(session: Session, custom_kinds: Sequence[Kind]) -> list[Resource | Kind]:
     """Returns the built-in and custom resources that match the flags, in the order of --sort-by."""
     options = session.options
-    # Like kubectl, list a kind only once in each API group. `resource.stored` is the kind in its storage
-    # version, and `is_view` means that the resource serves it in another version. So HorizontalPodAutoscalers
-    # are listed only in autoscaling/v2, but Events both in v1 and in events.k8s.io/v1.
+    # Like kubectl, list a kind only once in each API group. So HorizontalPodAutoscalers are listed only in
+    # autoscaling/v2, but Events both in v1 and in events.k8s.io/v1.
     built_in_resources: list[Resource | Kind] = [
         resource for resource in built_in() if not resource.is_view or resource.group != resource.stored.group
     ]
-    # `preferred_versions` keeps one API version of each custom kind. `given_flags` has the names of the flags
-    # that the user has passed explicitly.
     kinds = [
         kind
         for kind in (*built_in_resources, *preferred_versions(custom_kinds))
@@ -72,7 +64,6 @@ async def _api_resources(session: Session) -> int:
         raise UsageError(f"--output {options.output} is not available: wide or name")
     kinds = _select_resources(session, await _fetch_custom_kinds(session))
     if options.output == "name":
-        # `resource` is the plural with the API group, such as "deployments.apps".
         session.write("".join(kind.resource + "\n" for kind in kinds))
         return 0
     wide = options.output == "wide"

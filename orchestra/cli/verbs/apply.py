@@ -1,10 +1,4 @@
-"""Implements `orchestra apply`, which creates or updates the objects in manifests, like `kubectl apply`.
-
-`Applier` reads the manifests and sends each object, by client-side or server-side apply. `ChangePrinter`
-prints the result for each object, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`.
-A `Session` is one run of the command, with its parsed `options` and its API `client`. `Reported` is an error
-whose messages are already formatted for the user.
-"""
+"""Implements `orchestra apply`, which creates or updates the objects in manifests, like `kubectl apply`."""
 
 from collections.abc import Sequence
 
@@ -70,11 +64,8 @@ async def _apply(session: Session) -> int:
 async def _apply_manifests(session: Session) -> int:
     changes = ChangePrinter(session)
     applier = await Applier.read(session)
-    # The kinds of objects that --prune may delete. Empty without that flag.
     pruned_kinds = await pruning.kinds_to_prune(session)
-    # `loaded.objects` has all objects of the manifests, and `loaded.problems` a message for each error there.
     loaded = applier.loaded
-    # The objects that match --selector, in the order to apply them: Namespaces, CRDs, others.
     objects = applier.objects
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to apply")
@@ -86,7 +77,6 @@ async def _apply_manifests(session: Session) -> int:
         session.warn("Nothing is pruned, because not all objects were applied.")
     elif pruned_kinds:
         await pruning.prune(session, changes, pruned_kinds, kept=loaded.objects)
-    # Prints the applied objects if -o asks for them.
     changes.finish()
     if session.options.wait and not (error_lines or changes.is_client_dry_run or changes.is_server_dry_run):
         await _wait_until_ready(session, objects)
@@ -97,7 +87,6 @@ async def _wait_until_ready(session: Session, objects: Sequence[ApiObject]) -> N
     from orchestra.client.waiting.readiness import wait_for_object
 
     # Wait for Services last. If pods fail, the error from waiting for their workload says why.
-    # `show` receives the progress lines, and `say` the messages that should stay on the screen.
     for obj in sorted(objects, key=lambda obj: kind_of(obj) is SERVICE):
         await wait_for_object(
             session.client, obj, show=_drop_progress, say=session.warn, seconds=session.options.timeout
@@ -127,7 +116,6 @@ async def _apply_object(
                 except NotFound:
                     changes.report(obj, "created")
                 return []
-            # The outcome is a word for the output, such as "created".
             applied, outcome = await applier.apply(obj, dry_run=changes.is_server_dry_run)
             changes.report(applied, outcome)
             return []

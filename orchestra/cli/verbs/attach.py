@@ -13,13 +13,11 @@ async def _attach(session: Session) -> int:
     options = session.options
     if len(session.arguments) != 1:
         raise UsageError("one POD or TYPE/NAME is required for attach")
-    # If the argument names a workload or a Service, one of its pods is chosen.
     pod, _named_object = await pod_named(session, session.arguments[0])
     if pod.status.phase in FINISHED:
         raise OrchestraError(
             f"cannot attach a container in a completed pod; current phase is {pod.status.phase}"
         )
-    # Without -c, this is the pod's default container, or else its first one.
     container = container_named(session, pod, options.container)
     await attach_to(session, pod, container, stdin=options.stdin, tty=options.tty)
     return 0

@@ -1,7 +1,4 @@
-"""Implements `orchestra auth whoami` and `orchestra auth can-i`, which work like kubectl's.
-
-They show the caller's user and groups, and what RBAC allows the caller to do.
-"""
+"""Implements `orchestra auth whoami` and `orchestra auth can-i`, which work like kubectl's."""
 
 from contextlib import suppress
 from functools import partial
@@ -28,9 +25,7 @@ async def _can_i(session: Session) -> int:
     resource, _, name = (word, "", "") if word.startswith("/") else word.partition("/")
     namespace = session.namespace
     if (kind := await _resolve_kind(session, resource)) is not None:
-        # `.resource` is the plural name with the API group, such as `deployments.apps`. Some kinds are also
-        # served in another API group or version, called a "view": `events.events.k8s.io` for `events`. If
-        # the user named a view, RBAC must be checked for the view's group.
+        # If the user named a view, such as `events.events.k8s.io`, RBAC must be checked for the view's group.
         resource = (view_named(resource) or kind).resource
         if not kind.namespaced:
             # A request for a Namespace counts as a request within that namespace.
@@ -39,7 +34,6 @@ async def _can_i(session: Session) -> int:
         # All resources in all API groups.
         resource = "*.*"
     elif "." not in resource and not resource.startswith("/") and resource not in ("users", "groups"):
-        # `hint` prints to standard error, unless --quiet is given.
         session.hint(f"Warning: the server doesn't have a resource type '{resource}'")
     allowed = await session.client.can_i(
         verb, resource, namespace, name, subresource=session.options.subresource
@@ -56,7 +50,6 @@ async def _resolve_kind(session: Session, word: str) -> Kind | None:
     """
     if not word.startswith("/") and word not in ("*", "users", "groups"):
         with suppress(UsageError, Forbidden):
-            # Calls `parse_kind`. If no built-in kind matches, it fetches the custom kinds and calls it again.
             return await with_custom_kinds(session, partial(parse_kind, word))
     return None
 

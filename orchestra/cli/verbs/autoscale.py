@@ -110,7 +110,7 @@ def _missing_request_warning(target: ApiObject, spec: v2.HorizontalPodAutoscaler
         resources = ["cpu"]
     for resource in resources:
         for container in pod.containers:
-            # `pod.resources` are the pod-level resources. A missing request defaults to the limit.
+            # A missing request defaults to the limit.
             requirements = (container.resources, pod.resources)
             if not any(resource in each.requests or resource in each.limits for each in requirements):
                 return (
@@ -123,10 +123,7 @@ def _missing_request_warning(target: ApiObject, spec: v2.HorizontalPodAutoscaler
 
 async def _autoscale(session: Session) -> int:
     spec = _spec_from_flags(session)
-    # `changes.report` prints a line, or with -o json or yaml collects the object for `finish` to print.
     changes = ChangePrinter(session)
-    # Fetches the objects that the command line names, including custom resources. The errors for those that
-    # cannot be fetched are kept in `found.failures`, and raised at the end.
     found = await find(session, custom=True)
     if not found.objects and not found.failures:
         raise OrchestraError("no objects passed to autoscale")

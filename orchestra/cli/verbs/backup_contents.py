@@ -1,12 +1,4 @@
-"""Saves, restores and describes the images and volumes in a cluster's backup file.
-
-`orchestra snapshot` uses this module, and so does `orchestra fleet up --restore`, which sets up a cluster's
-machines from a backup. A backup file begins with a snapshot of the cluster's key-value store. The "annex" is
-a ZIP archive that follows the snapshot. It holds the data of persistent volumes, and the "pieces" (blobs and
-manifests) of the images in Orchestra's built-in registry, which runs on the masters (control plane servers).
-
-A `Session` holds the flags (`options`), the API client and the output of one run of a command.
-"""
+"""Saves, restores and describes the images and volumes in a cluster's backup file."""
 
 from contextlib import aclosing, closing
 from pathlib import Path
@@ -32,8 +24,6 @@ async def save_images_and_volumes(session: Session, annex: AnnexWriter) -> None:
     try:
         async with aclosing(session.client.backup_items(images=images, volumes=volumes)) as parts:
             async for part in parts:
-                # A part is a chunk of the blob, manifest or volume that `item` names. Its `problem` says why
-                # that item cannot be read, or is "".
                 await in_thread(annex.write, part.item, part.data, part.problem)
     except NotSupported:
         # Masters of older releases lack this call. Fail only for volumes, which the user has explicitly asked
@@ -70,13 +60,11 @@ def print_contents(session: Session, contents: Contents) -> Contents:
     # Not every command that calls this function has these two flags.
     if getattr(session.options, "output", "") or getattr(session.options, "no_headers", False):
         return contents
-    # The number of objects of each custom kind.
     if object_counts := contents.custom:
         kinds = _pluralize(len(object_counts), "custom kind")
         objects = _pluralize(sum(object_counts.values()), "object")
         session.print_line(f"It holds {kinds} with {objects}")
     # `count.known` is how many items the cluster had, and `count.held` how many of them are in the backup.
-    # `advice` says how to save such items. The --backup-* flags in it configure scheduled backups.
     for noun, count, advice in (
         ("pushed images", contents.images, "`snapshot save` and --backup-images take them"),
         ("volumes", contents.volumes, "--volumes and --backup-volumes take them from a running cluster"),
@@ -84,7 +72,6 @@ def print_contents(session: Session, contents: Contents) -> Contents:
         if count.held:
             session.print_line(f"It holds {count.held} of {count.known} {noun} ({size_text(count.bytes)})")
         elif count.known and not contents.problems:
-            # A hint goes to standard error, unless --quiet is given.
             session.hint(f"It holds no {noun}: {advice}")
     if contents.volumes.held or getattr(session.options, "volumes", False):
         for text in contents.left_out[:_LEFT_OUT_LINES_MAX]:

@@ -1,15 +1,6 @@
 """Implements `orchestra can-reach`, which reports whether NetworkPolicies allow a connection.
 
-It sends no packets: it reads the cluster's objects, and evaluates the policies locally. The logic is in
-`cli/reach`, which uses these terms:
-
-- A "party" is what the SOURCE or the DESTINATION argument names, such as a workload or a Service.
-- An "end" is a single network peer, such as one pod, one node or one external address.
-- A "target" is an end and a port at which the traffic finally arrives. A Service has one target for each of
-  its pods, and the target's `service` is then set. If the client connects to a node port or a hostPort that
-  forwards to the target, the target's `entry` is that node and port.
-- A "path" is one possible connection from an end to a target.
-- An "outcome" is the policies' verdict on a path, with the rule that decides it.
+It sends no packets: it reads the cluster's objects, and evaluates the policies locally, in `cli/reach`.
 """
 
 from orchestra.base.errors import UsageError
@@ -32,10 +23,8 @@ async def _can_reach(session: Session) -> int:
     if output_format and output_format not in FORMATTERS:
         raise UsageError("--output must be 'yaml' or 'json'")
     port = parse_port(session.arguments[2])
-    # Keeps the objects that it reads. It also collects "notes", the caveats that are printed with the answer.
     reader = ReachabilityReader(session)
     await reader.read_nodes()
-    # This reads the API servers' addresses from the endpoints of the `kubernetes` Service.
     await reader.read_api_servers()
     source = await resolve_party(reader, session.arguments[0], is_source=True)
     targets = await targets_of(
@@ -44,7 +33,6 @@ async def _can_reach(session: Session) -> int:
     peers = [*source.ends, *(each.end for each in targets)]
     await reader.read_policies({end.namespace for end in peers if end.role is Role.POD})
     await reader.read_namespaces({end.namespace for end in peers if end.namespace})
-    # `source.version` is 4 or 6 if SOURCE is an IP address, and otherwise 0.
     outcomes = evaluate_paths(
         reader, PathFinder(reader.nodes, reader.policies).between(source.ends, targets, source.version)
     )
@@ -55,15 +43,13 @@ async def _can_reach(session: Session) -> int:
             reader.note("The two have no IP family in common, or that node has no endpoint of its own.")
         else:
             reader.note("The two have no IP family in common.")
-    # An end with the role OUTSIDE is an address outside the cluster.
     if any(each.service and not each.entry for each in targets) and source.ends[0].role is Role.OUTSIDE:
         reader.note("The answer assumes that the client has a route to an address of the service.")
     if output_format:
         session.write(FORMATTERS[output_format](report_data(outcomes, reader.notes)))
     elif not session.options.quiet:
-        # `printable` escapes the characters with which an object's content could control the terminal.
+        # An object's content must not control the terminal.
         session.write(printable(report_text(outcomes, reader.notes)))
-    # The other answers are "no", "partly" (only some paths are allowed) and "unknown".
     return 0 if overall_answer(outcomes) == "yes" else 1
 
 

@@ -1,8 +1,7 @@
 """Implements `orchestra certificate approve` and `deny` for CertificateSigningRequests, as in kubectl.
 
 The other subcommands of `orchestra certificate` concern the HTTPS certificates of Ingresses and Gateways, and
-have their own module. A `Session` is one run of a command, with its arguments and its API client.
-`ChangePrinter` prints the result for each object.
+have their own module.
 """
 
 import time
@@ -30,10 +29,8 @@ async def _record_decision(session: Session, csr: ApiObject, verb: str, decision
 
     `verb` is "approve" or "deny". Raises: OrchestraError if the request has the opposite condition.
     """
-    # A kind's `message` is the protobuf class of its objects.
     if not isinstance(csr, CERTIFICATE_SIGNING_REQUEST.message):
         raise UsageError(f"{object_name(csr)} is not a certificate signing request")
-    # `decisions_of` returns the request's Approved and Denied conditions.
     earlier_decision = next((each.type for each in decisions_of(csr)), "")
     if earlier_decision == decision:
         return csr
@@ -62,13 +59,10 @@ async def _approve_or_deny(verb: str, decision: str, session: Session) -> int:
         raise UsageError(f"one or more requests must be specified: certificate {verb} NAME")
     # A bare NAME stands for csr/NAME.
     session.arguments = [word if "/" in word else f"csr/{word}" for word in session.arguments]
-    # Fetches the objects that the arguments and -f name.
     found = await find(session)
     for csr in found.objects:
         changes.report(await _record_decision(session, csr, verb, decision), decision.lower())
-    # Prints the changed objects if -o asks for them.
     changes.finish()
-    # Fails if some of the named objects could not be fetched.
     found.raise_failures()
     return 0
 

@@ -2,7 +2,6 @@
 
 Each zone is a Secret in kube-system, whose format `objects/network/dns01/dns_zones.py` defines. Credentials
 come from a file, standard input or a prompt, and never from the command line. No message repeats them.
-`certificate.py` registers the commands.
 """
 
 import asyncio

@@ -2,16 +2,8 @@
 
 An "open" cluster has neither TLS nor authentication. `cluster secure` takes it, while it runs, through the
 stages OPEN, PREPARING (the masters get their keys), MOVING (credentials work, but are optional) and SECURE.
-The masters (control plane servers) do the work, mostly their elected leader. An "agent" is a node's daemon,
-like the kubelet. The commands here only request each step and poll the SecurityStatus.
-
-An "authority" is a certificate authority (CA) of the cluster. A master or a node is "behind" until it has the
-newest stage and keys, and a Secret is behind until it is encrypted with the newest key. A "join string" is
-the token with which a new machine joins the cluster. A ".keys file" is written beside each backup, and
-contains the cryptographic keys without which the backup cannot be restored.
-
-A `Session` is one run of a command: its flags' values (`options`), its connection `settings`, its API client
-and its output.
+The masters do the work, mostly their leader. The commands here only request each step and poll the
+SecurityStatus.
 """
 
 import asyncio
@@ -50,7 +42,6 @@ def _describe_pending(status: SecurityStatus) -> str:
     if status.masters_behind:
         return f"masters {', '.join(status.masters_behind)}"
     if status.secrets_behind:
-        # `encrypted` lists the resources that are encrypted in addition to Secrets.
         return f"{status.secrets_behind} {'objects' if status.encrypted else 'Secrets'}"
     return f"nodes {', '.join(status.nodes_behind)}" if status.nodes_behind else "the next step"
 
@@ -135,21 +126,17 @@ async def _secure(session: Session) -> int:
 async def _ensure_caller_has_credentials(session: Session) -> None:
     """Creates an administrator for the caller and saves its token, so that the caller is not locked out."""
     settings = session.settings
-    # `settings.server` has the masters' addresses, separated by commas.
     masters_share_a_machine = "," not in settings.server or all(map(is_loopback, settings.server.split(",")))
-    # `caller_is_local` means that this command runs on the master's machine, as the system user that owns the
-    # master. That user needs no credentials there, but would at masters on other machines.
+    # The system user that owns the master needs no credentials on its machine, but would at masters on other
+    # machines.
     is_owner = masters_share_a_machine and (await session.client.security_status()).caller_is_local
     # UNSECURED is the identity of a caller without credentials in an open cluster.
     if is_owner or (await session.client.whoami()).name != UNSECURED.name:
         return
-    # This is the user's configuration file. Like a kubeconfig, it has named contexts, each with a server and
-    # credentials.
     config = load_config()
     user = f"admin-{os.urandom(3).hex()}"
     # If the file cannot be written, fail now, and not after creating a user whose token would be lost.
     save_config(config)
-    # SUPERUSERS is the group system:masters.
     new_user = await session.client.create_user(user, [SUPERUSERS])
     # The token goes into the first context that names this server, or else into a new context.
     names = (session.options.context, config.current, *config.contexts)

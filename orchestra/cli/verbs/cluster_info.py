@@ -1,9 +1,6 @@
 """Implements `orchestra cluster-info`, which prints a summary of the cluster.
 
-It shows the masters (control plane servers, which are the "members" of one Raft group), how many nodes are
-ready, the size of the key-value store, and the cluster's address ranges. An "agent" is a node's daemon.
-
-A `Session` has the options, the API client and the output of one run of a command.
+It shows the masters, how many nodes are ready, the size of the store, and the cluster's address ranges.
 """
 
 import asyncio
@@ -31,7 +28,7 @@ def _format_bytes(size: int) -> str:
 
 
 def _failed_actor_lines(status: api.ClusterStatusResponse) -> list[str]:
-    """Returns a line for each failed or restarted actor (supervised task) in the master that answered."""
+    """Returns a line for each failed or restarted actor in the master that answered."""
     lines = []
     for actor in status.actors:
         if not actor.running or actor.restarts:
@@ -51,8 +48,7 @@ def master_lines(members: Sequence[api.ClusterMember]) -> list[str]:
         # A new master is added to the Raft group before its process is first started.
         if not member.started:
             lines.append(f"{title} has not been started yet")
-        # `reason` is a code for the member's problem, and `problem` a sentence about it. UNREACHABLE, the
-        # code of a member that does not answer, is left to the next branch.
+        # UNREACHABLE is left to the next branch.
         elif member.reason and member.reason != UNREACHABLE:
             lines.append(f"{title} at {address} has a problem: {member.problem}")
         # `active` is whether the leader has recently heard from the member. If no leader can be reached, it
@@ -91,7 +87,6 @@ async def _network_lines(session: Session) -> list[str]:
         ranges = ranges_of(await session.client.get(SERVICE_CIDR, "", KUBERNETES))
     except (Forbidden, NotFound):
         return []
-    # `pool` has the addresses for LoadBalancer Services.
     pool = f"; load balancers {ranges.pool}" if ranges.pool else ""
     return [
         f"Network: pods {comma_separated(ranges.pods)}; services {comma_separated(ranges.services)}{pool}; "
@@ -112,16 +107,13 @@ async def _cluster_info(session: Session) -> int:
     )
     if not members:
         address = status.leader_address or session.settings.server
-        # `status.master` is the name of the master that has answered.
         session.print_line(f"Orchestra master {status.master} is running at {address}")
-    # The masters may share one address for clients, such as a virtual IP that moves to a healthy master.
     if cluster_address := (await client.version()).cluster_address:
         session.print_line(f"The cluster's address is {cluster_address}")
     for service in services.items:
         session.print_line(f"{service.metadata.name} is running in namespace {service.metadata.namespace}")
     # `node_status` is the STATUS column of `get nodes`, such as "Ready,SchedulingDisabled".
     ready = sum(node_status(node).startswith("Ready") for node in nodes.items)
-    # `started_seconds` is the Unix time at which the master started, and `now_ns` is the wall clock.
     uptime = human_duration(session.now_ns() // NS_PER_SECOND - status.started_seconds)
     session.print_line(
         f"Nodes: {ready} of {len(nodes.items)} ready, {status.agents_connected} agents connected"

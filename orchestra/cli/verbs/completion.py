@@ -4,9 +4,6 @@
 `orchestra __complete -- WORD...` with the words typed so far, the last of which is incomplete or empty.
 `__complete` prints one completion per line, optionally followed by a tab and a description. The single line
 `:files` tells the script to complete file names instead.
-
-A *verb* is the first word of a command, such as `rollout` in `rollout status`. A `Session` is one run of a
-command, with its arguments, its API client and its output.
 """
 
 import asyncio
@@ -133,7 +130,7 @@ _RESOURCE_COMMANDS = {
     "rollout status", "rollout history", "rollout undo", "rollout pause", "rollout resume", "rollout restart",
     "set env", "set image", "set resources", "set selector", "set serviceaccount",
 }  # fmt: skip
-# Commands whose argument is the name of a member of the Raft group, that is, of a control plane server.
+# Commands whose argument is the name of a member of the Raft group.
 _MEMBER_COMMANDS = {"member remove", "member promote", "member move-leader"}
 # Commands and flags whose argument is a path.
 _FILE_COMMANDS = {"snapshot save", "snapshot status", "snapshot restore", "snapshot list", "snapshot keys"}
@@ -165,7 +162,6 @@ async def _completions_for(session: Session, words: Sequence[str]) -> list[str]:
     if not arguments:
         if current.startswith("-"):
             return _complete_flag_names(GLOBAL_FLAGS, current)
-        # The summary is the verb's one-line description in the help.
         return [f"{verb}\t{summary}" for verb, (_, _, summary) in VERBS.items() if verb.startswith(current)]
     try:
         command, words_without_verb = find_command(before)
@@ -181,7 +177,6 @@ async def _completions_for(session: Session, words: Sequence[str]) -> list[str]:
         return [f"{name}={each}" for each in await _complete_flag_value(session, flag, value)] if flag else []
     if current.startswith("-"):
         return _complete_flag_names(flags, current)
-    # A group of subcommands, such as `rollout`, lists them in `commands`.
     if command.commands:
         subcommands = [sub.name.rsplit(" ", 1)[-1] for sub in command.commands]
         return [word for word in subcommands if word.startswith(current)]
@@ -208,10 +203,8 @@ async def _completions_for(session: Session, words: Sequence[str]) -> list[str]:
 
 
 def _takes_value(flag: Flag) -> bool:
-    """Whether a flag requires a value.
-
-    The value is optional for the verbosity flag `-v`, whose type is "level", and for a flag that has an
-    `implied_value` to use when it stands alone, such as `--dry-run`.
+    """Whether a flag requires a value. It is optional for a "level", and for a flag with an
+    `implied_value`.
     """
     return flag.type not in ("bool", "level") and flag.implied_value is None
 
@@ -270,7 +263,7 @@ async def _complete_resources(
         # Only the last of several types is completed, as in `pods,ser`.
         head, comma, last = current.rpartition(",")
         built_in = [kind.plural for kind in KINDS]
-        # `resource` is PLURAL.GROUP, such as widgets.example.com. All versions of a kind have the same one.
+        # All versions of a kind have the same `resource`.
         custom = dict.fromkeys(kind.resource for kind in await _custom_kinds(session))
         names = [*built_in, *custom]
         return [head + comma + name for name in names if name.startswith(last)]
@@ -339,7 +332,6 @@ COMMANDS = (
         summary="Print completions, for the completion scripts.",
         usage="-- WORD...",
         run=_print_completions,
-        # As for `exec POD -- COMMAND`, the words after `--` go into `session.trailing_arguments`.
         takes_command=True,
     ),
 )

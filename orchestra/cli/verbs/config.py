@@ -1,11 +1,7 @@
 """Implements `orchestra config`, which shows and changes the command line's configuration file.
 
-The file is Orchestra's counterpart of a kubeconfig. Each of its "contexts" holds the addresses of a cluster's
-masters (control plane servers), a default namespace, the user's credentials, and the cluster's "authorities":
-the CA certificates that the client trusts.
-
-A `Session` is one run of a command. It has the positional `arguments`, the flags' values in `options`, the
-names of the flags that the user passed in `given_flags`, an API client and the output.
+The file is Orchestra's counterpart of a kubeconfig. Each of its contexts holds the addresses of a cluster's
+masters, a default namespace, the user's credentials, and the CA certificates that the client trusts.
 """
 
 import contextlib
@@ -89,10 +85,8 @@ async def _set_context(session: Session) -> int:
     server = session.options.server if "server" in session.given_flags else None
     namespace = session.options.namespace if "namespace" in session.given_flags else None
     existed = name in config.contexts
-    # `with_context` creates the context if it is missing. If `server` or `namespace` is None, it stays as is.
     config = with_context(config, name, server, namespace)
     context = config.contexts[name]
-    # Flags such as --token override the context's credentials.
     credentials = with_credential_flags(credentials_of_context(context), session.options)
     context = context._replace(
         authorities=credentials.authorities,
@@ -113,8 +107,8 @@ def _save_context(config: Config, name: str, context: Context) -> None:
 async def _import_contexts(session: Session) -> int:
     path = session.single_argument("FILE")
     config = load_config()
-    # The argument of `load_config` is the environment, which defaults to `os.environ`. An empty path would
-    # make it read the default file, so `config import ""` passes the directory "/", which cannot be read.
+    # An empty path would make `load_config` read the default file, so `config import ""` passes the directory
+    # "/", which cannot be read.
     file_config = load_config({"ORCHESTRA_CONFIG": STANDARD_INPUT_PATH if path == "-" else path or "/"})
     if not file_config.contexts:
         raise OrchestraError(
@@ -160,7 +154,7 @@ async def _refresh_authorities(session: Session) -> int:
     # `session.client` is created at its first use, below. Give it only the saved credentials, so that no flag
     # or environment variable can make the context trust a server that it did not trust before.
     session.credentials = credentials_of_context(context)
-    # `authorities()` downloads the cluster's CA certificates, which change when the CA is rotated.
+    # The cluster's CA certificates change when the CA is rotated.
     _save_context(config, name, context._replace(authorities=await session.client.authorities()))
     session.print_line(f'Context "{name}" trusts the cluster\'s current authority.')
     return 0

@@ -1,6 +1,6 @@
 """Implements `orchestra cordon` and `uncordon`, which mark nodes as unschedulable or schedulable again.
 
-They work like kubectl's. `orchestra drain` and `orchestra node reboot` reuse functions of this module.
+They work like kubectl's.
 """
 
 from collections.abc import Callable, Coroutine
@@ -26,7 +26,6 @@ async def find_nodes(session: Session, verb: str) -> "FoundObjects[core.Node]":
     if not session.arguments and not session.options.selector:
         raise UsageError(f"one or more nodes must be specified: {verb} NODE")
     names = [name.removeprefix("node/").removeprefix("nodes/") for name in session.arguments]
-    # `find` interprets `session.arguments` like the arguments of `kubectl get`, such as `nodes n1 n2`.
     session.arguments = ["nodes", *names]
     return cast("FoundObjects[core.Node]", await find(session))
 
@@ -74,5 +73,4 @@ def _make_command(verb_name: str, unschedulable: bool) -> Command:
     )
 
 
-# `main.py` imports this module and reads `COMMANDS`.
 COMMANDS = (_make_command("cordon", unschedulable=True), _make_command("uncordon", unschedulable=False))

@@ -1,9 +1,7 @@
 """Implements `orchestra cp`, which copies files and directories to and from containers.
 
 Like `kubectl cp`, it runs `tar` in the container through exec. Local packing and unpacking are blocking, so
-they run in a thread. An `Exchange` is one exec call: it carries the command's input, output and exit code.
-
-A `Session` is one run of `orchestra cp`: its flags' values (`options`), its `arguments`, and its API client.
+they run in a thread.
 """
 
 import asyncio
@@ -173,7 +171,6 @@ async def _upload(session: Session, source: Path, container: _ContainerCommands,
     tar_flags = ["--no-same-permissions", "--no-same-owner", "-m"] if session.options.no_preserve else ["-p"]
     unpacking = container.tar(*tar_flags, "-xf", "-", "-C", folder or ".", stdin=True)
     warn = _thread_safe_warn(session)
-    # `pack` writes the source as a tar archive, under `name`. With `holes`, sparse files stay sparse.
     await _run_with_input(unpacking, lambda stream: pack(source, name, stream, warn, holes=has_gnu_tar))
 
 
@@ -261,7 +258,6 @@ async def _cp(session: Session) -> int:
             f'{error.message}: "{remote.namespace}/{remote.pod}" is the pod "{remote.pod}" in the namespace '
             f'"{remote.namespace}"; name one pod'
         ) from None
-    # Without -c, `container_named` returns the pod's default or first container.
     container = _ContainerCommands(session, pod, container_named(session, pod, session.options.container))
     try:
         if source.pod:

@@ -1,13 +1,7 @@
 """Implements `orchestra create`, which works like `kubectl create`.
 
 With -f it creates the objects in manifests. Its subcommands build one object from flags: those for
-Deployments, Namespaces and PriorityClasses are here, and the others are in the modules `create_*.py`. The
-module `generated` (which is not generated code) has their shared helpers, such as for building a container.
-
-A `Session` has one command's arguments, its parsed flags (`options`), its API client and its output.
-`ChangePrinter` prints the result for each object, and knows the --dry-run mode: `is_client_dry_run` or
-`is_server_dry_run`. Its `create` sends an object to the server and prints the result, and its `finish` prints
-the objects themselves if -o asks for them.
+Deployments, Namespaces and PriorityClasses are here, and the others are in the modules `create_*.py`.
 """
 
 from orchestra.base.errors import UsageError
@@ -161,10 +155,8 @@ COMMANDS = (
             SECRET_COMMAND,
             *SERVICE_COMMANDS,
             *INGRESS_COMMANDS,
-            # For ServiceAccounts, their tokens, and RBAC roles and bindings.
             *ACCESS_COMMANDS,
             *JOB_COMMANDS,
-            # For PodDisruptionBudgets and ResourceQuotas.
             *POLICY_COMMANDS,
         ),
     ),

@@ -1,7 +1,6 @@
 """The subcommands of `orchestra create` for ServiceAccounts, their tokens, and RBAC roles and bindings.
 
-They take the same flags as kubectl's. `create.py` registers them. A `Session` is one run of a command: its
-flags' values (`options`), its positional arguments, its API client and its output.
+They take the same flags as kubectl's.
 """
 
 import math
@@ -30,8 +29,6 @@ if TYPE_CHECKING:
 
 
 async def _create_object(kind: Kind[Any], session: Session) -> int:
-    # `printer.create` sends the object to the API and prints the result. It honors --dry-run.
-    # `printer.finish` prints the object if --output asks for it.
     printer = ChangePrinter(session)
     obj = kind.new()
     obj.metadata.name = session.single_argument(what="NAME")
@@ -63,8 +60,7 @@ async def _fill_role(role: "RoleLike", session: Session) -> None:
         name, slash, subresource = word.partition("/")
         # "users" and "groups" are not kinds. They exist only in rules for the verb `impersonate`.
         if "." not in name and name not in ("*", "users", "groups"):
-            # Expands a name such as `deploy` to PLURAL.GROUP (`deployments.apps`). `with_custom_kinds` tries
-            # `parse_kind` with the built-in kinds first, and then also with those of the cluster's CRDs.
+            # Expands a name such as `deploy` to PLURAL.GROUP (`deployments.apps`).
             kind = await with_custom_kinds(session, partial(parse_kind, name))
             name = kind.resource
         plural, _, group = name.partition(".")
@@ -114,7 +110,6 @@ async def _create_token(session: Session) -> int:
     return 0
 
 
-# Flags of the types "list" and "array" may be repeated. Only the values of a "list" are split at commas.
 _ROLE_FLAGS = (
     Flag("verb", "The verbs that the role allows.", type="list"),
     Flag("resource", "The resources that it covers, such as pods, pods/log or jobs.batch.", type="list"),

@@ -1,7 +1,6 @@
 """Implements `orchestra create configmap` and `create secret`, which build objects from literals and files.
 
-They take the same flags as kubectl's. `create.py` registers them. A `Session` is one run of a command: its
-flags' values (`options`), its positional arguments, and its output.
+They take the same flags as kubectl's.
 """
 
 import ssl
@@ -21,8 +20,6 @@ _DOCKER_DATA_KEY = ".dockerconfigjson"
 async def _create_object(session: Session, obj: core.ConfigMap | core.Secret) -> int:
     if session.options.append_hash:
         obj.metadata.name += f"-{sources.content_hash(obj)}"
-    # `printer.create` creates the object through the API, honoring --dry-run, and prints "NAME created".
-    # With --output, `finish` prints the object instead.
     printer = ChangePrinter(session)
     await printer.create(obj)
     printer.finish()
@@ -40,7 +37,6 @@ def _read_data(session: Session, kind_name: str) -> dict[str, bytes]:
         literals=options.from_literal,
         files=options.from_file,
         env_files=options.from_env_file,
-        # A line `KEY` without `=` in an env file takes its value from this process's environment.
         environment=sources.environment(),
         warn=session.warn,
     )
@@ -127,8 +123,7 @@ _FROM_FILE = Flag("from-file", "A file (its name is the key), KEY=FILE, or a fol
 _DATA_FLAGS = (
     *_COMMON_FLAGS,
     _FROM_FILE,
-    # A flag of type "list" or "array" may be repeated. The value `a,b` is two items for a "list", but one
-    # item for an "array", so a literal may contain commas.
+    # An "array" is not split at commas, so a literal may contain them.
     Flag("from-literal", "A key with its value (KEY=VALUE).", type="array"),
     Flag("from-env-file", "A file with a line KEY=VALUE for each key.", type="list"),
 )

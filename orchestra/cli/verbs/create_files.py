@@ -1,7 +1,6 @@
 """Implements `orchestra create -f`, which creates the objects in manifests.
 
-`create.py` imports this module on demand, because its subcommands need no YAML parser. `Reported` is an
-exception with already formatted error messages.
+It is imported on demand, because the subcommands of `create` need no YAML parser.
 """
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, Reported, Unavailable, UsageError
@@ -23,17 +22,12 @@ async def create_from_files(session: Session) -> int:
     if not paths:
         raise UsageError("must specify -f: a file, a folder, or - for standard input")
     changes = ChangePrinter(session)
-    # This reads the manifests, and asks the server about the kinds of custom objects if necessary. `problems`
-    # has a formatted line for each error in the manifests.
     loaded = await load_with_custom_kinds(session, paths, validate=session.options.validate)
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to create")
     set_namespaces(loaded.objects, session.settings.namespace, session.settings.is_namespace_explicit)
     error_lines = list(loaded.problems)
     session.warn_all((*loaded.warnings, *error_lines))
-    # A server-side dry run stores nothing, so an object would be rejected if, say, its Namespace is only in
-    # the manifests. Orchestra's API therefore lets a dry run name "planned" objects, which it treats as if
-    # they existed.
     planned = PlannedObjects()
     for obj in namespaces_first(loaded.objects):
         try:
@@ -63,8 +57,6 @@ async def _create_object(
     if changes.is_client_dry_run or (changes.is_server_dry_run and await is_kind_pending(session, obj)):
         await validate_locally(session, loaded, obj)
         return obj
-    # `write_manifest` makes the call, and adds the file and the line to each of the server's validation
-    # errors.
     return await write_manifest(
         session,
         loaded,

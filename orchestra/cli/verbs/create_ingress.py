@@ -1,8 +1,4 @@
-"""Implements `orchestra create ingress`, which builds an Ingress from rules in kubectl's notation.
-
-`create.py` registers the command. The module `generated` is not generated code: it has the argument parsers
-that the subcommands of `create` share. A `Session` is one run of a command, with its arguments and flags.
-"""
+"""Implements `orchestra create ingress`, which builds an Ingress from rules in kubectl's notation."""
 
 import re
 from collections.abc import Sequence
@@ -52,7 +48,6 @@ def build_ingress(name: str, rules: Sequence[str], default_backend: str = "") ->
             raise UsageError(f"rule {rule[:200]} is invalid and should be in format {_RULE_SYNTAX}")
         host, path, backend, has_tls, secret = parsed.groups("")
         path_type = "Prefix" if path.endswith("*") else "Exact"
-        # `paths_of` returns the paths of the host's entry in `spec.rules`, and adds the entry if need be.
         paths_of(ingress, host).add(
             path=path.removesuffix("*"), pathType=path_type, backend=_parse_backend(backend)
         )
@@ -74,7 +69,6 @@ async def _create_ingress(session: Session) -> int:
     ingress.metadata.annotations.update(generated.parse_annotations(options.annotation))
     if class_name := getattr(options, "class"):
         ingress.spec.ingressClassName = class_name
-    # `create` sends the Ingress to the server. `finish` prints the resulting object if --output asks for it.
     await printer.create(ingress)
     printer.finish()
     return 0
@@ -91,7 +85,6 @@ INGRESS_COMMANDS = tuple(
             SHOW_MANAGED_FIELDS,
             FIELD_MANAGER,
             VALIDATE,
-            # A flag of type "array" may be repeated, and its values are not split at commas.
             Flag("annotation", "An annotation of the ingress (KEY=VALUE).", type="array"),
             Flag("class", "The ingress class (default: the cluster's default class)."),
             Flag("default-backend", "The SERVICE:PORT for requests that no rule matches."),

@@ -2,10 +2,6 @@
 
 Unlike Kubernetes, Orchestra allows a container without an image, which runs a program that is installed on
 the node. So --image is optional.
-
-`create.py` registers the commands. The module `generated` has helpers for commands that build an object from
-flags. `takes_command=True` lets the user give the container's command after `--`. The `Session` (one run of
-the CLI) has those words in `trailing_arguments`, and the positional arguments before them in `arguments`.
 """
 
 from orchestra.base.errors import UsageError
@@ -46,11 +42,8 @@ async def _job_from_cron_job(session: Session, name: str, source: str) -> batch.
 
 
 async def _create_job(session: Session) -> int:
-    # A ChangePrinter sends the writes and prints their results. It honors --dry-run, and its `finish` prints
-    # the objects if --output asks for them.
     changes = ChangePrinter(session)
     name = generated.one_name(session.arguments, subcommand="job")
-    # `getattr` is needed because `from` is a Python keyword.
     if source := getattr(session.options, "from"):
         job = await _job_from_cron_job(session, name, source)
     else:

@@ -1,7 +1,6 @@
 """Implements `orchestra create poddisruptionbudget` and `create quota`, which build objects from flags.
 
-They take the same flags as kubectl's. `create.py` registers them. `ChangePrinter.create` sends the object to
-the server and prints that it was created. With a flag like `-o yaml`, `finish` prints the whole object.
+They take the same flags as kubectl's.
 """
 
 import re
@@ -73,7 +72,6 @@ async def _create_quota(session: Session) -> int:
         if not name or not amount:
             raise UsageError(f'--hard takes RESOURCE=AMOUNT, such as pods=10, not "{pair}"')
         try:
-            # A protobuf Quantity keeps its text in the field `string`. `canonical` turns "0.5" into "500m".
             quota.spec.hard[name].string = canonical(amount)
         except ValueError as error:
             raise UsageError(f"--hard: {error}") from None

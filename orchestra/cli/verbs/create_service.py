@@ -1,6 +1,6 @@
 """Implements `orchestra create service`, which creates a Service for the pods with the label `app=NAME`.
 
-It takes the same flags as kubectl's. `create.py` registers the commands.
+It takes the same flags as kubectl's.
 """
 
 from functools import partial
@@ -37,7 +37,6 @@ def _build_service(name: str, service_type: str, ports: list[str]) -> core.Servi
 
 
 async def _create_service(service_type: str, session: Session) -> int:
-    """Returns the exit code. `session` is this run of the command line, with its arguments and its client."""
     options = session.options
     name = session.single_argument("NAME")
     # `getattr` is needed because only `create service clusterip` has --clusterip, and only `create service
@@ -56,8 +55,6 @@ async def _create_service(service_type: str, session: Session) -> int:
         if not options.external_name:
             raise UsageError("--external-name is required: the DNS name that the service is an alias of")
         service.spec.externalName = options.external_name
-    # `create` sends the Service to the API, and by default prints "service/NAME created". With -o json, yaml
-    # or a template, `finish` prints the object instead.
     printer = ChangePrinter(session)
     await printer.create(service)
     printer.finish()

@@ -1,13 +1,7 @@
 """Implements `orchestra token`, `user` and `revoke`, which issue and revoke access for machines and people.
 
-A "join token" lets a new machine join the cluster, in the role of a master (control plane server) or an agent
-(node), like a bootstrap token of kubeadm. A "join string" is such a token together with the public key of the
-cluster's certificate authority and the masters' addresses. A new user's credentials are printed as a "context
-file", Orchestra's counterpart of a kubeconfig.
-
-A `Credential` is the cluster's record of one node, user or join token. A join token is identified by its
-`id`, and its `name` field holds the text of --description. A `Session` has the options, the API client and
-the output streams of one run of a command. `Session.warn` prints any text to standard error.
+A new user's credentials are printed as a "context file", Orchestra's counterpart of a kubeconfig. A join
+token is identified by its `id`, and its `name` field holds the text of --description.
 """
 
 import math
@@ -73,7 +67,6 @@ async def _list_credentials(session: Session, types: Sequence[int]) -> list[tupl
     """Returns the credentials of these types, oldest first, each with its texts for EXPIRES and AGE."""
     session.reject_arguments()
     credentials = [each for each in await session.client.list_credentials() if each.type in types]
-    # A Unix time, like a credential's `created_seconds` and `expires_seconds`.
     now = session.now_ns() // NS_PER_SECOND
     rows = []
     for each in sorted(credentials, key=lambda each: (each.created_seconds, each.name)):
@@ -137,7 +130,7 @@ async def _create_user(session: Session) -> int:
     created = await session.client.create_user(
         name, options.groups, ttl_seconds=ttl, public_key=public_key_of(key) if folder else b""
     )
-    # The cluster's CA certificates, as PEM. The response has them even if it has no client certificate.
+    # The response has the CA certificates even if it has no client certificate.
     authorities = created.certificate.authorities
     context = Context(
         server=",".join(masters or created.masters),
@@ -153,7 +146,6 @@ async def _create_user(session: Session) -> int:
             ("client.crt", created.certificate.certificate),
             ("client.key", key),
         ):
-            # This writes the file atomically. `SystemDisk` is a thin wrapper of the file system calls.
             replace_file(SystemDisk(), folder / file, data)
     if session.err.isatty():
         session.warn(
@@ -181,8 +173,7 @@ async def _revoke(subject_type: Any, session: Session) -> int:
         raise UsageError("name what to revoke: node/NAME, master/NAME, user/NAME or token/ID")
     for name in words:
         if subject_type == "token":
-            # The user may paste a join string, a whole token, or a token's ID (its public part). `token_id`
-            # extracts the ID from a whole token, and returns "" for any other text.
+            # The user may paste a join string, a whole token, or a token's ID (its public part).
             name = token_id(parse_join_string(name).token if is_join_string(name) else name) or name
         revoked = await session.client.revoke(subject_type, name)
         session.print_line(f"{subject_type}/{name} revoked")
@@ -225,7 +216,6 @@ _USER_FLAGS = (
     _MASTER,
 )
 
-# The positional arguments of a Command are its name, summary, usage, flags, examples and function.
 COMMANDS = (
     Command(
         "token", "Create, list and revoke the tokens with which machines join.", "SUBCOMMAND [options]",

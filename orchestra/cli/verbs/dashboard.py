@@ -1,14 +1,12 @@
 """Implements `orchestra dashboard`, which opens the cluster's web dashboard in a browser.
 
-The masters (control plane servers) serve the dashboard. The command asks a master for a browser session, and
-prints a link with a single-use code, which the browser exchanges for the session's bearer token. A browser
-does not trust the cluster's certificate authority (CA), so the link leads to a relay on 127.0.0.1, which this
-command runs and which connects to a ready master over TLS. With --url, the link leads to the published
-dashboard (see `dashboard_publishing.py`) or to the user's own reverse proxy, and no relay is needed.
+The masters serve the dashboard. The command asks a master for a browser session, and prints a link with a
+single-use code, which the browser exchanges for the session's bearer token. A browser does not trust the
+cluster's certificate authority (CA), so the link leads to a relay on 127.0.0.1, which this command runs and
+which connects to a ready master over TLS. With --url, the link leads to the published dashboard or to the
+user's own reverse proxy, and no relay is needed.
 
-The parameter `session` represents this run of the command, and is unrelated to the browser session. It has
-the parsed flags (`options`), the connection settings in effect (`settings`) and the API client. Its
-`print_line` writes to standard output, and its `warn` to standard error.
+The parameter `session` is unrelated to the browser session.
 """
 
 import asyncio
@@ -78,7 +76,6 @@ async def _dashboard(session: Session) -> int:
     # In a cluster without TLS, the master reports every caller as the user UNSECURED. There is no CA then.
     ca_certificates = b"" if user == UNSECURED.name else await client.authorities()
     try:
-        # HOST is 127.0.0.1.
         listener = socket.create_server((HOST, options.port))
     except OSError as error:
         raise OrchestraError(f"cannot listen on port {options.port}: {socket_error_message(error)}") from None
@@ -89,9 +86,6 @@ async def _dashboard(session: Session) -> int:
         origin = f"http://{HOST}:{listener.getsockname()[1]}"
         link = sign_in_link(f"{origin}/dashboard/", browser_session.code, namespace)
         try:
-            # A master accepts connections without credentials from processes of its own Unix user on its own
-            # machine. Through the relay, every local user could get that access. `marked_as_relay` makes
-            # masters require credentials on this process's connections.
             with marked_as_relay(), on_signals(("SIGTERM", "SIGHUP"), task.cancel):
                 # On Linux, every user can read the browser's command line, so the secret link must not be in
                 # it. The browser gets the relay's URL with OPEN_PATH (/open) instead. The relay redirects
@@ -100,7 +94,6 @@ async def _dashboard(session: Session) -> int:
                 relay = BrowserRelay(masters, ca_certificates, link=link if IS_LINUX else "")
                 session.print_line(link)
                 session.warn(f"{_LINK_NOTICE.format(user=user)} Ctrl-C signs it out.")
-                # `first_of` runs both coroutines until one of them fails or a signal cancels this task.
                 await first_of(
                     relay.serve(listener), _open_browser(session, origin + OPEN_PATH if IS_LINUX else link)
                 )

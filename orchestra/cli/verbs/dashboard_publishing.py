@@ -2,10 +2,7 @@
 
 The dashboard is published by an ordinary Ingress and a Service in kube-system, which
 `objects/browser_sign_in/dashboard.py` describes. The certificate, the test request and the advice about DNS
-are those of `orchestra expose --host`. `dashboard.py` registers the commands.
-
-A `Session` holds the positional arguments, the flags (`options`), the API client and the output of one run of
-a command.
+are those of `orchestra expose --host`.
 """
 
 import contextlib

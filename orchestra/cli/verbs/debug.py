@@ -1,8 +1,6 @@
 """Implements `orchestra debug`, which works like `kubectl debug`.
 
 It adds an ephemeral container to a running pod, or creates a pod with access to a node, and can attach to it.
-`generated.container` and `generated.pod` build those objects from the values of flags. `session.hint` prints
-a message on standard error, unless the flag QUIET (--quiet) is given.
 """
 
 import secrets
@@ -53,7 +51,6 @@ async def _debug(session: Session) -> int:
     if options.tty and not options.stdin:
         raise UsageError("-i/--stdin is required for containers with -t/--tty=true")
     argument = session.arguments[0]
-    # `select` parses TYPE/NAME arguments into `targets`, which are pairs of a kind and a name.
     kind, node_name = select([argument]).targets[0] if "/" in argument else (None, "")
     if kind is NODE:
         pod, container_name = await _create_node_debug_pod(session, node_name)
@@ -72,7 +69,6 @@ async def _debug(session: Session) -> int:
 async def _add_ephemeral_container(session: Session, argument: str) -> tuple[core.Pod, str]:
     """Adds an ephemeral container to a pod. Returns the pod and the container's name."""
     options = session.options
-    # `argument` names the pod, or else a workload or a Service, of which this picks one pod.
     pod, _named_object = await pod_named(session, argument)
     name = options.container
     if not name:
@@ -144,7 +140,6 @@ COMMANDS = (
         orchestra debug -it node/pi-kitchen
         """,
         _debug,
-        # The arguments after `--` become `session.trailing_arguments`.
         takes_command=True,
     ),
 )

@@ -1,8 +1,6 @@
 """Implements `orchestra delete`, which works like `kubectl delete`.
 
 It deletes objects by file, name or label, several at a time, and by default waits until they are gone.
-The `Session` is one run of the CLI. It has the parsed flags in `options`, and the names of those that the
-user typed in `given_flags`. A `ChangePrinter` prints the result lines, and knows the mode of --dry-run.
 """
 
 import asyncio
@@ -73,8 +71,7 @@ async def _delete(session: Session) -> int:
             f'invalid cascade value ({options.cascade}). Must be "background", "foreground", or "orphan"'
         )
     grace_period = _grace_seconds(session)
-    # Fetch the objects to delete, including custom resources. `with_unreadable` includes a named object whose
-    # stored data is corrupt, so that it can still be deleted.
+    # `with_unreadable` includes a named object whose stored data is corrupt, so that it can still be deleted.
     try:
         found = await find(session, with_unreadable=True, custom=True)
     except ComposeFileGiven as given:
@@ -82,7 +79,6 @@ async def _delete(session: Session) -> int:
 
         return await delete_project(session, given, grace_period)
     if options.ignore_not_found or options.all:
-        # `found.failures` has the errors of fetching the objects. This drops the NotFound errors from it.
         found.ignore_missing()
     if not found.objects and not found.failures:
         session.print_line("No resources found")
@@ -99,7 +95,7 @@ async def _delete(session: Session) -> int:
         """Deletes an object. Returns whether it is gone already, and not just terminating."""
         if kind_of(obj) is CUSTOM_RESOURCE_DEFINITION:
             # The CRD's custom objects go first. Otherwise they would vanish with it, and deleting them would
-            # fail. A custom object is a ParsedObject, whose `resource` is PLURAL.GROUP, like its CRD's name.
+            # fail. A custom object's `resource` is its CRD's name.
             custom_object_deletions = [
                 task
                 for each, task in deletions_with_objects
@@ -136,7 +132,6 @@ async def _delete(session: Session) -> int:
     if options.wait and terminating:
         await _wait_until_gone(session, terminating)
     if failures:
-        # The CLI catches `Reported`, prints its lines, and exits with an error status.
         raise Reported([line for failure in failures for line in format_error(failure)])
     return 0
 
@@ -159,7 +154,6 @@ async def _delete_object(
     kind = kind_of(obj)
     _, is_gone = await session.client.delete(
         kind,
-        # This is "" for a cluster-scoped kind.
         request_namespace(kind, obj.metadata.namespace),
         obj.metadata.name,
         propagation=cascade,
@@ -175,7 +169,6 @@ def _print_deleted(session: Session, printer: ChangePrinter, obj: ApiObject) -> 
         session.print_line(object_name(obj))
     else:
         force = "force " if session.options.force else ""
-        # Prints the text, and marks it if this is a dry run.
         printer.line(f'{qualified_kind(kind_of(obj))} "{obj.metadata.name}" {force}deleted')
 
 
@@ -190,7 +183,6 @@ async def _wait_until_gone(session: Session, objects: list[ApiObject]) -> None:
         ) from None
 
 
-# `main.py` imports this module and reads this variable.
 COMMANDS = (
     Command(
         "delete",
@@ -203,7 +195,6 @@ COMMANDS = (
                 "cascade",
                 "How to treat dependents: background, foreground or orphan.",
                 default="background",
-                # The value of a bare --cascade.
                 implied_value="background",
             ),
             DRY_RUN,
@@ -217,7 +208,6 @@ COMMANDS = (
                 "How many seconds the processes get to stop. If negative, it is the object's own setting.",
                 type="int",
                 default=-1,
-                # The flag accepts the range of an int64 instead of an int32.
                 bits=64,
             ),
             Flag("ignore-not-found", "Succeed if a named object does not exist.", type="bool"),

@@ -1,14 +1,7 @@
 """Implements `orchestra describe`, which prints objects with their related objects and events, like kubectl.
 
-This module fetches the data. Each kind has a "printer", the code that formats its objects for `get` and
-`describe`. The printer also chooses the related objects.
-
-Importing asyncio is slow, so a command that describes a single object first tries a "short read": it sends
-its requests on a blocking socket. If it needs more than simple, successful requests (for example, a list has
-a second page), the attempt is abandoned before any output, and the command is run again with asyncio.
-
-A `Session` is one run of a command: its parsed options, its API client and its output. `FoundObjects` has the
-fetched `objects`, and in `failures` the errors for those that could not be fetched.
+This module fetches the data. Each kind's printer formats it, and also chooses the related objects. A single
+object is first tried as a short read.
 """
 
 from collections.abc import Callable, Coroutine, Sequence
@@ -65,7 +58,6 @@ async def _fetch_related(session: Session, obj: ApiObject) -> Sequence[ApiObject
     """Lists the other objects that the description shows, such as the pods on a node."""
     # This is one query, a list of queries, or None.
     queries = printer_of(kind_of(obj)).related_queries(obj)
-    # `gather` runs the requests concurrently, or during a short read one after another.
     answers = await session.gather(
         session.client.list(each.kind, each.namespace, labels=each.labels, fields=each.fields)
         for each in (queries if isinstance(queries, list) else [queries])
@@ -128,21 +120,17 @@ def _is_short_read(session: Session) -> bool:
 
 
 async def _describe(session: Session) -> int:
-    # The selection has the `kinds` in the arguments, and as `targets` the kind and name of each named object.
-    # It is empty if files are given with -f.
+    # The selection is empty if files are given with -f.
     selection = (
         Selection() if filenames(session) else await select_with_custom_kinds(session, session.arguments)
     )
     if not filenames(session) and not session.arguments:
         raise UsageError('you must specify the type of resource to describe: see "orchestra api-resources"')
-    # With `need_names=False`, a kind without names is allowed, and stands for all its objects.
     check_arguments(session, selection, need_names=False)
     if filenames(session) or selection.targets:
-        # With `custom=True`, custom resources are found too.
         found = await find(session, need_names=False, custom=True)
         found = await _add_prefix_matches(session, selection, found)
     else:
-        # `session.namespace` is "" with --all-namespaces.
         found = await list_all(session, selection.kinds, session.namespace)
         if not found.objects:
             suffix = f" in {session.settings.namespace} namespace."
@@ -158,7 +146,6 @@ async def _describe(session: Session) -> int:
         session.write(("\n\n" if has_printed else "") + text)
         has_printed = True
     if hint:
-        # The hint goes to standard error, after an empty line.
         session.warn_all(["", *hint])
     found.raise_failures()
     return 0

@@ -3,8 +3,6 @@
 It compares each "live" object, as it is stored, with the "merged" object that the server returns for a dry
 run of apply. The exit code is 1 if there are differences, and 2 after an error. The values of Secrets are
 masked, but the output shows which of them would change.
-
-A `Session` is one run of a command: its parsed options, its API client and its output.
 """
 
 import asyncio
@@ -54,7 +52,6 @@ def comparable_yaml(
     live: ApiObject | None, merged: ApiObject, *, managed_fields: bool = False
 ) -> tuple[str, str]:
     """Returns both objects as YAML, without the last-applied annotation. A missing live object becomes ""."""
-    # `manifest` converts an object to plain JSON data.
     before = manifest(live, managed_fields=managed_fields) if live is not None else None
     after = manifest(merged, managed_fields=managed_fields)
     for data in (before, after):
@@ -88,7 +85,6 @@ async def _diff(session: Session) -> int:
 
 
 async def _compare(session: Session) -> int:
-    # This parses the files of -f into `applier.objects`, and their errors into `applier.loaded.problems`.
     try:
         applier = await Applier.read(session)
     except ComposeFileGiven as given:
@@ -103,7 +99,7 @@ async def _compare(session: Session) -> int:
         except (Unavailable, DeadlineExceeded):
             raise
         except (ApiError, Reported) as error:
-            # `applier.apply` raises `Reported`, an error with ready-to-print lines, for an invalid manifest.
+            # `Reported` means an invalid manifest.
             session.warn_all(apply_error_lines(error))
             failed = True
             continue
@@ -159,12 +155,10 @@ async def _fetch_live_and_merged(
     live: ApiObject | None
     for _ in range(_ATTEMPTS_MAX):
         try:
-            # The namespace is "" for a cluster-scoped kind.
             namespace = request_namespace(kind, obj.metadata.namespace)
             live = await session.client.get(kind, namespace, obj.metadata.name)
         except NotFound:
             live = None
-        # `_outcome` is the word that `orchestra apply` would print, such as "created".
         merged, _outcome = await applier.apply(obj, dry_run=True)
         if live is None or live.metadata.resourceVersion == merged.metadata.resourceVersion:
             break
@@ -181,7 +175,6 @@ async def _run_external_diff(
         for side in (live, merged):
             side.mkdir()
         for name, before, after in differences:
-            # `file_name_for` escapes the characters that Windows does not allow in file names.
             if before:
                 (live / file_name_for(name)).write_text(before, encoding="utf-8")
             (merged / file_name_for(name)).write_text(after, encoding="utf-8")

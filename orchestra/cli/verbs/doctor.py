@@ -1,11 +1,7 @@
 """Implements `orchestra doctor`, which finds problems of this machine and the cluster, with remedies.
 
 This module runs the checks, applies the fixes for --fix, and prints the report. The machine's checks are in
-`hosts/doctor`, and `ClusterChecks` runs those of the cluster. Each check returns "findings": a problem with
-its remedy, and sometimes a script that fixes it.
-
-A machine can run two daemons, called its roles: "master" (control plane) and "agent" (Orchestra's kubelet). A
-`MachinePurpose` has the roles to check the machine for, and the command-line flags of each.
+`hosts/doctor`, and `ClusterChecks` runs those of the cluster.
 """
 
 import os
@@ -64,13 +60,9 @@ class _DoctorReport:
 def _machine_findings(
     purpose: MachinePurpose, cluster: ClusterChecks, *, wants_mirrors: bool
 ) -> list[Finding]:
-    # `local_facts` runs a shell script that collects data about this machine, such as its disks and clock.
     facts = local_facts(purpose)
     found = host_findings(facts, purpose)
-    # If the current user is not root, this checks the requirements for running a node agent as that user.
     found += rootless_findings(purpose)
-    # In Orchestra, the node agent runs HAProxy as the built-in ingress controller. If the cluster has an
-    # Ingress for that controller (`has_routes`), this checks HAProxy, and that ports 80 and 443 are open.
     found += route_findings(facts, purpose, has_routes=cluster.has_routes)
     if cluster.has_scrapers and purpose.kubelet_port.role in purpose.roles:
         found += kubelet_port_findings(facts.firewalls, purpose.kubelet_port)
@@ -82,7 +74,6 @@ def _machine_findings(
     )
     if wants_mirrors or cluster.uses_mirrors or facts.has_mirrored_volumes:
         found += mirror_findings(facts, purpose)
-    # `cluster.clock` is the offset of a master's clock from this machine's, or None if that is unknown.
     if cluster.clock is not None:
         found += clock_skew_findings(
             facts, reference=cluster.clock, reference_name="the master's", is_master=MASTER in purpose.roles
@@ -183,7 +174,6 @@ async def _doctor(session: Session) -> int:
     if options.output:
         session.write(FORMATTERS[options.output](_report_as_data(report)))
     else:
-        # `cluster.exists` is false if the user has configured no server, and no master answers locally.
         session.print_line(_report_as_text(session, report, has_cluster=cluster.exists))
     return 0 if report.is_ok and all_fixed else 1
 
@@ -191,7 +181,7 @@ async def _doctor(session: Session) -> int:
 def _examine_machine(session: Session, cluster: ClusterChecks) -> tuple[_DoctorReport, bool]:
     """Examines this machine, and repairs it with --fix. Returns the report, and whether every fix worked."""
     options = session.options
-    # This detects the machine's roles. An invalid config file or a stopped daemon becomes a finding.
+    # An invalid config file or a stopped daemon becomes a finding.
     purpose, setup_findings = local_purpose()
     # Without a detected role or --role, a machine whose CLI is configured for an API server is taken for a
     # user's workstation, with no role. Any other may be about to join a cluster, so both roles are checked.

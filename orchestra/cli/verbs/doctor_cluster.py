@@ -1,10 +1,7 @@
 """The part of `orchestra doctor` that examines the cluster: it fetches state through the API for the checks.
 
-The checks themselves are pure functions in `objects/findings` and `hosts/doctor`. Each returns "findings": a
-problem with its remedy. A "fatal" finding makes the examination fail, and any other is a warning.
-
-A "master" is a control plane server. The masters form a Raft group, so the API lists them as "members". The
-module `edge` has the checks for NetworkPolicies, and for the proxy that serves Ingresses on the nodes.
+The checks themselves are pure functions in `objects/findings` and `hosts/doctor`. A fatal finding makes the
+examination fail, and any other is a warning.
 """
 
 import asyncio
@@ -111,7 +108,6 @@ class ClusterChecks:
             self._members = members_list
             views = await self._fetch_views(members_list)
             self.findings += masters.master_findings(members_list, views)
-            # Reports each master that has no Raft connection to another master which is running.
             self.findings += masters.link_findings(views)
             if members_list and not any(each.leader for each in members_list):
                 self.skipped.append("nodes and pods (no master leads)")
@@ -164,11 +160,9 @@ class ClusterChecks:
     async def _check_cluster_state(self, versions: dict[str, str]) -> None:
         """Runs the checks that need a Raft leader. `versions` has each master's Orchestra version by name."""
         client = self._session.client
-        # `try_masters` makes the nodes test their connections to all masters first.
         if status := await self._fetch_or_skip("the master's parts", client.status(try_masters=True)):
             tree = api.ActorsResponse(process=f"master/{status.master}", actors=status.actors)
             self.findings += cluster.actor_findings(tree)
-            # Reports the masters that some nodes cannot reach. `detours` lists these masters for each node.
             self.findings += masters.detour_findings(status.detours, self._members)
         nodes = await self._fetch_or_skip("the nodes", client.list(NODE))
         if nodes is not None:
@@ -184,7 +178,6 @@ class ClusterChecks:
         if volumes is not None:
             self.findings += volume_findings(volumes.items)
             await self._check_mirrors(volumes.items, nodes.items if nodes else ())
-        # `check_extensions` makes a master test the admission webhooks and the APIServices.
         if extensions := await self._fetch_or_skip("webhooks and APIServices", client.check_extensions()):
             self.findings += (Finding(each.problem, each.remedy, each.fatal) for each in extensions.faults)
         # Masters of Orchestra 0.4.0 serve neither Ingresses nor NetworkPolicies.
@@ -198,8 +191,7 @@ class ClusterChecks:
             with contextlib.suppress(Forbidden):
                 self.has_scrapers |= bool((await client.list(SERVICE, labels=selector)).items)
         security = await self._fetch_or_skip("the cluster's security", client.security_status())
-        # `stage` is the progress of `orchestra cluster secure`. Only at SECURE do all requests need
-        # credentials.
+        # Only at SECURE do all requests need credentials.
         if security and security.stage != SECURE:
             self.findings.append(_INSECURE_CLUSTER)
         if security and security.has_sign_in:
@@ -252,9 +244,7 @@ class ClusterChecks:
     async def _check_routes_and_policies(self, nodes: Sequence[core.Node]) -> None:
         client = self._session.client
         if (await client.list(NETWORK_POLICY, limit=1)).items:
-            # Reports the Ready nodes that cannot enforce NetworkPolicies.
             self.findings += edge.policy_findings(nodes)
-        # Select the Ingresses that Orchestra's own ingress controller serves.
         own_classes = served_names([*(await client.list(INGRESS_CLASS)).items])
         ingresses = [each for each in (await client.list(INGRESS)).items if class_of(each) in own_classes]
         self.has_routes = bool(ingresses)

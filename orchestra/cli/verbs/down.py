@@ -1,7 +1,7 @@
 """Implements `orchestra down`, which stops a cluster that `orchestra up` runs on this machine.
 
-It acts only on the clusters that this user's `up` processes have recorded (`hosts/local/records.py`), and
-sends no request to any API. So it cannot harm an installed cluster or one on other machines.
+It acts only on the clusters that this user's `up` processes have recorded, and sends no request to any API.
+So it cannot harm an installed cluster or one on other machines.
 """
 
 from collections.abc import Sequence

@@ -1,7 +1,6 @@
 """Implements `orchestra drain`, which cordons nodes and evicts their pods, for maintenance.
 
 It works like `kubectl drain`, and also waits until the evicted pods' replacements are ready on other nodes.
-The eviction logic is in `client/waiting/draining.py`.
 """
 
 from orchestra.base.units import NS_PER_SECOND
@@ -22,7 +21,6 @@ def _replacement_wait_seconds(session: Session) -> float | None:
     after at most a minute or half of --timeout, so that replacements that never get ready do not block it.
     """
     flags = session.options
-    # `flags` has the value of every flag, and `given_flags` names those that are on the command line.
     if "wait-for-replacements" in session.given_flags:
         return None if flags.wait_for_replacements else 0
     return min(_REPLACEMENT_WAIT_SECONDS, flags.timeout / 2 or _REPLACEMENT_WAIT_SECONDS)
@@ -47,7 +45,6 @@ def _drain_options(session: Session) -> DrainOptions:
 
 
 async def _drain(session: Session) -> int:
-    # `changes.line` prints a line, and appends "(dry run)" to it in a dry run.
     changes = ChangePrinter(session)
     found = await find_nodes(session, verb="drain")
     # If any of the nodes could not be read, the command fails before it changes anything.
@@ -86,7 +83,6 @@ COMMANDS = (
                 "How many seconds each pod gets to stop. A negative value means the pod's own setting.",
                 type="int",
                 default=-1,
-                # The value must fit in a signed integer of this size.
                 bits=64,
             ),
             Flag(

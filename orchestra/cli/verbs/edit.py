@@ -1,10 +1,6 @@
 """Implements `orchestra edit`, which opens objects in the user's editor, and sends the changes as a patch.
 
 Like `kubectl edit`, it reopens the editor after an invalid edit, with the errors as comments at the top.
-
-Raising `Reported(lines)` ends the command, and prints those lines as the error. `session.write` prints to
-standard output, and `session.warn` to standard error. The argument `custom=True` makes a function accept
-custom objects (those of a CustomResourceDefinition) as well as built-in ones.
 """
 
 import asyncio
@@ -134,8 +130,7 @@ def _parse_edited(body: str, obj: ApiObject, file_name: str) -> tuple[ManifestOb
         return None, errors_found
     if len(result.objects) != 1:
         return None, [f"there must be exactly one object, found {len(result.objects)}"]
-    # `parsed.data` is the manifest as a dictionary. `parsed.obj` is a protobuf message for a built-in kind,
-    # and otherwise a dictionary too. `custom_object` wraps the latter to give it `.metadata`.
+    # `parsed.obj` is a dictionary for a custom kind. `custom_object` wraps it to give it `.metadata`.
     parsed = result.objects[0]
     edited = (
         custom_object(kind, parsed.obj)
@@ -172,7 +167,6 @@ async def _edit_object(session: Session, printer: ChangePrinter, obj: ApiObject,
     """Lets the user edit one object in a file in `folder`, until the edit is accepted or cancelled."""
     kind = kind_of(obj)
     shown: dict[str, Any] = manifest(obj, managed_fields=session.options.show_managed_fields)
-    # `file_name_for` escapes the characters and names that Windows reserves.
     path = folder / file_name_for(f"{kind.plural}-{obj.metadata.name[:60]}.yaml")
     original = body = yaml_text(shown)
     errors_found: list[str] = []
@@ -209,7 +203,6 @@ async def _edit_object(session: Session, printer: ChangePrinter, obj: ApiObject,
         try:
             patched = await session.client.patch(
                 kind,
-                # This is "" for a cluster-scoped kind.
                 request_namespace(kind, obj.metadata.namespace),
                 obj.metadata.name,
                 patch,
@@ -219,8 +212,8 @@ async def _edit_object(session: Session, printer: ChangePrinter, obj: ApiObject,
             session.warn(f'A copy of your changes has been stored to "{_save_copy(path)}"')
             raise
         except ApiError as error:
-            # If the parser has kept the YAML syntax tree (`edited.node`), each field that the server has
-            # rejected (`violations`) is reported with its line number in the file.
+            # With the YAML syntax tree, each field that the server has rejected is reported with its line
+            # number.
             has_line_numbers = isinstance(error, Invalid) and error.violations and edited.node is not None
             errors_found = (
                 manifest_errors.violation_lines(edited, error.violations)
@@ -244,14 +237,11 @@ async def _edit(session: Session) -> int:
     printer = ChangePrinter(session)
     if not session.arguments and not session.options.filename:
         raise UsageError("must specify the resource to edit: TYPE NAME, TYPE/NAME or -f FILE")
-    # Fetches the objects that the command line names.
     found = await find(session, custom=True)
     with tempfile.TemporaryDirectory(prefix="orchestra-edit-") as folder:
         for obj in found.objects:
             await _edit_object(session, printer, obj, Path(folder))
-    # Prints the edited objects if -o asks for them.
     printer.finish()
-    # Fails if some of the requested objects could not be fetched.
     found.raise_failures()
     return 0
 

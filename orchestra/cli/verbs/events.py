@@ -1,8 +1,4 @@
-"""Implements `orchestra events`, which lists or watches Events, oldest first, like `kubectl events`.
-
-A `Session` is one run of a command, with its parsed flags (`options`), its API client and its output. Its
-`namespace` is the one that the user has chosen, or "" with --all-namespaces.
-"""
+"""Implements `orchestra events`, which lists or watches Events, oldest first, like `kubectl events`."""
 
 from collections.abc import Sequence
 
@@ -24,7 +20,6 @@ def _event_row(event: core.Event, now_ns: int, with_namespace: bool) -> list[str
     """Returns the table cells of one event."""
     involved = event.involvedObject
     row = [
-        # The event's age, such as `5s`, or `5s (x3 over 2m)` if it has occurred several times.
         event_interval(event, now_ns),
         event.type,
         event.reason,
@@ -40,7 +35,6 @@ async def _field_selector_for(session: Session, target: str) -> str:
         return ""
     if target.count("/") != 1:
         raise UsageError("--for must be in resource/name form")
-    # This parses TYPE/NAME into a (kind, name) pair. It may ask the server whether TYPE is a custom resource.
     selection = await select_with_custom_kinds(session, [target])
     kind, name = selection.targets[0]
     return f"involvedObject.kind={kind.kind},involvedObject.name={name}"
@@ -105,8 +99,6 @@ COMMANDS = (
         orchestra events --types=Warning -A -w
         """,
         _events,
-        # A "short read" is a run that makes a few requests and exits. The CLI runs it without importing
-        # asyncio, so that it starts faster.
         is_short_read=lambda session: not session.options.watch,
     ),
 )

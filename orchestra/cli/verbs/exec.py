@@ -21,10 +21,8 @@ async def _exec(session: Session) -> int:
         raise UsageError("exec [POD] [COMMAND] is not supported: use exec [POD] -- [COMMAND]")
     if not session.arguments:
         raise UsageError("pod, type/name must be specified")
-    # The trailing arguments are the words after `--`.
     if not session.trailing_arguments:
         raise UsageError("you must specify at least one command for the container")
-    # For TYPE/NAME, this picks one pod of that workload or Service.
     pod, _named_object = await pod_named(session, session.arguments[0])
     container = container_named(session, pod, options.container)
     if session.blocking_reader is not None:
@@ -50,9 +48,7 @@ async def _exec_on_event_loop(session: Session, pod: core.Pod, container: str, c
     stdin_fd = stdin_descriptor() if options.stdin else -1
     tty = options.tty and (is_terminal(stdin_fd) or not options.stdin)
     if options.tty and not tty:
-        # Prints on standard error, unless the user has given --quiet (the flag QUIET).
         session.hint("Unable to use a TTY - input is not a terminal or the right kind of file")
-    # The exchange is the two-way stream that carries the command's input, output and exit code.
     exchange = session.client.exec(
         pod.metadata.namespace,
         pod.metadata.name,
@@ -62,7 +58,6 @@ async def _exec_on_event_loop(session: Session, pod: core.Pod, container: str, c
         tty=tty,
         size=terminal_size(stdin_fd),
     )
-    # Copies data in both directions until the command ends. The result is None if no exit code has arrived.
     exit_code = await run_exchange(session, exchange, stdin_fd, tty=tty)
     return exit_code or 0
 
@@ -92,10 +87,7 @@ COMMANDS = (
         orchestra exec -i web-5d4f8-x2x9p -- sh -c 'cat > notes' < notes
         """,
         _exec,
-        # Accepts `-- COMMAND`.
         takes_command=True,
-        # If the function returns true, `_exec` is first tried with a `session.blocking_reader`. The keyword
-        # is named after the usual case, a command such as `get pods`.
         is_short_read=_can_run_without_event_loop,
     ),
 )

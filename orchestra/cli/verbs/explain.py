@@ -1,12 +1,7 @@
 """Implements `orchestra explain`, which prints the documentation of a kind or a field, like kubectl's.
 
-A built-in kind needs no server. Its fields come from a `Schema`, which describes a protobuf message. There,
-`Field.shape` is an enum for the field's type, such as INT32 or QUANTITY. A custom kind is explained from the
-JSON schema in its CustomResourceDefinition, which is fetched from the server.
-
-A kind's `message` is its protobuf class, and its `resource` is its plural name with its API group.
-`field_doc(kind, message, field)` returns a field's description. The kind may be None for a message that all
-kinds share, such as ObjectMeta.
+A built-in kind needs no server: its fields come from its protobuf message. A custom kind is explained from
+the JSON schema in its CustomResourceDefinition, which is fetched from the server.
 """
 
 import difflib
@@ -181,7 +176,7 @@ def _as_json_schema(message: Schema) -> dict[str, Any]:
 
 
 async def _explain_custom(session: Session, kind: CustomKind, path: Sequence[str]) -> str:
-    # `kind.served` is the kind's entry in the server's list of kinds. That list omits the JSON schemas.
+    # The server's list of kinds omits the JSON schemas.
     description = await session.client.kind(kind.served.resource, with_schema=True)
     # The top-level fields that every object has, and that a CustomResourceDefinition may leave out.
     # Their descriptions are the same for all kinds, so `field_doc` needs no kind or message.
@@ -193,7 +188,7 @@ async def _explain_custom(session: Session, kind: CustomKind, path: Sequence[str
     schema = json.loads(description.schema or "{}")
     recursive = session.options.recursive
     lines = [*_header_lines(kind), *explain_schema(schema, common_fields, path, recursive=recursive)]
-    # The text comes from the cluster, so `printable` escapes characters that would control the terminal.
+    # The text comes from the cluster, and must not control the terminal.
     return "".join(printable(line) + "\n" for line in lines)
 
 
@@ -213,8 +208,7 @@ def _split_kind_and_path(
         return path[len(steps) :] if path[: len(steps)] == steps else None
 
     # A custom kind may have the name of a built-in one. The custom kind is chosen if the argument includes
-    # its API group, or if --api-version matches it. `served_named` returns the kind in a list that has `name`
-    # as its plural, singular or short name, or else None.
+    # its API group, or if --api-version matches it.
     matching_kinds = [
         each for each in custom if api_version in ("", each.api_version) and served_named([each], name)
     ]
@@ -252,7 +246,6 @@ async def _explain(session: Session) -> int:
     if _may_name_custom_kind(words, session.options.api_version):
         with suppress(OrchestraError):
             custom = await session.custom_kinds()
-    # `with_custom_kinds` calls `look_up([])`. If no kind matches, it fetches the custom kinds and retries.
     kind, path = look_up(custom) if custom else await with_custom_kinds(session, look_up)
     if isinstance(kind, CustomKind):
         session.write(await _explain_custom(session, kind, path))

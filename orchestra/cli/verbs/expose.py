@@ -1,11 +1,7 @@
 """Implements `orchestra expose`, which creates a Service for a workload, a pod or another Service.
 
 It works like `kubectl expose`. With --host, which kubectl lacks, it also creates an Ingress with a TLS
-certificate: `expose_host.py` does that.
-
-A `Session` is one run of the command: the flags' values (`options`), the names of the flags that the user has
-typed (`given_flags`), and the API client. A `ChangePrinter` prints the results, and tells whether --dry-run
-is `client` or `server`.
+certificate.
 """
 
 from collections.abc import Mapping, Sequence
@@ -115,7 +111,6 @@ def build_service(
             elif len(wanted) > 1:
                 service_port.name = f"port-{position}"
             target_port = parse_port_number(target) if target.isdecimal() else target
-            # `intstr.of` builds an IntOrString.
             service_port.targetPort.CopyFrom(intstr.of(target_port or port))
     return service
 
@@ -143,7 +138,6 @@ def _service_from_flags(
         if value:
             setattr(service.spec, field, value)
     service.spec.externalIPs.extend(options.external_ip)
-    # Applies the patch of --overrides, if there is one.
     return apply_overrides(session, service)
 
 
@@ -172,7 +166,6 @@ async def _expose(session: Session) -> int:
         if not changes.is_client_dry_run:
             service = await session.client.create(service, dry_run=changes.is_server_dry_run)
         changes.report(service, "exposed")
-    # Prints the created objects if -o asks for them.
     changes.finish()
     return 0
 

@@ -1,16 +1,6 @@
 """The last step of `orchestra expose --host`: probes the new URLs, and prints what the user still has to do.
 
-The user may have to create a DNS record, or to trust the cluster's root certificate. `expose --host` creates
-an Ingress for a host name, and `expose_host.py` calls this module once the Ingress is stored. A certificate's
-issuer is either an ACME authority such as Let's Encrypt (`https.ACME`), or the cluster's own CA
-(`https.CLUSTER`).
-
-A "route" is one host and path of the Ingress, and its `RouteCheck` is the result of requesting it.
-`addresses` are those in the Ingress's status, and `why_not` says why the application did not answer, or is ""
-if it did. Among the reasons are NO_ANSWER (the request has timed out), NO_CERTIFICATE (the host has no
-certificate yet) and NO_CONTROLLER (no ingress controller has given the Ingress an address).
-
-A `Session` holds the flags (`options`), the API client and the output of one run of a command.
+The user may have to create a DNS record, or to trust the cluster's root certificate.
 """
 
 import asyncio
@@ -48,7 +38,7 @@ def _describe_dns_target(addresses: Sequence[str], *, is_local: bool, is_public:
         target = f"one of {target}"
     if is_local or not is_public:
         return f"{target} in your DNS or in /etc/hosts"
-    # An Ingress's status may also hold host names. `ip_problem` returns None for a valid IP address.
+    # An Ingress's status may also hold host names.
     is_ip_address = not ip_problem(addresses[0])
     if is_ip_address and not ip_address(addresses[0]).is_global:
         return f"a public address that forwards the ports 80 and 443 to {target}"
@@ -75,8 +65,7 @@ def advice_lines(
     issuer = issuer_of(ingress, route.host)
     # `is_loopback` expects HOST:PORT, so a dummy port is added.
     is_local = is_loopback(host_port(outcome.addresses[0], 0))
-    # `failed_certificate` returns the status of the host's certificate if issuing it has failed. The HTTP URL
-    # is then shown instead of the HTTPS one. `port_of` reads that scheme's port from the Ingress's status.
+    # If issuing the host's certificate has failed, the HTTP URL is shown instead of the HTTPS one.
     has_failed = outcome.why_not == NO_CERTIFICATE and failed_certificate(ingress, host) is not None
     url = route._replace(has_tls=not has_failed).url(port_of(ingress, has_tls=not has_failed))
     yield f"{metadata.name} {'will answer' if outcome.why_not and not has_failed else 'answers'} at  {url}"
@@ -98,8 +87,6 @@ def advice_lines(
     if outcome.why_not == NO_CERTIFICATE:
         yield f"  `orchestra certificate list -n {metadata.namespace}` shows the state of its certificate."
     elif outcome.why_not == NO_ANSWER:
-        # The arguments of `can-reach` are a source, a destination and a port. The source `proxy` is the HTTP
-        # proxy on the nodes that serves Ingresses.
         command = f"orchestra can-reach -n {metadata.namespace} proxy svc/{route.service} {port}"
         yield f"  `{command}` shows whether a network policy blocks it."
 
@@ -125,7 +112,7 @@ async def wait_and_advise(
     client = session.client
     metadata = ingress.metadata
     timeout_seconds = session.options.timeout
-    # With -o, standard output is reserved for the objects. `session.hint` prints to standard error.
+    # With -o, standard output is reserved for the objects.
     print_advice = session.hint if session.options.output else session.print_line
     now = asyncio.get_running_loop().time
     deadline = now() + timeout_seconds

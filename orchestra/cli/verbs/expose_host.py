@@ -1,13 +1,7 @@
 """Implements `orchestra expose --host`, which publishes an application under a host name, with HTTPS.
 
-It creates or reuses a Service, and adds the routes to an Ingress of the same name. A "route" is one host and
-path prefix that leads to a Service. `expose.py` calls this module.
-
-The annotation `https.CERTIFICATE` on the Ingress makes the cluster obtain a certificate. Its value is the
-"issuer": `https.ACME` (an authority such as Let's Encrypt), `https.CLUSTER` (the cluster's own CA), or
-`https.AUTO`, which means CLUSTER for private names such as `web.localhost`, and ACME for all others.
-
-A `Session` is one run of the command, with the flags' values (`options`) and the API client.
+It creates or reuses a Service, and adds the routes to an Ingress of the same name. The annotation
+`https.CERTIFICATE` on the Ingress names the issuer, and makes the cluster obtain a certificate.
 """
 
 import contextlib
@@ -52,7 +46,6 @@ def parse_hosts_and_paths(hosts: Sequence[str], path: str, issuer: str) -> list[
     """
     found = []
     for text in hosts:
-        # The value may be a host name or a URL. The path is "" if it has none.
         host, url_path = host_and_path(text)
         if url_path and path and url_path != parse_path_prefix(path):
             raise UsageError(f"--host has the path {url_path}, and --path says {path}: give one of them")
@@ -72,7 +65,6 @@ def choose_http_port(ports: Sequence[core.ServicePort], wanted: str, owner: str)
     Raises: OrchestraError unless exactly one port fits.
     """
     tcp = [each for each in ports if each.protocol in ("", "TCP")]
-    # These are the ports that most likely speak HTTP, going by their names, numbers and appProtocol.
     found = web_ports(tcp)
     if wanted:
         found = [each for each in tcp if wanted in (str(each.port), each.name)]
@@ -114,7 +106,6 @@ def with_routes(
             if not class_of(updated) or not class_of(other) or class_of(other) == class_of(updated):
                 _check_route_is_free(route, metadata.namespace, other)
         add_route(updated, route.host, route.path, route.service, port)
-        # `tls_of` returns the entry of spec.tls that covers the host.
         if tls_of(updated, route.host) is None:
             _add_tls_entry(updated, route.host, same_namespace)
     if issuer:
@@ -175,9 +166,9 @@ async def expose_host(
     name = service.metadata.name
     routes = [IngressRoute(host, path, name, has_tls=True) for host, path in hosts_and_paths]
     others = await _list_ingresses(session, namespace)
-    # `orchestra up` starts a local cluster, and generates Ingresses for hosts such as `web.localhost`. One of
-    # those is deleted below if the user now asks for all of its hosts and paths. If it stayed, it would still
-    # get their traffic, because the older of two conflicting Ingresses wins.
+    # `orchestra up` generates Ingresses for hosts such as `web.localhost`. One of those is deleted below if
+    # the user now asks for all of its hosts and paths. If it stayed, it would still get their traffic,
+    # because the older of two conflicting Ingresses wins.
     replaced = [
         each
         for each in others
@@ -216,13 +207,11 @@ async def expose_host(
         for each in replaced:
             with contextlib.suppress(NotFound):
                 await client.delete(INGRESS, each.metadata.namespace, each.metadata.name)
-    # `report` prints a line for an object. With -o json or yaml, `finish` prints the objects.
     changes.report(service, "exposed" if is_new else "unchanged")
     changes.report(ingress, outcome)
     changes.finish()
     if options.dry_run != "none":
         return 0
-    # This waits until the routes are served, and prints their addresses.
     return await wait_and_advise(session, ingress, routes, port)
 
 
@@ -289,5 +278,4 @@ async def _list_ingresses(session: Session, namespace: str) -> Sequence[networki
     except Forbidden:
         return (await session.client.list(INGRESS, namespace)).items
     except NotFound:
-        # The masters, the cluster's API servers, run a version of Orchestra without Ingresses.
         raise OrchestraError("this cluster's masters know no Ingresses: upgrade them") from None

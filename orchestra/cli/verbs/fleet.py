@@ -1,10 +1,8 @@
 """The flags and the help texts of `orchestra fleet`, whose subcommands `fleet_commands.py` implements.
 
-A "fleet" is a set of machines ("hosts") on which Orchestra installs, upgrades and removes a cluster over SSH.
-Its "inventory" lists the hosts. Each host has the role "master" (control plane), "agent" (node), or both. A
-"release" is one build of Orchestra. `fleet up` adds a context for the new cluster (as in a kubeconfig) to the
-user's configuration, and saves the list of hosts on the user's computer under that context's name. Later
-subcommands use the hosts of the current context, or of the one that `--context` names.
+`fleet up` adds a context for the new cluster to the user's configuration, and saves the list of hosts on the
+user's computer under that context's name. Later subcommands use the hosts of the current context, or of the
+one that `--context` names.
 """
 
 from orchestra.cli.command import Command
@@ -76,7 +74,6 @@ COMMANDS = (
                     ),
                     PASSWORD_FLAG,
                     *CHOICE_FLAGS,
-                    # These say how to reach the S3 storage of an s3:// backup.
                     *S3_FLAGS,
                 ),
                 "orchestra fleet up -f fleet.yaml --dry-run",
@@ -168,7 +165,6 @@ COMMANDS = (
                 (*_COMMON_FLAGS, Flag("sudo", "Run the command as root.", type="bool")),
                 "orchestra fleet run --sudo -- apt-get update",
                 fleet_commands.run,
-                # `takes_command` makes this subcommand accept the arguments after `--`.
                 takes_command=True,
             ),
         ),

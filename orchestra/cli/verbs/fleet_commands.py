@@ -1,18 +1,7 @@
 """Implements the subcommands of `orchestra fleet`, whose flags and help texts are in `fleet.py`.
 
-A "fleet" is a set of hosts on which Orchestra manages a cluster over SSH. Each host has the role "master"
-(control plane), "agent" (node), or both, and a "release" is one build of Orchestra. Each fleet's host list is
-saved on the user's computer. `SavedFleet.known` is that list, and is empty if the fleet was never saved
-there. `SavedFleet.given` has the hosts that the user names now, as arguments or in an "inventory" file (-f).
-`SavedFleet.hosts` is the union of both.
-
-Each command opens a `FleetOperation`, whose `remotes` are all hosts. When a step fails on a host, the error
-is recorded in the host's `failure`, and the command continues with the other, `working` hosts. It reports the
-failed hosts at its end. `connect_to_fleet` also locks the fleet against other changes, unless `changes` is
-false. The operation's `cluster` queries and changes the cluster, by running `orchestra` on a master's host.
-
-For each remote, `host` is its entry in the host list, `installed` describes the installation of Orchestra
-that was found on it, and `name` is its name as a node or master.
+When a step fails on a host, the error is recorded in the host's `failure`, and the command continues with the
+other hosts. It reports the failed hosts at its end.
 """
 
 import shlex
@@ -93,23 +82,17 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
     has it, there are three masters, or one with fewer than three hosts.
     """
     options = session.options
-    # A new fleet must not overwrite a context (as in a kubeconfig) of the same name for another cluster.
+    # A new fleet must not overwrite a context of the same name for another cluster.
     saved.check_context_is_free()
     async with (
-        # This fetches and verifies the backup of --restore. It yields None without that flag.
         backup_to_restore(session, saved) as restore,
         connect_to_fleet(session, saved, changes=not options.dry_run) as fleet,
     ):
-        # A saved host may now have another address. This recognizes it by the node name in its installation,
-        # so that it keeps its saved settings. Unless `are_added` is set, it raises an error if a saved fleet
-        # has none of the given hosts.
+        # A saved host may now have another address, and must keep its saved settings.
         await saved.recognize(fleet, are_added=are_added)
-        # A bundle is a release, packed for installation on a host.
         bundles = BundleBuilder(options.release, say=fleet.print_line)
         # The nodes of these hosts lose the labels that an earlier run has set and the file no longer lists.
-        # `target_and_port` identifies a host by its SSH address and port.
         hosts_in_file = {*map(target_and_port, saved.given)} if options.filename else set()
-        # --settle is how long a restarted host must stay healthy before the next one is changed.
         launch = Launch(
             fleet,
             bundles,
@@ -118,7 +101,6 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
             hosts_in_file,
             wants_mirrors=options.mirrored or (restore is not None and restore.has_mirrored_volumes),
         )
-        # Check that the hosts are suitable. --fix also corrects the problems that can be corrected.
         await launch.check(masters, fix=options.fix and not options.dry_run)
         if options.dry_run:
             await launch.describe()
@@ -129,8 +111,6 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
             [each.host for each in fleet.remotes if not each.failure or target_and_port(each.host) in known]
         )
         await launch.install()
-        # Write the fleet's context, and with `use` make it the current one. The context authenticates as a
-        # cluster administrator, whose name is returned.
         admin_name = await saved.write_context(fleet, use=True)
         await _warn_of_unlisted_machines(fleet)
     context = load_config().contexts[saved.name]
@@ -163,7 +143,6 @@ async def _inspect_hosts(fleet: FleetOperation) -> None:
     """Connects to all hosts, and reads what is installed on each."""
     await fleet.inspect()
     for each in fleet.working:
-        # `has_moved` means that the host runs a master, and its IP address has changed since the install.
         if each.has_moved:
             each.show_note(
                 f"its address is no longer {each.installed.address}: `orchestra fleet up` fixes that"
@@ -310,8 +289,7 @@ async def remove(session: Session) -> int:
         # Unreachable hosts come first.
         for remote in sorted(remotes, key=lambda each: not each.failure):
             is_unreachable = bool(remote.failure)
-            # Clear the failure, or the removal's steps would skip the host. `is_away` removes an unreachable
-            # host from the cluster without draining it or uninstalling Orchestra from it.
+            # Clear the failure, or the removal's steps would skip the host.
             remote.failure = ""
             work = partial(
                 removal.remove,

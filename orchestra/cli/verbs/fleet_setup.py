@@ -1,9 +1,4 @@
-"""Prepares an `orchestra fleet` command from its flags: the hosts, their SSH connections, and any backup.
-
-A "fleet" is a set of hosts on which Orchestra manages a cluster over SSH. Its "inventory" lists the hosts,
-with their roles ("master" for the control plane, "agent" for a node) and the flags of each role. The user's
-computer stores each fleet's inventory. `fleet_commands.py` calls this module.
-"""
+"""Prepares an `orchestra fleet` command from its flags: the hosts, their SSH connections, and any backup."""
 
 import getpass
 import io
@@ -38,9 +33,9 @@ from orchestra.objects.findings.finding import abbreviate_names
 def load_fleet(session: Session, host_arguments: Sequence[str] = (), roles: Sequence[str] = ()) -> SavedFleet:
     """Returns the saved fleet, merged with the hosts of the inventory file (-f) or of `host_arguments`.
 
-    Each fleet has a context of the same name in the client configuration (like a kubeconfig). The fleet's
-    name comes from `options.context`, else from the inventory file, else from the current context. The hosts
-    in `host_arguments` get `roles`.
+    Each fleet has a context of the same name in the client configuration. The fleet's name comes from
+    `options.context`, else from the inventory file, else from the current context. The hosts in
+    `host_arguments` get `roles`.
     """
     options = session.options
     if options.filename and host_arguments:
@@ -49,8 +44,7 @@ def load_fleet(session: Session, host_arguments: Sequence[str] = (), roles: Sequ
         raise UsageError("--timeout must be more than 0, such as 5m")
     if options.filename:
         given = load_inventory(Path(options.filename))
-        # An Ansible inventory may have hosts without a role, which are skipped. `left_out` lists them by
-        # their Ansible groups: {"db, web": ["host1"]}. `abbreviate_names` shortens a long list.
+        # An Ansible inventory may have hosts without a role, which are skipped.
         for groups, names in given.left_out.items():
             session.warn(
                 f"warning: left out, because the group {groups} gives no role: {abbreviate_names(names)}. "
@@ -59,8 +53,8 @@ def load_fleet(session: Session, host_arguments: Sequence[str] = (), roles: Sequ
     else:
         hosts = parse_hosts(host_arguments) if host_arguments else ()
         given = Inventory(name="", hosts=tuple(replace(host, roles=frozenset(roles)) for host in hosts))
-    # This loads the stored inventory, and merges the given hosts into it. An inventory file replaces a host's
-    # stored flags. Arguments cannot specify flags, so with `from_arguments` the stored ones are kept.
+    # An inventory file replaces a host's stored flags. Arguments cannot specify flags, so they keep the
+    # stored ones.
     saved = SavedFleet(options.context, given, from_arguments=bool(host_arguments))
     for host in given.hosts:
         _check_settings(host)
@@ -125,19 +119,16 @@ async def backup_to_restore(session: Session, saved: SavedFleet) -> AsyncIterato
     from orchestra.security.access.backup_keys import restored_keys
     from orchestra.store.replication.backups.backup import check_backup, store_in_backup
 
-    # `location` is a file, a folder of backups (the newest is used), or an S3 URL (which is downloaded).
     async with local_backup(session, text=location) as backup:
         file = backup.file
         await in_daemon_thread(partial(check_backup, file))
         async with key_file_of(session, backup) as key_file:
-            # `store_in_backup` gives access to the backup's key-value data, and `restored_keys` checks the
-            # key file against it. None means an "open" cluster: one without TLS, authentication and keys.
+            # None means an open cluster: one without TLS, authentication and keys.
             if restored_keys(store_in_backup(file), key_file) is None:
                 raise OrchestraError(
                     f"{location}: is of an open cluster, and a fleet is secure: restore it by hand"
                 )
             assert key_file is not None
-            # This prints a summary of the backup. `held` counts the PersistentVolumes whose data it includes.
             contents = print_contents(session, contents_of(file))
             warn_about_sites(session, contents)
             restore_from_here = None
@@ -167,12 +158,10 @@ def _check_settings(host: InventoryHost) -> None:
     """Validates the flags that the inventory gives a host's master and agent. Raises: UsageError."""
     for role, settings, flags in (
         (MASTER, host.master, master_flags.FLAGS),
-        # `agent_flags` is `host.agent` without the node labels that an agent may not set on its own Node.
         (AGENT, agent_flags(host), AGENT_FLAGS),
     ):
         where = f"the {role} of {host.target}"
         check_values(flags, settings, where)
-        # MANAGED_FLAGS are those that `orchestra fleet` sets itself, or on whose defaults it relies.
         if managed := [flag for flag in MANAGED_FLAGS[role] if flag in settings]:
             raise UsageError(f'{where}: a fleet decides "{managed[0]}" itself: take it out of the inventory')
         if not str(settings.get("data-dir", "/")).startswith("/"):

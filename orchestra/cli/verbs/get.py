@@ -1,13 +1,7 @@
 """Implements `orchestra get`, which prints and watches objects, like `kubectl get`.
 
 The server stores each kind in one API version. If the user asks for another version, as with
-`hpa.v1.autoscaling`, this module converts the objects with a "view", the converter for that version.
-
-Unlike Kubernetes, Orchestra can scale an idle workload to zero, and scale it up again when a client connects
-to its Service. Meanwhile the workload is "asleep", and has the annotation ASLEEP.
-
-A Session has the parsed command line, the API client and the output streams of one run of a command. A
-Selection is what the arguments name: its `kinds`, and as `targets` the (kind, name) of each named object.
+`hpa.v1.autoscaling`, this module converts the objects with that version's view.
 """
 
 from collections.abc import AsyncIterator, Sequence
@@ -40,7 +34,7 @@ if TYPE_CHECKING:
 
 # The hint about sleeping workloads names at most this many.
 _SLEEPING_NAMES_MAX: Final = 5
-# A command with more arguments uses asyncio, so that its requests run concurrently. See `_is_short_read`.
+# A command with more arguments uses asyncio, so that its requests run concurrently.
 _SHORT_READ_ARGUMENTS_MAX: Final = 4
 
 
@@ -65,7 +59,6 @@ def _sorted_by(expression: str, objects: Sequence[ApiObject]) -> list[ApiObject]
     from orchestra.cli.printing.columns import sort_by
     from orchestra.cli.printing.structured import manifest
 
-    # `manifest` converts an object to its JSON form, as a dictionary.
     return [objects[index] for index in sort_by(expression, [manifest(obj) for obj in objects])]
 
 
@@ -108,14 +101,13 @@ def _print_tables(
 
 
 def _print_sleeping_hint(session: Session, objects: Sequence[ApiObject]) -> None:
-    """Names the sleeping workloads on standard error, unless --quiet is given.
+    """Names the workloads that sleep (are scaled to zero) on standard error, unless --quiet is given.
 
     The table cannot show that they are asleep, because scripts expect kubectl's columns. There they look like
     any workload with 0 replicas.
     """
     from orchestra.objects.validation.workload.scale_to_zero import SCALE_TO_ZERO_KINDS
 
-    # `waking_replicas` is the number of replicas to restore on waking, or 0 if the workload is not asleep.
     names = [
         f"{kind_of(obj).kind.lower()}/{obj.metadata.name}"
         for obj in objects
@@ -150,8 +142,6 @@ async def _get(session: Session) -> int:
             options.field_selector = view.stored_selector(options.field_selector)
     if options.watch or options.watch_only:
         return await _watch(session, output, selection)
-    # `need_names=False` allows a kind without object names (`get pods`), and `custom` allows custom
-    # resources. `found.failures` has the errors for missing objects and for manifests that cannot be parsed.
     found = await find(session, need_names=False, custom=True)
     if options.ignore_not_found:
         found.ignore_missing()
@@ -160,8 +150,8 @@ async def _get(session: Session) -> int:
         # Names get their kind as a prefix if the arguments ask for several kinds, as `get all` does.
         _print_tables(session, output, found, kinds, with_kind=selection.has_several_kinds or len(kinds) > 1)
     elif found.objects or (found.as_list and not selection.targets):
-        # `as_list` is true if the command line asks for a list, as `get pods` does. Even 0 or 1 objects are
-        # then printed as a List, unless the arguments name objects and all of those are missing.
+        # If the command line asks for a list, as `get pods` does, even 0 or 1 objects are printed as a List,
+        # unless the arguments name objects and all of those are missing.
         objects = _sorted_by(options.sort_by, _in_requested_versions(session, output, found.objects))
         output.write(session.out, objects, as_list=found.as_list)
     found.raise_failures()

@@ -1,7 +1,7 @@
 """Implements `orchestra get --raw`, which sends an HTTP GET to a pod or a Service through the API server.
 
 Unlike kubectl's flag, it supports only the `proxy` subresource, because the command line speaks gRPC to the
-server and not the REST API. `get.py` calls this module.
+server and not the REST API.
 """
 
 import re

@@ -3,11 +3,7 @@
 The cluster obtains certificates for Ingresses and Gateways, as cert-manager would. They come from an ACME
 authority, or for private names such as `web.localhost` from the cluster's own CA. That CA's root certificate
 has name constraints, which list the domains that it is permitted to sign for. A controller writes each
-certificate's status (a `CertificateStatus`) into an annotation of the Ingress or Gateway. `certificate.py`
-registers the commands.
-
-A `Session` holds the positional arguments, the flags (`options`), the API client and the output of one run of
-a command. The client's `home_root` returns the root certificate of the cluster's own CA, as PEM.
+certificate's status (a `CertificateStatus`) into an annotation of the Ingress or Gateway.
 """
 
 import time
@@ -125,10 +121,10 @@ async def _permit_domains(session: Session) -> int:
     if not session.arguments:
         raise UsageError("one or more domains must be specified: certificate permit DOMAIN")
     for domain in session.arguments:
-        # `dns_subdomain` returns a message if the name is invalid. A numeric last label means an IP address.
+        # A numeric last label means an IP address.
         if dns_subdomain(domain) or domain.rpartition(".")[2].isdigit():
             raise UsageError(f'"{domain}" is not a domain in lower case, such as home.example.org')
-    # This call creates the cluster's own CA if it does not exist yet. AUTHORITY_SECRET names the CA's Secret.
+    # This call creates the cluster's own CA if it does not exist yet.
     await session.client.home_root()
     secret = await session.client.get(SECRET, "kube-system", https.AUTHORITY_SECRET)
     key = secret.data["tls.key"]
@@ -177,7 +173,7 @@ async def _retry(session: Session) -> int:
     """Ends the back-off after a failure, by writing a new value (the time) into the retry annotation."""
     if not session.arguments:
         raise UsageError("an Ingress or a Gateway must be specified: certificate retry ingress/NAME")
-    # Gets the objects that the arguments name. They may be custom resources, because a Gateway is one.
+    # A Gateway is a custom resource.
     found = await find(session, custom=True)
     seconds, nanos = divmod(time.time_ns(), NS_PER_SECOND)
     patch = {"metadata": {"annotations": {https.RETRY: format_micros(seconds, nanos)}}}
@@ -188,7 +184,6 @@ async def _retry(session: Session) -> int:
         await session.client.patch(kind_of(obj), metadata.namespace, metadata.name, patch, type="merge")
         # "The authority" is the ACME server, such as Let's Encrypt. The controller obeys its rate limits.
         session.print_line(f"{object_name(obj)} is tried again, as soon as the authority's limits allow")
-    # Raises an error if `find` could not fetch some of the objects.
     found.raise_failures()
     return 0
 

@@ -1,11 +1,7 @@
 """Implements `orchestra image`, which lists, pulls and removes container images.
 
-Images are kept in two places: on each node, and in the registry that the masters (control plane servers) run
-for the images that users push. The subcommands work on nodes, through a master that relays each request. With
---masters, `ls` and `rm` work on the registry instead. `save` and `load` are in `image_archives.py`.
-
-A `Session` is one run of a command, with its options, its API client and its output. `Reported` is an error
-whose lines are already formatted, and are printed as they are.
+The subcommands work on nodes, through a master that relays each request. With --masters, `ls` and `rm` work
+on the masters' registry instead.
 """
 
 import json
@@ -143,7 +139,6 @@ async def _pull(session: Session) -> int:
     failures = []
     for name in session.options.secret:
         secret = await session.client.get(SECRET, session.namespace, name)
-        # These are the values of the Secret's keys .dockerconfigjson and .dockercfg.
         configs = docker_configs_of(secret)
         if not configs:
             raise OrchestraError(f'secret "{name}" has no login: see orchestra create secret docker-registry')
@@ -166,7 +161,6 @@ async def _pull_on_node(session: Session, name: str, docker_configs: Sequence[by
         if line != shown and time.monotonic() - shown_at >= _PROGRESS_INTERVAL_SECONDS:
             shown_at = time.monotonic()
             shown = line
-            # `hint` prints on standard error, unless --quiet is given.
             session.hint(line)
 
     image = await session.client.pull_image(

@@ -1,9 +1,7 @@
 """Implements `orchestra image save` and `image load`, which carry images to clusters without internet access.
 
-In Orchestra, the masters (control plane servers) have a built-in image registry. `_save` writes images into a
-tar archive, and `_load` pushes the images of such an archive to that registry. `open_registry_access` opens
-the connections to that registry and to others, together with a temporary folder for blobs (`workspace`).
-`session.warn` prints to standard error. `image.py` registers the commands.
+`save` writes images into a tar archive, and `load` pushes the images of such an archive to the masters'
+registry.
 """
 
 import contextlib
@@ -33,12 +31,10 @@ async def _save(session: Session) -> int:
     platforms = parse_platforms(session.options.platform)
     path = Path(session.options.output)
     async with open_registry_access(session, print_progress=session.warn) as registries:
-        # `file_to_replace` resolves symbolic links, and refuses a device, a pipe or a socket.
         with _open_replacement(file_to_replace(path)) as file:
             images = []
             for name in names:
-                # `find` tries the masters' registry first, unless the name has a registry host. `source` is
-                # the image's reference, with an empty host if it was found in the masters' registry.
+                # `source` has an empty host if the image was found in the masters' registry.
                 source, image = await registries.find(name, platforms)
                 # Selecting platforms changes an image's digest, so it no longer matches a NAME@DIGEST.
                 if name.digest not in ("", image.descriptor.digest):
@@ -46,7 +42,6 @@ async def _save(session: Session) -> int:
                         f"the digest of {name} covers all of its platforms: leave --platform out"
                     )
                 size = size_text(sum(each.descriptor.size for each in image.all_blobs()))
-                # For a multi-platform index, `image.images` has the images that it lists.
                 has_all_platforms = len(image.images) > 1 and not platforms
                 note = ", for all platforms (--platform picks some)" if has_all_platforms else ""
                 session.print_line(f"{name}: {size} from {source.host or 'the masters'}{note}")
@@ -111,7 +106,6 @@ SAVE_COMMAND = Command(
     flags=(
         Flag("output", "The archive to write.", short="o"),
         Flag("platform", "The platforms to keep, such as linux/arm64 (default: all).", type="list"),
-        # The flag --registries names a file with the mirrors and credentials of registries.
         REGISTRIES,
     ),
     examples="""

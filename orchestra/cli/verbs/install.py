@@ -1,8 +1,7 @@
 """The flags and the help texts of `orchestra install` and `orchestra uninstall`.
 
-`install` makes this machine a permanent cluster, or a node or a master (control plane server) of an existing
-one. `orchestra.cli.install` implements both commands. It is imported only when one of them runs, because it
-needs Linux, and `--help` works everywhere.
+`orchestra.cli.install` implements both commands. It is imported only when one of them runs, because it needs
+Linux, and `--help` works everywhere.
 """
 
 from orchestra.cli.command import Command

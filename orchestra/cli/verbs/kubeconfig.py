@@ -1,12 +1,4 @@
-"""Implements `orchestra config kubeconfig`, which writes a kubeconfig for kubectl, helm and k9s.
-
-The kubeconfig gets three "entries" (a cluster, a user and a context) for the cluster that the command line is
-configured for. The package `orchestra.cli.kubeconfig` builds and merges them. A cluster with several masters
-(control plane servers) and no load balancer or virtual IP needs a "forwarder": a local process that passes
-kubectl's connections to a ready master.
-
-A `Session` is one run of a command, with its flags (`options`), its API client and its output.
-"""
+"""Implements `orchestra config kubeconfig`, which writes a kubeconfig for kubectl, helm and k9s."""
 
 import os
 
@@ -27,12 +19,10 @@ async def write_kubeconfig(session: Session) -> int:
     session.reject_arguments()
     options = session.options
     credentials = session.credentials
-    # The server and the namespace that this command uses. The namespace is "explicit" if it comes from -n.
     settings = session.settings
     if credentials.as_user or credentials.as_groups:
         raise UsageError("a kubeconfig has your own credentials: give --as to kubectl")
     masters = await reachable_master_addresses(session)
-    # `settings.server` may be a comma-separated list of masters.
     first_server = settings.server.partition(",")[0]
     # This is a context of Orchestra's own configuration file, not of a kubeconfig.
     context_name, context = _context_in_use(session)
@@ -40,16 +30,11 @@ async def write_kubeconfig(session: Session) -> int:
     # `origin` is saved in the kubeconfig. If the user later deletes and recreates the cluster, Orchestra uses
     # it to recognize the old entries and to give them new credentials.
     origin = Origin(
-        # The server's address, if the server runs on this machine.
         local_master=first_server if is_loopback(first_server) else "",
-        # The context from which this command's token was taken, if any.
         context=context_name if context.token and context.token == credentials.token else "",
-        # With --direct, kubectl connects straight to the first master, without a forwarder or load balancer.
         direct=options.direct,
-        # The masters' addresses, if the user has given them with --master.
         masters=tuple(masters) if options.master else (),
     )
-    # `built.notes` are sentences for the user about where the kubeconfig works, and what it depends on.
     built = await build_entries(session.client, credentials, masters, name, origin, session.warn)
     namespace = settings.namespace if settings.is_namespace_explicit else context.namespace
     entries = built.entries._replace(namespace=namespace)
@@ -60,9 +45,7 @@ async def write_kubeconfig(session: Session) -> int:
             session.warn_all(built.notes)
         return 0
     path = options.kubeconfig or default_path(os.environ)
-    # The remarks are further sentences for the user, such as how to switch back to the previous context.
     remarks = merge_into(path, entries, overwrite=options.overwrite)
-    # `built.user` is the user name under which kubectl will authenticate, or "" if the cluster needs none.
     as_user = f', as the user "{built.user}"' if built.user else ""
     for line in (f'Context "{name}" is in use in {path}{as_user}.', *built.notes, *remarks):
         session.print_line(line)

@@ -1,7 +1,5 @@
-"""Implements `orchestra label` and `annotate`, which set and remove labels and annotations, like kubectl's.
-
-`orchestra set image` reuses the parser of `KEY=VALUE` arguments. `ChangePrinter` prints the result for each
-object. Its `is_client_dry_run` and `is_server_dry_run` stand for --dry-run=client and --dry-run=server.
+"""Implements `orchestra label` and `annotate`, which set and remove labels and annotations, like
+kubectl's.
 """
 
 from collections.abc import Callable, Coroutine, Mapping, Sequence
@@ -101,9 +99,6 @@ def _make_handler(verb: str) -> Callable[[Session], Coroutine[Any, Any, int]]:
         if not edits.set and not edits.remove and not options.list:
             raise UsageError(f"at least one {noun} update is required")
         session.arguments = named
-        # Fetches the objects that the arguments and flags select. `custom=True` includes custom resources.
-        # `found.failures` has the errors for missing objects and invalid manifests. `found.as_list` says that
-        # the command line could select several objects, as a selector does, even if it has found only one.
         found = await find(session, custom=True)
         error_lines: list[str] = []
         for obj in found.objects:
@@ -119,12 +114,11 @@ def _make_handler(verb: str) -> Callable[[Session], Coroutine[Any, Any, int]]:
                 await _update_object(session, changes, obj, edits, field)
             except OrchestraError as error:
                 error_lines += format_error(error)
-        # Prints the changed objects, if -o asks for them.
         changes.finish()
         for failure in found.failures:
             error_lines += format_error(failure)
         if error_lines:
-            # The CLI prints these already formatted lines, and fails. The successful updates are not undone.
+            # The successful updates are not undone.
             raise Reported(error_lines)
         return 0
 
@@ -153,7 +147,6 @@ async def _update_object(
             body["resourceVersion"] = options.resource_version
         updated = await session.client.patch(
             kind,
-            # This is "" for a cluster-scoped kind.
             request_namespace(kind, metadata.namespace),
             metadata.name,
             {"metadata": body},
@@ -163,9 +156,7 @@ async def _update_object(
     if kind.is_built_in:
         from orchestra.objects.validation.workload.scale_to_zero import scale_to_zero_warnings
 
-        # Unlike Kubernetes, Orchestra scales an idle workload to zero if it has the annotation
-        # orchestra.dev/sleep-after. `scale_to_zero_warnings` finds misspellings of that key, and uses of it
-        # that have no effect. Only warnings about the keys that this command changes are shown.
+        # Only warnings about the keys that this command changes are shown.
         for warning in scale_to_zero_warnings(updated):
             if warning.path in (f"metadata.{field}[{key}]" for key in patch):
                 session.warn(f"Warning: {warning}")

@@ -1,9 +1,6 @@
 """Implements `orchestra logs`, which prints or follows the output of containers, like `kubectl logs`.
 
-For an Ingress or a Gateway route it prints the access log instead: see `cli/routes/access_log.py`.
-
-A `Session` is one run of a command. It has the flags' values (`options`), the names of the flags that the
-user has typed (`given_flags`), and the API client. Its `warn` and `warn_all` print lines on standard error.
+For an Ingress or a Gateway route it prints the access log instead.
 """
 
 import asyncio
@@ -245,7 +242,6 @@ async def _logs(session: Session) -> int:
             f"{options.max_log_requests}, use --max-log-requests to increase the limit"
         )
     prefixed = options.prefix or options.all_pods
-    # `session.out` is standard output as a text stream, but logs are bytes.
     sink = ByteWriter(session.out)
     if options.follow and len(sources) > 1:
         return await _follow_all(session, sink, sources, line_range, prefixed)
@@ -301,7 +297,6 @@ COMMANDS = (
             ),
             Flag("follow", "Keep printing new lines as they are written.", short="f", type="bool"),
             Flag("ignore-errors", "Do not fail if a container's log cannot be read.", type="bool"),
-            # With `bits=64`, a flag accepts the range of an int64 instead of an int32.
             Flag("limit-bytes", "The maximum number of bytes to print.", type="int", bits=64),
             Flag(
                 "max-log-requests",

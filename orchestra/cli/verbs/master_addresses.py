@@ -1,7 +1,6 @@
-"""Finds the TCP addresses of a cluster's masters (control plane servers), as seen from this machine.
+"""Finds the TCP addresses of a cluster's masters, as seen from this machine.
 
-`orchestra config kubeconfig` and `orchestra dashboard` need them, because kubectl and browsers cannot use a
-Unix socket, and should be able to fail over to another master.
+kubectl and browsers cannot use a Unix socket, and should be able to fail over to another master.
 """
 
 import contextlib
@@ -19,15 +18,12 @@ async def reachable_master_addresses(session: Session) -> list[str]:
     are added to it, provided that the cluster has several masters.
     Raises: UsageError if there is no TCP address at all.
     """
-    # `session` is this run of the command: `options` has its flags, and `settings` the user's configuration.
-    # `check_address` returns its argument if that is HOST:PORT or unix:PATH, and raises otherwise.
     configured = [
         check_address(each.strip()) for each in session.options.master or session.settings.server.split(",")
     ]
     addresses = [each for each in configured if not each.startswith("unix:")]
     if len(addresses) < 2 and not session.options.master:
-        # `members` lists the masters, as members of the Raft group that stores the cluster's data. It raises
-        # Forbidden for most users, and NotSupported if the cluster stores its data in an external etcd.
+        # `members` raises Forbidden for most users, and NotSupported if the store is an external etcd.
         with contextlib.suppress(Forbidden, NotSupported):
             advertised = [each.api_address for each in (await session.client.members()).members]
             if len(advertised) > 1 or not addresses:

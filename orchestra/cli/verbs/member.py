@@ -1,10 +1,7 @@
 """Implements `orchestra member`, which lists, adds and removes masters, and transfers the leadership.
 
-It resembles `etcdctl member`. The masters (control plane servers) form one Raft group, of which each is a
-"member". A "learner" is a member that receives the log but does not vote. A member is `active` if the leader
-has heard from it recently. In the member list from any other master than the leader, that field is unset.
-
-A `Session` is one run of the command, with its arguments, its output streams and its API client.
+It resembles `etcdctl member`. A member is `active` if the leader has heard from it recently. In the member
+list from any other master than the leader, that field is unset.
 """
 
 import asyncio
@@ -52,7 +49,6 @@ def _output_format(session: Session) -> str:
 def _print_members(session: Session, response: api.MembersResponse, output_format: str) -> None:
     from orchestra.cli.printing.tables import plain_table
 
-    # `name`, `row` and `wide_row` format one member. `members_data` converts the response to a dictionary.
     members = sorted_members(response.members)
     if output_format == "name":
         session.write("".join(name(member) + "\n" for member in members))
@@ -119,7 +115,7 @@ async def fetch_members_with_health(session: Session) -> api.MembersResponse:
         member.active = view is not None or (is_at_other_site and not member.unreached)
         own_entry = next((each for each in view.members if each.id == member.id), None) if view else None
         if own_entry is not None:
-            # The member's own report of a problem, such as a full disk: a code (`reason`) and a sentence.
+            # The member's own report of a problem, such as a full disk.
             member.reason = own_entry.reason
             member.problem = own_entry.problem
     return response
@@ -162,11 +158,9 @@ async def _add(session: Session) -> int:
     if output_format:
         _print_members(session, response, output_format)
         return 0
-    # `response.added` is the new member's ID.
     added = find_member(response, response.added)
     suffix = " as learner" if added.learner else ""
     session.print_line(f"Member {added.id} ({new_name}) added to cluster {response.cluster}{suffix}")
-    # The API addresses that this command was told to use, separated by commas.
     configured_addresses = session.settings.server
     api_addresses = ",".join(m.api_address for m in response.members if m.api_address) or configured_addresses
     session.print_line(
@@ -174,7 +168,6 @@ async def _add(session: Session) -> int:
         f"--peer-listen {options.peer_addresses[0]} --join {api_addresses}"
     )
     if not all(map(is_loopback, options.peer_addresses)):
-        # An "open" cluster is one without TLS and authentication.
         session.print_line(
             "Unless the cluster is open, add --token with the string of: orchestra token create --role master"
         )

@@ -1,7 +1,6 @@
 """Implements `orchestra mesh`, which shows and administers the WireGuard mesh between a cluster's sites.
 
-A site is a group of machines that reach each other without NAT over a private network. A `Session` is one run
-of the command, with its arguments, its output streams and its API client.
+A site is a group of machines that reach each other without NAT over a private network.
 """
 
 from typing import Final

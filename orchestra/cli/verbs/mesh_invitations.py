@@ -1,8 +1,8 @@
 """Implements `orchestra mesh request`, `invite` and `accept`, for a machine that can reach no master.
 
-Such a machine, for example a VM whose masters are all behind a home router, has to be in the mesh (the
-WireGuard network between the sites) before its agent can join. `request` and `accept` run on that machine and
-need no cluster, and an administrator runs `invite`. `orchestra fleet` runs the same commands over SSH.
+Such a machine, for example a VM whose masters are all behind a home router, has to be in the mesh before its
+agent can join. `request` and `accept` run on that machine and need no cluster, and an administrator runs
+`invite`. `orchestra fleet` runs the same commands over SSH.
 """
 
 import os

@@ -1,10 +1,9 @@
 """Implements `orchestra node reboot`, which reboots machines one at a time, and `orchestra node status`.
 
 `node reboot` only writes a `Reboot` record into an annotation of each Node, and then watches it. A controller
-in the leading master (control plane server) does the work, so a reboot continues after the command has ended.
-The record passes through the stages Waiting (for its turn), Draining, Rebooting and Returning (until the
-node's workloads are ready again). It ends as Done, Failed or Cancelled, which `stages.ENDED` lists. Its
-`since` is the Unix time at which it entered its current stage.
+in the leader does the work, so a reboot continues after the command has ended. The record passes through the
+stages Waiting (for its turn), Draining, Rebooting and Returning (until the node's workloads are ready again).
+It ends as Done, Failed or Cancelled.
 """
 
 import asyncio
@@ -46,7 +45,6 @@ async def _select_nodes(session: Session) -> Sequence[core.Node]:
         nodes = list((await session.client.list(NODE, "")).items)
     else:
         found = await find_nodes(session, verb="node reboot")
-        # This raises an error if one of the named nodes could not be fetched.
         found.raise_failures()
         nodes = list(found.objects)
     if not nodes:
@@ -88,7 +86,6 @@ async def _cancel_reboots(session: Session, nodes: Sequence[core.Node]) -> None:
             raise OrchestraError(
                 f'too late: node "{name}" reboots already (use --force to stop waiting for it)'
             )
-        # `at` returns a copy of the record that has entered this stage at this time.
         return reboot.at(stages.CANCELLED, session.now_ns() // NS_PER_SECOND)
 
     # Waiting reboots are cancelled first. Otherwise one would begin when the running one is cancelled.
@@ -106,9 +103,8 @@ async def _request_reboots(session: Session, nodes: Sequence[core.Node]) -> None
         # Orchestra can also request reboots by itself. `automatic=False` records that a user wants this one.
         return replace(reboot, force=reboot.force or session.options.force, automatic=False)
 
-    # A node can be rebooted only if its agent (the kubelet) runs under systemd or was given a reboot command.
+    # A node can be rebooted only if its agent runs under systemd or was given a reboot command.
     if unable := [node for node in nodes if why_cannot_reboot(node)]:
-        # `Reported` is an error that carries formatted lines for the user.
         raise Reported(
             [f'error: cannot reboot node "{name_of(node)}": {why_cannot_reboot(node)}' for node in unable]
         )

@@ -1,7 +1,7 @@
 """Implements --overrides for `orchestra run` and `orchestra expose`, as in kubectl.
 
 The flag holds a patch, which is applied locally to the object that the command has built from its other
-flags. A `Session` is one run of a command, and its `options` has the values of the flags.
+flags.
 """
 
 from orchestra.base.errors import ApiError, UsageError

@@ -1,9 +1,4 @@
-"""Implements `orchestra patch`, which works like `kubectl patch`.
-
-It sends a strategic merge patch, a JSON merge patch or a JSON patch. A `ChangePrinter` prints the result for
-each object. Its `is_client_dry_run` and `is_server_dry_run` give the value of --dry-run. A `Session` is one
-run of the command, with its parsed `options` and its API `client`.
-"""
+"""Implements `orchestra patch`, which works like `kubectl patch`."""
 
 from typing import Any
 
@@ -66,7 +61,6 @@ async def _patch(session: Session) -> int:
         options.patch.encode("utf-8", "surrogateescape") if options.patch else read_bytes(options.patch_file)
     )
     patch = parse_patch(text, options.type)
-    # Fetches the objects that the command line names. `custom` allows custom resources too.
     found = await find(session, custom=True)
     for obj in found.objects:
         kind = kind_of(obj)
@@ -77,7 +71,6 @@ async def _patch(session: Session) -> int:
         else:
             result = await session.client.patch(
                 kind,
-                # This is "" for a cluster-scoped kind.
                 request_namespace(kind, obj.metadata.namespace),
                 obj.metadata.name,
                 patch,
@@ -89,9 +82,7 @@ async def _patch(session: Session) -> int:
         is_dry_run = printer.is_client_dry_run or printer.is_server_dry_run
         is_unchanged = not is_dry_run and result.metadata.resourceVersion == obj.metadata.resourceVersion
         printer.report(result, action="patched (no change)" if is_unchanged else "patched")
-    # Prints the patched objects if -o asks for them.
     printer.finish()
-    # If some objects could not be fetched, this raises their errors, now that the rest have been patched.
     found.raise_failures()
     return 0
 

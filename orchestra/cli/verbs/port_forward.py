@@ -2,8 +2,6 @@
 
 Unlike Kubernetes, Orchestra can scale the workload of an idle Service to zero replicas, and calls it "asleep"
 then. This command "wakes" such a workload (scales it up), and keeps it awake while the command runs.
-
-A `Session` is one run of the command, with its arguments, its output streams and its API client.
 """
 
 import asyncio
@@ -59,7 +57,6 @@ def parse_ports(word: str, pod: core.Pod, target_object: ApiObject) -> _PortMapp
     ]
     pod_port = remote
     default_local_port = remote
-    # `SERVICE.message` is the protobuf class of Services.
     if isinstance(target_object, SERVICE.message):
         service = target_object
         port = next((p for p in service.spec.ports if remote in (p.name, str(p.port))), None)
@@ -68,7 +65,6 @@ def parse_ports(word: str, pod: core.Pod, target_object: ApiObject) -> _PortMapp
         default_local_port = str(port.port)
         pod_port = str(intstr.value_of(port.targetPort) or port.port)
     number = next((p.containerPort for p in declared if p.name and p.name == pod_port), 0)
-    # The validator `names.port_name` returns an error message, or None.
     is_port_name = names.port_name(pod_port) is None
     if not number and is_port_name:
         raise UsageError(f'pod {pod.metadata.name} does not have a port named "{pod_port}"')
@@ -85,7 +81,6 @@ async def _port_forward(session: Session) -> int:
         raise UsageError("TYPE/NAME and list of ports are required for port-forward")
     target, *words = session.arguments
     async with AsyncExitStack() as stack:
-        # This fetches the object that the argument POD or TYPE/NAME names.
         kind, target_object = await object_named(session, target)
         if kind is SERVICE:
             await _wake_service(session, target_object, stack)
@@ -95,7 +90,7 @@ async def _port_forward(session: Session) -> int:
 async def _wake_service(session: Session, service: ApiObject, stack: AsyncExitStack) -> None:
     """Wakes a Service's workload if it is asleep, and keeps it awake until `stack` is closed.
 
-    Raises: OrchestraError if no pod becomes ready within HOLD_SECONDS, the time limit for waking a workload.
+    Raises: OrchestraError if no pod becomes ready within HOLD_SECONDS.
     """
     name = service.metadata.name
     try:
@@ -111,7 +106,6 @@ async def _wake_service(session: Session, service: ApiObject, stack: AsyncExitSt
 
 async def _forward(session: Session, target: str, words: list[str]) -> int:
     """Forwards ports until the pod ends, and then raises OrchestraError. Each word is [LOCAL:]REMOTE."""
-    # If `target` names a workload or a Service, `pod` is one of its pods.
     pod, target_object = await pod_named(session, target)
     if pod.status.phase != "Running":
         raise OrchestraError(

@@ -1,13 +1,7 @@
-"""Implements `orchestra push`, which builds a container image and pushes it to the cluster's own registry.
+"""Implements `orchestra push`, which builds a container image and pushes it to the masters' registry.
 
-The masters (control plane servers) run that registry, and nodes pull from it any image whose name has no
-host. The source is a folder, a Python wheel, a script, a binary, or a finished image as an archive or an OCI
-layout. A "recipe" is the input of a build: the source, the command, the platforms and the base image. An
-ImageTree is an OCI manifest with its blobs, or an index with its images.
-
-A RegistryAccess connects to the masters' registry, and to other registries as needed. Its `workspace` is a
-temporary folder for the build. A Session has the parsed command line, the API client and the output streams
-of this command.
+Nodes pull from that registry any image whose name has no host. The source is a folder, a Python wheel, a
+script, a binary, or a finished image as an archive or an OCI layout.
 """
 
 import re
@@ -27,7 +21,7 @@ if TYPE_CHECKING:
     from orchestra.cli.images.registry_access import RegistryAccess
     from orchestra.images.building.images import ImageTree
 
-# The flags --base, --builder, --include, --platform and --python, which apply only to a build.
+# The flags that apply only to a build.
 _BUILD_FLAGS = (BASE, BUILDER, INCLUDE, PLATFORM, PYTHON)
 
 
@@ -51,13 +45,10 @@ async def _push(session: Session) -> int:
         if not session.options.quiet:
             session.print_line(text)
 
-    # `is_layout` recognizes a folder in the OCI image layout, and `is_program` a script or a binary.
     is_folder = source.is_dir() and not is_layout(source)
     async with open_registry_access(session, print_progress=session.warn) as registries:
         if is_folder or (source.is_file() and (source.suffix == ".whl" or is_program(source))):
             recipe = await registries.recipe(source, parse_platforms(session.options.platform))
-            # `targets` are the kinds of nodes that the image is built for: each is a platform, with versions
-            # of Python and of the C library. `warnings` are about the nodes that cannot run the image.
             image, command, targets, dockerfile_description, warnings = await build_and_check(
                 recipe, registries.workspace
             )
@@ -70,10 +61,8 @@ async def _push(session: Session) -> int:
             print_line(f"{name} runs {quoted_command}on {node_kinds}, with {base}")
         else:
             image = await _read_image_from_archive(registries, source, name)
-            # `cluster()` lists the cluster's nodes. The warnings name those that cannot run the image.
             cluster = await registries.cluster()
             warnings = await warnings_of(image, cluster.nodes)
-        # `send` pushes the image, and returns a phrase such as "sent SIZE of TOTAL".
         print_line(f"{name} pushed: {await registries.send(image, name)}")
     pinned_name = name._replace(digest=image.descriptor.digest)
     workload = workload_name(name.repository)
@@ -105,7 +94,6 @@ async def _read_image_from_archive(
         raise BuildError(
             f"{error}\npush takes a folder, a wheel, a program, or an archive of an image"
         ) from None
-    # The trailing arguments are the command after `--`.
     if registries.session.trailing_arguments or any(
         each.name in registries.session.given_flags for each in _BUILD_FLAGS
     ):
@@ -127,7 +115,6 @@ COMMANDS = (
         usage="SOURCE NAME[:TAG] [options] [-- COMMAND...]",
         flags=(
             *_BUILD_FLAGS,
-            # --registries names the file with the mirrors and credentials of registries.
             REGISTRIES,
             Flag("quiet", "Print only the name with its digest.", short="q", type="bool"),
         ),
@@ -147,7 +134,6 @@ COMMANDS = (
     orchestra push web.tar web:2
     """,
         run=_push,
-        # The arguments after `--` are the command that the image runs.
         takes_command=True,
     ),
 )

@@ -1,13 +1,8 @@
 """Implements `orchestra rebalance`, which evicts pods that the scheduler would now place on a better node.
 
 It resembles Kubernetes' descheduler, and is useful after a node has been offline. A node is better if it
-spreads a workload's pods more evenly, or is clearly less loaded. A "move" is the planned eviction of one pod,
-with the nodes on which its replacement is expected. A pod's "owner" is its controller, such as a ReplicaSet.
-The command carries out one move at a time, and plans again from the new state after each.
-
-A `Session` has one command's parsed flags, its API client and its output. `ChangePrinter` knows the --dry-run
-mode, and marks the lines that it prints in a dry run. A `WorkloadReader` fetches a "workload", which is an
-owner together with its pods, or gives None if the owner is gone.
+spreads a workload's pods more evenly, or is clearly less loaded. The command carries out one move at a time,
+and plans again from the new state after each.
 """
 
 import asyncio
@@ -73,7 +68,6 @@ async def _plan_moves(
 
 
 def _describe_move(move: Move) -> str:
-    # `targets` names the nodes among which the scheduler will choose. Each is better than the pod's node.
     suffix = " or an equal node" if len(move.targets) > 1 else ""
     return f"moving pod {name_of(move.pod)} to {move.targets[0]}{suffix}: {move.reason}"
 
@@ -87,7 +81,6 @@ async def _evict(session: Session, move: Move, reader: WorkloadReader) -> str:
     for delay_seconds in (0, 0.2, 2):
         await asyncio.sleep(delay_seconds)
         workload = await reader.read()
-        # `can_spare_one` means that spec.replicas is at least 2, and exactly that many pods exist, all ready.
         if workload is None or not workload.can_spare_one:
             return "its pods have changed"
         try:
@@ -114,12 +107,9 @@ async def _carry_out(session: Session, move: Move) -> str:
     try:
         async with asyncio.timeout(session.options.timeout or None):
             await wait_until_deleted(session.client, move.pod)
-            # A workload is settled when it has exactly spec.replicas pods that are not Succeeded or Failed,
-            # and each of them is ready and not being deleted.
             workload = await reader.until(lambda workload: workload.is_settled)
     except TimeoutError:
         raise OrchestraError(f"timed out waiting for the replacement of pod {name_of(move.pod)}") from None
-    # `has_helped` is true if the expected nodes have more of the workload's ready pods than before the move.
     return "" if workload and move.has_helped(workload) else "the scheduler has chosen another node"
 
 

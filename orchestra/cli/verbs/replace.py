@@ -1,9 +1,4 @@
-"""Implements `orchestra replace`, which overwrites whole objects with manifests, like `kubectl replace`.
-
-`ChangePrinter` prints the result for each object, and knows the --dry-run mode: `is_client_dry_run` or
-`is_server_dry_run`. A `Session` is one run of the command, with its parsed `options`, its connection
-`settings` and its API `client`.
-"""
+"""Implements `orchestra replace`, which overwrites whole objects with manifests, like `kubectl replace`."""
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, NotFound, Reported, Unavailable, UsageError
 from orchestra.cli.command import Command
@@ -31,17 +26,13 @@ from orchestra.objects.kinds import ApiObject, kind_of
 
 
 async def _replace(session: Session) -> int:
-    # The command takes no positional arguments.
     session.reject_arguments()
     if not filenames(session):
         raise UsageError("must specify -f: a file, a folder, or - for standard input")
     changes = ChangePrinter(session)
-    # This reads the manifests, and asks the server about their custom kinds. `loaded.problems` has an error
-    # message for each mistake in the manifests.
     loaded = await load_with_custom_kinds(session, filenames(session), validate=session.options.validate)
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to replace")
-    # Objects without a namespace get the current one. With -n, an object in another namespace is an error.
     set_namespaces(loaded.objects, session.settings.namespace, session.settings.is_namespace_explicit)
     session.warn_all(loaded.warnings)
     failures = [*loaded.problems]
@@ -52,10 +43,8 @@ async def _replace(session: Session) -> int:
             raise
         except (ApiError, Reported) as error:
             failures += format_error(error)
-    # Prints the replaced objects if -o asks for them.
     changes.finish()
     if failures:
-        # This exception carries error messages that are already formatted, one for each failure.
         raise Reported(failures)
     return 0
 
@@ -74,12 +63,9 @@ async def _replace_object(
     if recreates:
         await _delete_existing(session, changes, obj)
     elif not obj.metadata.resourceVersion and not kind_of(obj).is_built_in:
-        # Custom resources allow no unconditional update: it must have a resourceVersion. `target_of` returns
-        # the object's kind, namespace and name.
+        # Custom resources allow no unconditional update: it must have a resourceVersion.
         obj.metadata.resourceVersion = (await session.client.get(*target_of(obj))).metadata.resourceVersion
     write = session.client.create if recreates else session.client.update
-    # `write_manifest` sends the object by calling the lambda. It adds the manifest's file name and line
-    # number to any validation errors from the server.
     return await write_manifest(
         session, loaded, obj, lambda dry_run: write(obj, dry_run=dry_run), dry_run=changes.is_server_dry_run
     )
@@ -90,8 +76,6 @@ async def _delete_existing(session: Session, changes: ChangePrinter, obj: ApiObj
     kind = kind_of(obj)
     name = obj.metadata.name
     try:
-        # `request_namespace` is "" for a cluster-scoped kind. `removed` is false if the object is only marked
-        # for deletion, as it is while it has finalizers.
         old, removed = await session.client.delete(
             kind, request_namespace(kind, obj.metadata.namespace), name, grace_seconds=0
         )

@@ -1,4 +1,4 @@
-"""Puts a volume's data from a backup into a PersistentVolumeClaim ("claim"), which it creates if necessary.
+"""Puts a volume's data from a backup into a PersistentVolumeClaim, which it creates if necessary.
 
 The data is sent to a node as a temporary snapshot of the claim's volume, and then restored like any other.
 So the volume changes atomically, and its previous data is kept as another snapshot.
@@ -271,7 +271,6 @@ async def restore_data(
                 await repository.restore_on_node(session.client, target, data.reference)
         was_unused = was_unused and not await _has_scheduled_pods(claim)
         volume_name, task = await claim.request_task(record.RESTORE, node, name)
-        # `follow` waits until the task has ended. With `quietly`, it prints only problems, and no progress.
         ended = await claim.follow(volume_name, task, quietly=True)
         if ended.failed:
             raise OrchestraError(ended.message)

@@ -2,10 +2,6 @@
 
 Beyond kubectl, `rollout status` also prints the progress of image pulls, and explains why pods cannot be
 scheduled or are not ready.
-
-A `Session` is one run of a command: its arguments, its flags (`options`) and its API client. A
-`RevisionedObject` is a workload of one of the three kinds. `target_of(obj)` is (kind, namespace, name).
-`ChangePrinter` prints lines such as "deployment.apps/web paused", and tells which --dry-run mode is set.
 """
 
 import asyncio
@@ -54,10 +50,7 @@ if TYPE_CHECKING:
 async def _find_workloads(
     session: Session, command_name: str, kinds: Sequence[Kind] = ROLLOUT_KINDS
 ) -> "FoundObjects[RevisionedObject]":
-    """Fetches the named workloads. Raises OrchestraError if one is of none of these kinds.
-
-    The result stores the errors for missing objects and invalid manifests. `raise_failures` raises them.
-    """
+    """Fetches the named workloads. Raises OrchestraError if one is of none of these kinds."""
     if not session.arguments and not session.options.filename:
         raise UsageError("required resource not specified")
     # A TYPE argument without a NAME selects all objects of that kind.
@@ -119,7 +112,6 @@ async def _follow_rollout(session: Session, obj: "RevisionedObject", explained: 
     pull_progress = PullReporter(show=session.warn, failed=session.warn).watch(
         session.client, obj.metadata.namespace, selector
     )
-    # These run together until one of them ends, which cancels the others.
     await first_of(
         _until_complete(session, obj, status),
         pull_progress,
@@ -147,8 +139,6 @@ async def _print_status(session: Session, obj: "RevisionedObject", last_line: st
             )
     try:
         line, done = rollout_status(obj)
-        # Orchestra can scale an idle workload to zero until a client connects to it. `sleep_text` describes
-        # that state ("asleep, ..."), and returns "" for a workload that is not in it.
         sleep_state = sleep_text(obj) if done else ""
         if sleep_state:
             line = f'{kind_of(obj).singular} "{obj.metadata.name}" is {sleep_state}'
@@ -186,7 +176,6 @@ async def _history(session: Session) -> int:
         revisions = await revisions_of(session.client, obj)
         if not output.is_table:
             chosen = [find_revision(obj, revisions, revision)] if revision else revisions
-            # `holder` is the ReplicaSet or ControllerRevision that stores the revision's pod template.
             session.write(output.text([each.holder for each in chosen], as_list=not revision))
             continue
         if not revision:
@@ -224,7 +213,6 @@ async def _undo(session: Session) -> int:
     found = await _find_workloads(session, "rollout undo")
     for obj in found.objects:
         await _roll_back(session, changes, obj)
-    # With -o, the objects are printed only now, together.
     changes.finish()
     found.raise_failures()
     return 0
@@ -247,8 +235,6 @@ async def _roll_back(session: Session, changes: ChangePrinter, obj: "RevisionedO
         text = _describe_template(template, cause="", now_ns=session.now_ns())
         session.write(f"{object_name(obj)} {text}")
         return
-    # A Deployment gets back the annotations of the old ReplicaSet, except bookkeeping such as the revision
-    # number. Other workloads get back only the annotation kubernetes.io/change-cause.
     annotations = annotations_after_undo(obj, old)
     # By default, `to_json` would write zero values for required fields that are unset.
     template_json = to_json(template, fill_required=False)

@@ -1,8 +1,7 @@
 """Implements `orchestra run`, which creates a pod with one container from flags, like `kubectl run`.
 
 Unlike with kubectl, --image is optional: without an image, the container runs a program from the node's own
-file system. `ChangePrinter` prints the result, and knows the --dry-run mode: `is_client_dry_run` or
-`is_server_dry_run`.
+file system.
 """
 
 import asyncio
@@ -31,13 +30,11 @@ async def _run(session: Session) -> int:
     if not session.arguments:
         raise UsageError("NAME is required for run")
     name, *rest = session.arguments
-    # The trailing arguments are those after `--`.
     words = [*rest, *(session.trailing_arguments or [])]
     if not (options.image or words or options.overrides):
         raise UsageError("nothing to run: give a command after --, or --image")
     # Without an image there is no entrypoint that could take arguments.
     as_command = options.command or not options.image
-    # The module `generated` builds API objects and their parts from the values of flags.
     new_pod = generated.pod(
         name,
         session.namespace,
@@ -72,7 +69,6 @@ async def _run(session: Session) -> int:
     if attaches:
         return await _run_attached(session, obj)
     changes.report(obj, "created")
-    # This prints the pod itself if -o asks for it.
     changes.finish()
     return 0
 
@@ -163,7 +159,6 @@ COMMANDS = (
         orchestra run -it --rm shell -- bash
         """,
         run=_run,
-        # The arguments after `--` are a command for the container.
         takes_command=True,
     ),
 )

@@ -1,9 +1,6 @@
 """Implements `orchestra scale`, which sets the replicas through the `scale` subresource, like kubectl's.
 
-It works on built-in workloads, and on custom objects whose CRD has that subresource. `ChangePrinter` prints
-the result for each object. Its `is_client_dry_run` and `is_server_dry_run` reflect the flag --dry-run.
-`target_of` returns an object's kind, namespace and name. A `Session` is one run of a command: its arguments,
-its flags' values (`options`), the names of the flags that the user typed (`given_flags`), and its API client.
+It works on built-in workloads, and on custom objects whose CRD has that subresource.
 """
 
 import asyncio
@@ -31,14 +28,11 @@ async def _scale(session: Session) -> int:
             "the --replicas=COUNT flag is required, and COUNT must be greater than or equal to 0"
         )
     changes = ChangePrinter(session)
-    # Fetch the objects that the command line names, including custom objects. `failures` has the errors for
-    # missing objects and for manifests that cannot be parsed.
     found = await find(session, custom=True)
     if not found.objects and not found.failures:
         raise OrchestraError("no objects passed to scale")
     for obj in found.objects:
         await _scale_object(session, changes, obj)
-    # With -o, the objects are printed only now, together.
     changes.finish()
     found.raise_failures()
     return 0
@@ -105,7 +99,6 @@ async def _wait_for_replicas(session: Session, obj: ApiObject) -> None:
 
     try:
         async with asyncio.timeout(session.options.timeout):
-            # This watch yields the object now and after each change, or None if it has been deleted.
             async for latest in object_changes(session.client, *target_of(obj)):
                 if latest is None or await has_wanted_replicas(latest):
                     break

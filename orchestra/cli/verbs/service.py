@@ -1,15 +1,8 @@
 """Implements `orchestra service`, which runs this machine's master or agent as a system service.
 
-A "service" here is a unit of the init system, and not a Kubernetes Service. Its "role" is "master" (the
-control plane) or "agent" (which makes the machine a node). The package `hosts/services` installs it under
-systemd. On a machine without systemd, Orchestra's own supervisor process runs the master or agent, and cron
-or OpenRC starts that supervisor at boot. These commands are synchronous, and need no cluster.
-
-A `Session` holds the positional arguments, the flags (`options`) and the output of one run of a command.
-`service.layout` has the paths of a service's files, of which `config` is the YAML file with the role's flags.
-`service.definition_path` is its systemd unit, init script or cron file, which exists while it is installed.
-`service.status()` has a `text` that describes the service's state, and a `pid`, which is 0 unless the master
-or agent is running and ready.
+A "service" here is a unit of the init system, and not a Kubernetes Service. The package `hosts/services`
+installs it under systemd. On a machine without systemd, Orchestra's own supervisor process runs the master or
+agent, and cron or OpenRC starts that supervisor at boot. These commands are synchronous, and need no cluster.
 """
 
 import os
@@ -67,11 +60,9 @@ def program_path_for_service(started_as: str) -> str:
 def _install(session: Session) -> int:
     service = _service_from_arguments(session)
     program = os.path.abspath(session.options.program or program_path_for_service(sys.argv[0]))
-    # Rejects a path with characters that systemd, cron or a shell would interpret.
     check_program_path(program)
     if not os.path.isfile(program) or not os.access(program, os.X_OK):
         raise OrchestraError(f"{program} is not a program: give the path of `orchestra` with --program")
-    # `install` returns a sentence that names the init system and the file that it has written.
     session.print_line(service.install(program))
     if not service.layout.config.exists():
         session.warn(f"Warning: {service.layout.config} does not exist: write the flags there first")
@@ -125,7 +116,6 @@ def _status(session: Session) -> int:
 def _logs(session: Session) -> int:
     service = _installed_service(session)
     if session.options.follow:
-        # The command line of `journalctl --follow` or `tail -F`.
         command = service.follow_command(session.options.tail)
         os.execvp(command[0], command)
     session.write(service.logs(session.options.tail))
@@ -145,7 +135,7 @@ def _uninstall(session: Session) -> int:
 
 
 def _supervise(session: Session) -> int:
-    """Replaces this process with the supervisor, which runs the master or the node agent as its child."""
+    """Replaces this process with the supervisor, which runs the master or the agent as its child."""
     from orchestra.hosts.services.supervised import SupervisedService
 
     service = _installed_service(session)
@@ -157,7 +147,6 @@ def _supervise(session: Session) -> int:
 
 def _subcommand(name: str, summary: str, handler: Callable[[Session], int], *flags: Flag) -> Command:
     example = f"# For this machine's agent\norchestra service {name} agent"
-    # With `run_standalone`, the handler is called outside any event loop.
     return Command(
         f"service {name}", summary, "master|agent [options]", flags, example, run_standalone=handler
     )

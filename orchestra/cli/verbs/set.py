@@ -1,12 +1,6 @@
 """Implements `orchestra set image`, `resources`, `selector` and `serviceaccount`, which work like kubectl's.
 
-Each subcommand defines a function that changes an object in place. `change_all` fetches the named objects,
-calls that function on each, and sends the difference as a patch. It prints each changed object's name and the
-`action`, as in "deployment.apps/web image updated". `set env` is in `set_env.py`.
-
-A `Session` is one run of a command, with its flags' values (`options`) and its positional `arguments`. FLAGS
-are the flags that all subcommands have, such as -f and --dry-run, and TARGETS_USAGE is the synopsis of the
-arguments that name objects.
+Each subcommand defines a function that changes an object in place, and passes it to `change_all`.
 """
 
 from orchestra.base.errors import OrchestraError, UsageError
@@ -31,8 +25,6 @@ from orchestra.objects.selectors import parse_label_selector
 
 
 async def _set_image(session: Session) -> int:
-    # `edits.set` has the arguments of the form KEY=VALUE, and `edits.remove` those of the form KEY-.
-    # `noun` is used only in error messages.
     object_arguments, edits = split_names_and_edits(session.arguments, noun="container")
     if edits.remove or not edits.set or not all(edits.set.values()):
         raise UsageError("name each image as CONTAINER=IMAGE, or as '*=IMAGE' for all containers")
@@ -41,7 +33,6 @@ async def _set_image(session: Session) -> int:
 
     def change(obj: ApiObject) -> None:
         for name, image in edits.set.items():
-            # These are the containers and init containers whose names match, with * as a wildcard.
             for container in containers_of(obj, name):
                 container.image = image
 
@@ -52,7 +43,6 @@ def _parse_quantities(text: str, flag: str) -> dict[str, str | None]:
     """Parses `cpu=1,memory=0` into quantities by resource. A 0 becomes None, which means removal."""
     try:
         pairs = parse_key_values(text, flag).items()
-        # `nanos` is a quantity's amount in billionths.
         return {name: value if parse_quantity(value).nanos else None for name, value in pairs}
     except ValueError as error:
         raise UsageError(f"invalid {flag}: {error}") from None
@@ -72,7 +62,6 @@ async def _set_resources(session: Session) -> int:
                 quantities = getattr(container.resources, field)
                 for name, amount in amounts.items():
                     if amount is not None:
-                        # A Quantity message keeps its text, such as "200m", in the field `string`.
                         quantities[name].string = amount
                     elif name in quantities:
                         del quantities[name]
@@ -90,13 +79,11 @@ def _split_last_argument(session: Session, description: str) -> tuple[list[str],
 async def _set_selector(session: Session) -> int:
     object_arguments, text = _split_last_argument(session, "the selector")
     selector = parse_label_selector(text)
-    # The labels for which the selector requires exactly one value.
     labels = selector.exact()
     if len(labels) != len(selector.requirements):
         raise UsageError(f'a service selects by KEY=VALUE only, each key once: "{text}"')
 
     def change(obj: ApiObject) -> None:
-        # `SERVICE.message` is the protobuf class of Services.
         if not isinstance(obj, SERVICE.message):
             raise OrchestraError(f"{object_name(obj)}: set selector is for services")
         obj.spec.selector.clear()
@@ -150,7 +137,6 @@ COMMANDS = (
                 f"{TARGETS_USAGE} [--limits=LIMITS] [--requests=REQUESTS] [options]",
                 (
                     *FLAGS,
-                    # This is -c, or --containers.
                     CONTAINERS,
                     Flag("limits", "The limits, such as cpu=200m,memory=512Mi. 0 removes a limit."),
                     Flag("requests", "The requests, such as cpu=100m,memory=256Mi. 0 removes a request."),

@@ -1,9 +1,7 @@
 """Implements `orchestra set env`, which sets, removes and lists containers' environment variables.
 
 It works like `kubectl set env`. An "edit" is `NAME=VALUE`, which sets a variable, or `NAME-`, which removes
-it. `change_all` fetches the named objects, applies a function to each, and sends the difference as a patch.
-`set.py` registers the command. A `Session` is one run of the command: its arguments, its flags (`options`),
-its output streams and its API client.
+it.
 """
 
 import re
@@ -42,7 +40,6 @@ async def _set_env(session: Session) -> int:
     removals = [edit for edit in edits if "=" not in edit and edit.endswith("-")]
     variables = [
         *await _variables_from_source(session),
-        # `parse_environment` converts the strings NAME=VALUE into a list of EnvVars.
         *parse_environment([edit for edit in edits if edit not in removals]),
     ]
     for variable in variables:
@@ -58,11 +55,9 @@ async def _set_env(session: Session) -> int:
         raise UsageError("at least one change is required: NAME=VALUE sets, NAME- removes; --list prints")
 
     def change(obj: ApiObject) -> None:
-        # --containers selects by name among the containers and init containers of the pod or pod template.
         for container in containers_of(obj, options.containers):
             _update_container(container, variables, removed, overwrite=options.overwrite)
 
-    # `action` is printed after the name of each changed object.
     return await change_all(session, object_arguments, change, action="env updated")
 
 
@@ -87,7 +82,6 @@ async def _variables_from_source(session: Session) -> list[core.EnvVar]:
         if keys:
             raise UsageError("--keys needs --from=configmap/NAME or --from=secret/NAME")
         return []
-    # `select` parses arguments such as TYPE/NAME. Each target is a kind and a name.
     sources = select([source]).targets if "/" in source else ()
     if len(sources) != 1 or sources[0][0] not in _REFERENCE_FIELD_BY_KIND:
         raise UsageError(f'--from takes configmap/NAME or secret/NAME, not "{source}"')
@@ -128,7 +122,6 @@ def _update_container(
 
 
 async def _list_variables(session: Session, object_arguments: Sequence[str]) -> int:
-    # Gets the objects that the arguments or flags name.
     found = await find_targets(session, object_arguments)
     for obj in found.objects:
         for container in containers_of(obj, session.options.containers):
@@ -137,7 +130,6 @@ async def _list_variables(session: Session, object_arguments: Sequence[str]) -> 
                 session.print_line(
                     await _describe_variable(session, obj.metadata.namespace or session.namespace, variable)
                 )
-    # Raises an error if some of the objects could not be fetched.
     found.raise_failures()
     return 0
 
@@ -173,14 +165,12 @@ SET_ENV_COMMAND = Command(
     "Update or list the variables of a pod template: NAME=VALUE sets, NAME- removes.",
     f"{TARGETS_USAGE} NAME_1=VAL_1 ... NAME_N- [options]",
     (
-        # FLAGS are shared by all `set` commands, such as --all and --dry-run. CONTAINERS is --containers.
         *FLAGS,
         CONTAINERS,
         Flag(
             "env",
             "NAME=VALUE, or - to read such lines from standard input; may be repeated.",
             short="e",
-            # An "array" flag may be repeated. A "list" flag is also split at commas.
             type="array",
         ),
         Flag("from", "Set a variable for each key of this configmap/NAME or secret/NAME."),

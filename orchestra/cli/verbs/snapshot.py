@@ -1,14 +1,8 @@
 """The flags and the help texts of `orchestra snapshot`, whose subcommands `snapshot_commands.py` implements.
 
-It resembles `etcdctl snapshot`. The masters (control plane servers) keep the cluster's state in a key-value
-store, which they replicate with Raft. A backup is one file with a snapshot of that store, and optionally the
-images of the masters' registry and the data of persistent volumes. The Secrets in it are encrypted, and the
-encryption keys are saved in a separate file. "Scheduled backups" are those that the masters write regularly
-to a folder or an S3 bucket.
-
-The positional arguments of `Command` are its name, summary, usage, flags, examples, and the function that
-runs it. Those of `Flag` are its name, its help text and the letter of its short form. S3_FLAGS are the flags
-for access to a bucket, and NO_HEADERS is the flag --no-headers.
+It resembles `etcdctl snapshot`. A backup is one file with a snapshot of the store, and optionally the images
+of the masters' registry and the data of persistent volumes. The Secrets in it are encrypted, and the
+encryption keys are saved in a separate file.
 """
 
 from orchestra.cli.command import Command

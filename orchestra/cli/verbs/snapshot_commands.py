@@ -96,7 +96,6 @@ async def save(session: Session) -> int:
         raise OrchestraError(f"{path}: is a directory, not a file to write")
     if not path.parent.is_dir():
         raise OrchestraError(f"{path}: there is no directory {path.parent}")
-    # Symbolic links are resolved, because the final rename would replace a link and not its target.
     resolved_path = file_to_replace(path)
     if file_to_replace(_key_file_path(session, path)).resolve() == resolved_path.resolve():
         raise UsageError("--key-file names the backup itself: the keys need a file of their own")
@@ -132,8 +131,7 @@ async def save(session: Session) -> int:
         session.print_line(f"Snapshot saved at {path}")
     contents = _print_summary(session, resolved_path, info)
     _remind_of_key_file(session, key_path)
-    # `problems` lists the images and volumes that could not be saved. An incomplete backup is a failure only
-    # if the user has asked for volumes.
+    # An incomplete backup is a failure only if the user has asked for volumes.
     return 1 if contents.problems and session.options.volumes else 0
 
 
@@ -188,7 +186,6 @@ async def _save_offline(session: Session, path: Path, resolved_path: Path) -> in
     from orchestra.store.replication.backups.offline import save_offline
 
     data_dir = Path(session.options.data_dir)
-    # `piece_items` reads the registry's blobs and manifests for the annex.
     items = None if session.options.no_images else partial(piece_items, data_dir)
     saved = await asyncio.to_thread(save_offline, data_dir, resolved_path, items=items)
     key_path = _save_keys(session, path, read_keyring(data_dir))
@@ -220,7 +217,6 @@ async def export_keys(session: Session) -> int:
     keyring = await session.client.export_keyring()
     if not keyring.version:
         raise OrchestraError("the cluster is open: it has no keys, and its backups need none")
-    # `remedy` is the advice in the error message if the file cannot be used.
     save_keyring(resolved_path, keyring, is_shared=True, remedy="name another file")
     session.print_line(
         f"Keys saved at {path}. Keep them apart from the backups: they give access to Secrets and the "
@@ -289,7 +285,6 @@ async def restore(session: Session) -> int:
             f"Start it with:\n  orchestra master --name {bootstrap.name} --data-dir {options.data_dir}"
             + (f" --initial-cluster {','.join(options.initial_cluster)}" if others else "")
         )
-        # `held` is the number of volumes whose data the backup contains.
         if contents.volumes.held:
             session.print_line("Once the nodes have joined, bring back the volumes that they have lost with:")
             words = ["orchestra", "snapshot", "restore-volumes", backup.address, *access_flags(session)]
@@ -341,8 +336,7 @@ def _make_data_dir(
 
     data_dir = Path(session.options.data_dir)
     saved_store = store_in_backup(path)
-    # `trust` is the store's record of its CA certificates and of which resources are encrypted. It is None
-    # unless --no-keys is given for a cluster that has keys.
+    # None unless --no-keys is given for a cluster that has keys.
     trust = backup_keys.read_trust(saved_store) if session.options.no_keys else None
     if not trust:
         # `restored_keys` returns None for an open cluster.
@@ -357,8 +351,6 @@ def _make_data_dir(
             # These keys are only a new private key for the master, which creates a new CA when it starts.
             keys = backup_keys.keys_without_keyring()
             info = restore_backup(SystemDisk(), copy, data_dir, bootstrap)
-        # `trust.encrypted` names the resources that are encrypted in addition to Secrets. A "join string" is
-        # the token with which a node joins the cluster, together with the CA's public key.
         lost = ", ".join(("Secrets", *trust.encrypted))
         session.warn(
             f"Warning: all {lost} are left out. Nodes need a new join string, and users new credentials"

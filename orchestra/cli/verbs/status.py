@@ -2,7 +2,6 @@
 
 The cluster may be a local one of `orchestra up`, one that is installed on this machine, or one elsewhere. If
 it does not answer, the command says why that is likely, and how to start it or get one.
-`printing/status.py` formats the overview that the leading master sends.
 """
 
 import os

@@ -1,9 +1,4 @@
-"""Implements `orchestra taint`, which sets and removes the taints of nodes, like `kubectl taint`.
-
-`ChangePrinter` prints the result for each node. Its `is_client_dry_run` and `is_server_dry_run` are true for
---dry-run=client and --dry-run=server. A `Session` is one run of a command: its arguments, its flags
-(`options`) and its API client.
-"""
+"""Implements `orchestra taint`, which sets and removes the taints of nodes, like `kubectl taint`."""
 
 from collections.abc import Sequence
 from typing import Final, NamedTuple
@@ -83,7 +78,6 @@ async def _taint(session: Session) -> int:
     if not edits:
         raise UsageError("at least one taint update is required: taint node NAME KEY=VALUE:EFFECT")
     session.arguments = words[:first_edit]
-    # `find` fetches the objects that `session.arguments` names. `failures` has the errors for missing ones.
     found = await find(session)
     error_lines = [line for failure in found.failures for line in format_error(failure)]
     for node in found.objects:
@@ -109,10 +103,8 @@ async def _taint(session: Session) -> int:
                 NODE, namespace="", name=name, patch=patch, type="merge", dry_run=changes.is_server_dry_run
             )
         changes.report(updated, "untainted" if all(edit.remove for edit in edits) else "tainted")
-    # With -o, the nodes are printed only now, together.
     changes.finish()
     if error_lines:
-        # The CLI prints these lines to standard error, and the command fails.
         raise Reported(error_lines)
     return 0
 

@@ -1,8 +1,7 @@
 """Implements `orchestra top`, which prints the CPU and memory usage of nodes and pods, like `kubectl top`.
 
-For Ingresses and Gateway routes it prints their requests instead: see `cli/routes/traffic.py`.
-The masters (control plane servers) get the figures from the nodes themselves, so no metrics-server is needed.
-A Session has the parsed command line, the API client and the output streams of one run of a command.
+For Ingresses and Gateway routes it prints their requests instead. The masters get the figures from the nodes
+themselves, so no metrics-server is needed.
 """
 
 from collections.abc import Sequence
@@ -94,16 +93,13 @@ async def _top_nodes(session: Session, name: str) -> int:
 
 async def _top_pods(session: Session, name: str) -> int:
     options = session.options
-    # `session.namespace` is "" with --all-namespaces, and otherwise equals `session.settings.namespace`.
     answer = await session.client.pod_usage(
         session.namespace, name, labels=options.selector, fields=options.field_selector
     )
-    # A node is "silent" if its agent (Orchestra's kubelet) is disconnected or has not answered in time.
     for node in answer.silent_nodes:
         session.warn(f"warning: node {node} does not report the usage of its pods")
     if not answer.pods:
         if name:
-            # `Reported` prints these lines as they are, and makes the command fail.
             raise Reported([f"Metrics not available for pod {session.namespace}/{name}"])
         suffix = "" if options.all_namespaces else f" in {session.settings.namespace} namespace."
         session.warn(f"No resources found{suffix}")

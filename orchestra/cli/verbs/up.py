@@ -1,17 +1,9 @@
 """Implements `orchestra up`, which runs a whole cluster on this machine, until Ctrl-C or in the background.
 
-It starts a child process for each master (control plane server) and each agent (the daemon of a node, like
-the kubelet), applies the manifests of -f, and prints how to reach the applications. With -d, the masters and
-agents are children of a background process instead (`cli/local/detached.py`), and the command returns. With
---watch, it also builds an image from a folder of source code and runs it as a Deployment, and does so again
-whenever a file in the folder is saved. The work is done in `hosts/local`, by these classes:
-
-- `LocalCluster` supervises the child processes.
-- `HAProxyProvider` downloads HAProxy, which serves Ingresses, if the machine has none.
-- `LocalhostIngresses` creates Ingresses with names such as `web.localhost` for Services that serve HTTP.
-
-A `Session` is one run of a command, with its options and its output. `progress.say` prints a line that stays,
-and `progress.show` prints one that the next line overwrites.
+It starts a child process for each master and each agent, applies the manifests of -f, and prints how to reach
+the applications. With -d, the masters and agents are children of a background process instead, and the
+command returns. With --watch, it also builds an image from a folder of source code and runs it as a
+Deployment, and does so again whenever a file in the folder is saved.
 """
 
 import asyncio
@@ -69,7 +61,6 @@ def _run_up(session: Session) -> int:
             "To deploy to the installed one, use `orchestra apply -f FILE`"
         )
     logging.configure(options.v)
-    # This runs the function on a new event loop. SIGINT and SIGTERM set the event that it is passed.
     return run_until_stopped(
         partial(_run_detached if options.detach else _run_cluster, session, applications)
     )
@@ -105,7 +96,6 @@ def _install_nft(session: Session) -> None:
 
     if os.geteuid():
         raise UsageError("only root can install packages: run this as root, or without --fix")
-    # `local_facts` inspects this machine. A finding is a problem, and its `fix` the command that solves it.
     # The default MachinePurpose says that the machine will run both a master and an agent.
     purpose = MachinePurpose()
     for finding in missing_nft_findings(local_facts(purpose)):
@@ -219,7 +209,6 @@ async def _run_cluster(session: Session, applications: Deployable, stop: asyncio
     async def work(haproxy: HAProxyProvider) -> None:
         record = record_cluster(cluster, flags, started_at, is_detached=False)
         announce_start(flags, cluster.data_dir, progress, given=given)
-        # Runs `bring_up` and then `_maintain`. Setting `stop` cancels them.
         await keep_running(
             cluster,
             stop,
@@ -227,7 +216,6 @@ async def _run_cluster(session: Session, applications: Deployable, stop: asyncio
             maintain=partial(_maintain, session, cluster, progress, haproxy),
         )
 
-    # Starts the cluster's processes, runs `work`, stops them, prints the outcome and returns the exit code.
     return await run_and_report(cluster, progress, work)
 
 
@@ -243,11 +231,10 @@ async def _deploy_and_report(
     localhost_ingresses = LocalhostIngresses(
         client, haproxy, progress.say, creates_ingresses=session.options.localhost
     )
-    # `deploy` applies the objects and waits until they are ready. Create the *.localhost Ingresses after
-    # that: an Ingress starts HAProxy, which must not take a host port that an application needs.
+    # Create the *.localhost Ingresses only after the applications are ready: an Ingress starts HAProxy, which
+    # must not take a host port that an application needs.
     services = await applications.deploy(client, cluster, progress)
     await localhost_ingresses.create_for(services)
-    # For each host name of the Ingresses, a line with its URL, or a warning.
     host_name_lines = await localhost_ingresses.report_urls() if cluster.agents else []
     progress.clear()
     await print_state(client, cluster, host_name_lines)
@@ -291,7 +278,6 @@ async def _run_watched_folder(
         write=session.write,
         failed=lambda error: progress.say("\n".join(format_error(error))),
     )
-    # Returns a context manager that gives access to image registries.
     open_registries = partial(open_registry_access, session, progress.say, cluster.server, client)
     await WatchedFolder(app, cluster, client, open_registries, output).run(localhost_ingresses)
 
@@ -334,8 +320,6 @@ COMMANDS = (
                 "COMMAND after -- is the command of its container.",
             ),
             Flag("app-port", "The port on which the program of --watch listens.", type="int", default=8080),
-            # How the watched folder is built: the base image, the build tool, paths to include although
-            # .dockerignore or .gitignore excludes them, and the version of Python.
             BASE,
             BUILDER,
             INCLUDE,
@@ -360,9 +344,7 @@ COMMANDS = (
     # Five nodes, with state that is kept
     orchestra up --agents 5 --data-dir ./cluster
     """,
-        # The command creates its own event loop.
         run_standalone=_run_up,
-        # The arguments after `--` are the command for the watched folder's container.
         takes_command=True,
         takes_files=True,
     ),

@@ -1,4 +1,4 @@
-"""The TCP load balancer in front of the masters (control plane servers) of `orchestra up --masters 3`.
+"""The TCP load balancer in front of the masters of `orchestra up --masters 3`.
 
 It gives a local cluster one port that survives the loss of a master, so that a kubeconfig can name a single
 address. It needs no privileges, and forwards the bytes without terminating TLS.
@@ -22,14 +22,12 @@ from orchestra.cli.relay import MasterRelay, marked_as_relay, relay_bytes
 class _MasterBalancer(MasterRelay):
     """Passes every connection to a master that is ready."""
 
-    # The base class accepts connections, up to this many at once, and calls `_serve` for each.
     connections_max = 4096
 
     async def _serve(self, client_socket: socket.socket) -> None:
         # A broken connection is not logged here: the client reports it, or retries.
         with client_socket, contextlib.suppress(OSError):
             client_socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            # The base class chooses a ready master's address, or "" if none answers.
             if master := await self._assign_master():
                 bytes_read_from_client = b""
                 await relay_bytes(client_socket, bytes_read_from_client, master)
@@ -42,8 +40,7 @@ async def _run(address: str, masters: list[str], stop: asyncio.Event) -> int:
         print(f"error: cannot listen on {address}: {error.strerror}", file=sys.stderr)
         return 1
     # A master trusts local processes of its own Unix user without credentials. It must not trust this one,
-    # through which any user can connect. So `marked_as_relay` sets this process's RLIMIT_LOCKS to 0, as a
-    # flag that the master reads from /proc. Linux itself does not enforce that limit.
+    # through which any user can connect.
     with listener, marked_as_relay():
         await first_of(stop.wait(), _MasterBalancer(masters).serve(listener))
     return 0
@@ -51,5 +48,4 @@ async def _run(address: str, masters: list[str], stop: asyncio.Event) -> int:
 
 if __name__ == "__main__":
     raise_open_files_limit()
-    # `with_parent` makes this process stop when `up` ends.
     sys.exit(run_until_stopped(partial(_run, sys.argv[1], sys.argv[2:]), with_parent=True))

@@ -44,10 +44,8 @@ def main() -> int:
         state: _SavedState = json.load(file)
     logging.configure(state["verbosity"])
     try:
-        # `_resume` is passed an event that SIGINT and SIGTERM set.
         return run_until_stopped(partial(_resume, state))
     except BrokenPipeError:
-        # The exit code 141, as after SIGPIPE.
         return PIPE_CLOSED
     except Exception as error:  # noqa: BLE001 - even a bug should print a message, and no traceback
         return report_error(error, "up", sys.stderr, verbose=bool(state["verbosity"]))

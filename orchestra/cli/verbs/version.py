@@ -12,11 +12,8 @@ from orchestra.cli.session import Session
 
 
 async def _version(session: Session) -> int:
-    """Runs the command. `session` has the flags' values (`options`), the API client and the output."""
-    # The command takes no positional arguments.
     session.reject_arguments()
     options = session.options
-    # FORMATTERS maps "json" and "yaml" to functions that return a value as text in that format.
     if options.output not in ("", *FORMATTERS):
         raise UsageError("--output must be 'yaml' or 'json'")
     local_platform = f"{platform.system().lower()}/{platform.machine()}"
@@ -36,7 +33,6 @@ async def _version(session: Session) -> int:
         if not options.client and server_error is None:
             session.print_line(f"Server Version: v{server.version}")
     if server_error is not None:
-        # This prints the error's lines on standard error.
         session.warn_all(format_error(server_error))
         return 1
     return 0

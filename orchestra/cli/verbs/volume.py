@@ -1,18 +1,8 @@
 """Implements `orchestra volume`, which lists, snapshots, restores and moves the data of persistent volumes.
 
-The volumes that Orchestra provisions are folders on one node, and the commands name them by their
-PersistentVolumeClaim ("claim"). An annotation of each PersistentVolume holds a `Copies` record, with:
-
-- the volume's snapshots, and its "replica", a regularly updated copy on another node. Each is a `Copy`, whose
-  `time` is in Unix seconds. `Copies.all` returns the snapshots and the replica together;
-- the `task` that is in progress. Its `verb` is the operation, such as MOVE or RESTORE;
-- `chores`: pending cleanups, such as deleting the volume's folder on its old node after a move;
-- the `problem`: why the last attempt to update the replica failed, or "".
-
-A command only writes a task into that record and watches it. A controller in the leading master (control
-plane server) does the work.
-
-`Session` holds a command's parsed arguments and flags, its API client and its output streams.
+The volumes that Orchestra provisions are folders on one node, and the commands name them by their claim. A
+command only writes a task into the `Copies` record in an annotation of the PersistentVolume, and watches it.
+A controller in the leader does the work.
 """
 
 import time
@@ -84,7 +74,6 @@ async def _run_task(session: Session, name: str, verb: str, node: str = "", snap
     if not session.options.wait:
         session.print_line(f"persistentvolumeclaim/{name}: {describe_task(task)} requested")
         return 0
-    # This prints the task's stages until it ends, and returns its outcome.
     ended = await claim.follow(volume_name, task)
     if ended.failed:
         raise OrchestraError(ended.message)
@@ -139,7 +128,6 @@ async def _cancel(session: Session) -> int:
         return copies.task
 
     target = ClaimedVolume(session, session.namespace, claim)
-    # This applies `change` to the volume's `Copies` record, and stores the record.
     volume_name, task = await target.update_record(change)
     if session.options.wait:
         ended = await target.follow(volume_name, task)
@@ -240,7 +228,6 @@ async def _list(session: Session) -> int:
     if rows:
         session.write(plain_table(columns, rows, headers=not session.options.no_headers))
     else:
-        # A hint goes to standard error, and --quiet suppresses it.
         session.hint(empty_message)
     return 0
 

@@ -75,11 +75,9 @@ async def restore_volumes(session: Session, backup: LocalBackup, names: Sequence
     all_pods = (await session.client.list(POD, namespace="")).items
     for pod in all_pods:
         folders.relocate(pod)
-    # A volume is restored on its old node (`volumes.node_of`) if that still exists. For a deleted node,
-    # `new_nodes` picks another one that can run the volumes' pods, or "" if there is none.
+    # A volume is restored on its old node if that still exists.
     new_node_by_old = new_nodes(list(wanted.values()), nodes, all_pods)
     for saved, volume in wanted.items():
-        # `options.to` is the node that the user has named with --to, if any.
         node = session.options.to or new_node_by_old[volumes.node_of(volume)]
         try:
             await restored_claims.restore_data(
@@ -94,7 +92,6 @@ async def restore_volumes(session: Session, backup: LocalBackup, names: Sequence
 async def stored_objects(session: Session, backup: LocalBackup, *, with_secrets: bool) -> StoredObjects:
     """Loads a backup's objects, and the keys for those that are encrypted and needed."""
     store = await asyncio.to_thread(store_in_backup, backup.file)
-    # `trust.encrypted` names the resources that are encrypted in addition to Secrets.
     trust = read_trust(store)
     has_flag = session.options.key_file or session.options.password_file
     if trust is None or not (with_secrets or (trust.encrypted and has_flag)):
@@ -166,7 +163,6 @@ async def _lost_volume(session: Session, saved: SavedVolume) -> storage.Persiste
         else:
             session.print_line(f"{title} no longer exists: to get it back with its data, name it here")
         return None
-    # `has_volume` returns whether the volume's data still exists on its node.
     if not await session.client.has_volume(volume.metadata.name):
         return volume
     place = "in its mirror" if volumes.is_mirrored(volume) else f"on node {volumes.node_of(volume)}"

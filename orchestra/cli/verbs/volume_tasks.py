@@ -1,14 +1,7 @@
-"""Requests and follows tasks on persistent volumes, for `orchestra volume` and `snapshot restore-volumes`.
+"""Requests and follows tasks on persistent volumes: moves, snapshots, restores and removals of snapshots.
 
-Orchestra's own provisioner keeps each volume's data on one node. A "task" is a move to another node, a
-snapshot, a restore or a snapshot removal of the volume of one PersistentVolumeClaim ("claim").
-
-A volume's "record" is JSON in an annotation of the PersistentVolume. The module imported as `record` parses
-it into a `Copies`, which lists the copies of the volume's data, such as snapshots, and has the `task` in
-progress and, in `ended`, the outcome of the last task. A command requests a task by adding it to the record.
-A controller then does the work, so the task continues even if the command is interrupted.
-
-A `Session` holds the flags (`options`), the API client and the output of one run of a command.
+A command requests a task by adding it to the volume's record, which is in an annotation of the
+PersistentVolume. A controller then does the work, so the task continues even if the command is interrupted.
 """
 
 import asyncio
@@ -29,8 +22,7 @@ from orchestra.pb import storage
 T = TypeVar("T")
 
 _UPDATE_ATTEMPTS_MAX: Final = 10
-# The text for each stage of a task. ASKED means requested, but not yet begun by the controller, which runs on
-# the leading master (the elected control plane server).
+# The text for each stage of a task. ASKED means requested, but not yet begun by the controller.
 _STAGE_DESCRIPTIONS: Final = {
     record.ASKED: "waiting for the leading master",
     record.COPYING: "copying while the pods run",
@@ -42,7 +34,6 @@ _STAGE_DESCRIPTIONS: Final = {
 def describe_progress(task: Task) -> str:
     """Returns a line with the task's current stage, or with the problem that holds it up."""
     state = f"waiting, {task.problem}" if task.problem else _STAGE_DESCRIPTIONS.get(task.stage)
-    # `title` names the task, as in "move to n2".
     return f"{title(task)}: {state}"
 
 
@@ -60,7 +51,6 @@ class ClaimedVolume:
         claim = await client.get(PERSISTENT_VOLUME_CLAIM, self.namespace, self.name)
         if claim.spec.volumeName:
             volume: storage.PersistentVolume = await client.get(PERSISTENT_VOLUME, "", claim.spec.volumeName)
-            # `node_of` returns the node that has the data, or "" for a volume of another provisioner.
             if not volumes.node_of(volume):
                 raise OrchestraError(
                     f'claim "{self.name}" has the volume "{volume.metadata.name}", which Orchestra has not '

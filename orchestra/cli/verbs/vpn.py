@@ -1,8 +1,7 @@
 """Implements `orchestra vpn`, with which laptops and phones reach the cluster's Services over WireGuard.
 
 Such a machine is a *client* of the VPN, and belongs to a user, its *owner*. All clients connect to one node,
-the *gateway*. A client's private key is generated here, and is only printed. A `Session` is one run of the
-command, with its arguments, its output streams and its API client.
+the *gateway*. A client's private key is generated here, and is only printed.
 """
 
 import math
@@ -215,7 +214,6 @@ _GATEWAY_FLAGS = (
     Flag("cidr", "The private IPv4 range of the clients (default: 10.94.0.0/22)."),
 )
 
-# The positional arguments of a Command are its name, summary, usage, flags, examples and function.
 COMMANDS = (
     Command(
         "vpn", "Connect laptops and phones to the cluster's Services with WireGuard.", "SUBCOMMAND [options]",

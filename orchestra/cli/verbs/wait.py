@@ -3,9 +3,6 @@
 It waits until objects have a status condition or a value at a JSONPath, are created, or are deleted. If the
 wait for a condition of a pod or a workload times out, it also explains why that pod, or the workload's pods,
 are not ready.
-
-Objects of built-in kinds are protobuf messages. A custom resource is a `ParsedObject`, whose `content` is
-plain JSON. The exception `Reported` carries error lines, which the command line prints before it fails.
 """
 
 import asyncio
@@ -81,7 +78,6 @@ def parse_condition(text: str) -> Callable[[ApiObject], bool]:
         end = rest.rfind("}")
         if not rest.startswith("{") or end < 0 or rest[end + 1 : end + 2] not in ("", "="):
             raise UsageError("jsonpath wait format must be --for=jsonpath='{.status.readyReplicas}'=3")
-        # `relaxed_path` parses a JSONPath. `find_path` looks it up in the plain JSON that `manifest` returns.
         parsed_path = relaxed_path(rest[: end + 1])
         has_expected_value = end + 1 < len(rest)
         wanted = rest[end + 2 :]
@@ -121,10 +117,7 @@ def _is_status_current(obj: ApiObject) -> bool:
 
 
 async def _wait_for_object(session: Session, kind: Kind, namespace: str, name: str, wanted: str) -> str:
-    """Waits until one object meets `wanted`, the value of --for. Returns `KIND/NAME condition met`.
-
-    `request_namespace` replaces the namespace with "" if the kind is cluster-scoped.
-    """
+    """Waits until one object meets `wanted`, the value of --for. Returns `KIND/NAME condition met`."""
     if wanted == "create":
         obj = await watch_object_until(
             session.client, kind, request_namespace(kind, namespace), name, lambda found: found is not None
@@ -139,8 +132,7 @@ async def _wait_for_object(session: Session, kind: Kind, namespace: str, name: s
         if predicate(found):
             return True
         if kind is JOB and wanted.startswith("condition="):
-            # The conditions of a finished Job are final, so the wait fails at once. `outcome_of` returns a
-            # message such as "job/NAME is complete" or "job/NAME has failed: ...", or "" if it has not ended.
+            # The conditions of a finished Job are final, so the wait fails at once.
             end_message = outcome_of(cast("batch.Job", found))
             if end_message:
                 raise OrchestraError(end_message)
@@ -201,8 +193,7 @@ async def _wait(session: Session) -> int:
     lines = []
     for (kind, name, obj), outcome in zip(awaited, outcomes, strict=True):
         if isinstance(outcome, TimeoutError):
-            # `resource` adds the API group to the plural, as in `deployments.apps`. A custom kind is printed
-            # without its group.
+            # A custom kind is printed without its group.
             plural = kind.resource if kind.is_built_in else kind.plural
             lines.append(f"error: timed out waiting for the condition on {plural}/{name}")
             if obj is not None and wanted.startswith("condition=") and len(awaited) <= _EXPLAINED_MAX:
@@ -210,7 +201,6 @@ async def _wait(session: Session) -> int:
 
                 lines += await unready_reasons(session.client, obj)
                 if len(awaited) == 1:
-                    # Explains why a pod cannot be scheduled.
                     lines += await scheduling_hint(session, obj)
         elif isinstance(outcome, Exception):
             lines += format_error(outcome)
@@ -228,13 +218,9 @@ async def _find_targets(
 
     The second group is for --for=create, and has a (kind, namespace, name) for each object. If that flag is
     used with a selector instead of names, this function waits until an object matches.
-
-    `find` fetches the objects that the command line selects, including custom resources with `custom=True`.
-    It collects the errors of failed requests, which `raise_failures` then raises.
     """
     if wanted == "create" and session.arguments:
         selection = await select_with_custom_kinds(session, session.arguments)
-        # `targets` are the objects that the arguments name, as in `pod/web`. It is empty for a bare `pods`.
         if selection.targets:
             return FoundObjects(), [(kind, session.namespace, name) for kind, name in selection.targets]
         return await _poll_until_found(session, timeout_seconds), []

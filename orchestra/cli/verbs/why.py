@@ -3,25 +3,13 @@
 The "subject" is what the user asks about: a URL, an object, or a manifest. Its answer has up to two parts:
 
 - The "diagnosis" is a chain of causes, such as from a host name through a Service to a crashing container.
-  Each of its `steps` is about one object (`ref`) or one `container` of a pod, and has a `state` such as BAD.
-  The master (control plane server) that runs the controllers computes it, in answer to `client.explain`.
-- The "placement" says which nodes can take a pod, or the pods of a workload, and why the others cannot. This
-  process computes it by simulating the scheduler (`control/why`), so that it also covers manifests that are
-  not applied.
-
-A placement is a `SchedulingResult`, with these attributes:
-
-- `asked`: the API object of the pod or workload.
-- `fits`: whether its pods get nodes, or None if that is unknown.
-- `answer.pod`: the pod that is explained. For a workload, it is the first that gets no node, if there is one.
-- `hidden`: the kinds that the user is forbidden to list. If there are any, the simulation is incomplete.
-
-A `ClusterReader` caches the cluster's objects for the simulation, and collects notes on what the user may not
-read. Its `stored` lists the objects of a kind, and its `may_list` is false once such a list was forbidden.
+  The leader computes it.
+- The "placement" (a `SchedulingResult`) says which nodes can take a pod, or the pods of a workload, and why
+  the others cannot. This process computes it by simulating the scheduler, so that it also covers manifests
+  that are not applied.
 
 The output may suggest commands to run next. They must reach the same cluster and namespace, so the printing
-functions get `session.cluster_flags` (the user's --context and --server flags) and `implicit_namespace` (the
-namespace for which a suggested command needs no -n).
+functions get `session.cluster_flags` and `implicit_namespace`.
 """
 
 import re
@@ -113,8 +101,6 @@ async def _resolve_arguments(session: Session) -> list[ApiObject] | str:
             await select_with_custom_kinds(session, [words[0].partition("/")[0]])
         except UsageError:
             return words[0]
-    # With `need_names=False`, a resource type alone stands for all its objects. `custom=True`, here and
-    # below, includes the objects of CustomResourceDefinitions.
     found = await find(session, arguments=words, need_names=False, custom=True)
     found.raise_failures()
     if not found.objects:
@@ -130,7 +116,6 @@ def _load_manifests(session: Session) -> dict[str, list[ApiObject]]:
     for name in expand_paths(filenames(session), session.options.recursive):
         loaded = load([name], custom=True)
         if loaded.problems:
-            # The command fails, and prints each problem as an error message.
             raise Reported(loaded.problems)
         # Custom objects are loaded as dictionaries.
         objects = [obj for obj in loaded.objects if not isinstance(obj, dict)]
@@ -153,8 +138,8 @@ async def _as_applied(session: Session, cluster: ClusterReader, obj: ApiObject) 
     try:
         applied, outcome = await session.client.apply(obj, dry_run=True)
     except (Forbidden, NotFound, Invalid) as error:
-        # The server has refused the dry run. Fill in the defaults locally if the user lacks the permission
-        # (`is_denied`), if the namespace is missing, or for a pod, whose immutable fields may have changed.
+        # The server has refused the dry run. Fill in the defaults locally if the user lacks the permission,
+        # if the namespace is missing, or for a pod, whose immutable fields may have changed.
         if not (is_pod or is_denied(error) or isinstance(error, NotFound)):
             raise
         applied = validate_locally(obj)
@@ -287,7 +272,6 @@ async def _diagnose(session: Session, obj: ApiObject, cluster: ClusterReader) ->
             f"{object_name(obj)} has no explanation: ask about a host, an Ingress, a Gateway, a route, "
             "a Service, a workload, a pod, a claim or a node"
         )
-    # This adds the last log lines of each container that the explanation points to.
     return await with_logs(session, explanation)
 
 
@@ -335,7 +319,7 @@ async def _why(session: Session) -> int:
         text = "\n\n".join(item.text(session) for item in items)
         if notes and any(item.shows_placement(session) for item in items):
             text += "\n" + "".join(f"Note: {note}\n" for note in notes)
-        # `printable` escapes the characters with which an object's content could control the terminal.
+        # An object's content must not control the terminal.
         session.write(printable(text))
         kind, namespace, _ = items[0].subject
         has_wide_subject = items[0].is_application or kind in (NODE.kind, PERSISTENT_VOLUME_CLAIM.kind)

@@ -1,11 +1,7 @@
 """Prints the chain of causes behind a problem, for `orchestra why` and `orchestra doctor`.
 
-`why` explains why an object is not healthy, and `doctor` looks for problems in a whole cluster. The control
-plane's elected server (the leader) explains an object as a tree of "steps", such as Ingress, Service, pod and
-container. Each step has a state, a text, events, advice, and a reference to its object (`ref`), which for a
-container is the pod. Its `depth` in the tree is 0 for the explained object. The steps contain no logs: this
-module requests those separately, with the user's permissions. A `Session` holds the options and the API
-client of the running command.
+The leader explains an object as a tree of "steps", such as Ingress, Service, pod and container. The steps
+contain no logs: this module requests those separately, with the user's permissions.
 """
 
 import asyncio
@@ -61,7 +57,6 @@ def ref_of(obj: ApiObject) -> pb.Ref:
 
 async def with_logs(session: Session, explanation: pb.Explanation) -> Diagnosis:
     """Returns an explanation's steps, with the last log lines of the containers that they name."""
-    # `session.gather` runs the requests, and returns their results in order, like `asyncio.gather`.
     logs = await session.gather(_log_of(session, step) for step in explanation.steps)
     for step, log in zip(explanation.steps, logs, strict=True):
         if any(_LOOPBACK.search(line) and _REFUSED.search(line) for line in log.lines):
@@ -126,7 +121,7 @@ def diagnosis_lines(diagnosis: Diagnosis, namespace: str, flags: Sequence[str]) 
         indent = "  " * step.depth
         lines.append(f"{indent}{about}: {step.text}")
         lines += (f"{indent}  {line}" for line in _details(step, log, flags))
-    # `printable` escapes the characters with which an object's content could control the terminal.
+    # An object's content must not control the terminal.
     return [printable(line.replace("\n", " ")) for line in lines]
 
 

@@ -4,9 +4,6 @@ It is the short form of `orchestra why`, which lists the cluster's objects and s
 locally. If the cluster is too large for that, or the user may not list enough objects, this module falls
 back on the scheduler's Event about the "nearest" node, the one that comes closest to fitting the pod. The
 scheduler's code is imported only once a pod is known to be unschedulable.
-
-A `Session` is one run of a command: its settings, its API client and its output. `printable` escapes the
-characters with which a text could control the terminal.
 """
 
 from collections.abc import Sequence
@@ -33,7 +30,6 @@ _POLL_SECONDS: Final = 1.0
 
 def implicit_namespace(session: Session) -> str:
     """Returns the namespace that a suggested command need not name, because it is the user's default."""
-    # A namespace is explicit if it comes from -n.
     return "" if session.settings.is_namespace_explicit else session.settings.namespace
 
 
@@ -45,7 +41,6 @@ async def unschedulable_pods(session: Session, obj: ApiObject) -> Sequence[core.
     else:
         if not kind.is_built_in:
             return []
-        # A strategy has the logic that is specific to one kind. `pod_template` is None if the kind has none.
         strategy = strategy_of(kind)
         if not strategy.pod_template(obj):
             return []
@@ -60,7 +55,6 @@ async def unschedulable_pods(session: Session, obj: ApiObject) -> Sequence[core.
             log.debug("cannot list the pods of a workload", error=error)
             return []
         pods = page.items
-    # `unscheduled_message` is the message of a false condition PodScheduled, or else "".
     return [pod for pod in pods if unscheduled_message(pod)]
 
 
@@ -93,7 +87,6 @@ async def scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
         from orchestra.control.why.query import explain_scheduling
 
         try:
-            # `files` is only for objects that come from manifest files, and `obj` comes from the cluster.
             # `may_write=False` forbids dry-run creates, so only read requests are sent.
             (result,) = await explain_scheduling(
                 ClusterReader(session, limit=_LISTED_MAX), [obj], files={}, may_write=False
@@ -103,7 +96,6 @@ async def scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
     except ApiError as error:
         log.debug("cannot explain why a pod has no node", error=error)
         return []
-    # `result.hidden` has the kinds that the simulation needs, but that the user may not list.
     if result is not None and not result.hidden:
         return [printable(line) for line in short_lines(result, implicit_namespace(session))]
     why = await nearest_node_message(session, pods[0]) or unscheduled_message(pods[0])

@@ -1,34 +1,9 @@
 """Formats the answer of `orchestra why` about scheduling: as full text, in a short form, and as JSON data.
 
-The command says on which nodes pods would be placed, or why they get none. It simulates the scheduler, and
-passes this module a `SchedulingResult` (`result`), which contains a `SchedulingExplanation` (`answer`):
+If RBAC hides resources from the user (`result.hidden`), the simulation lacks those objects, so its
+placements, scores and advice are left out of the text.
 
-- `result.asked` is the object that the user has named: a pod if `result.is_about_pod`, or else a workload.
-  `result.fits` is whether each of its pods has a node or would get one, or None if that is unknown.
-- `result.hidden` names the resources, such as "nodes", that RBAC forbids the user to list. If there are any,
-  the simulation lacks those objects, so its placements, scores and advice are left out of the text.
-- `answer.subject` has the named object's pods: `placed` on nodes, `waiting`, or `outdated` (of an older
-  template). A "draft" is a pod that does not exist yet and was built from the template.
-- `answer.outcome` has the simulated placements, each with its preemption victims.
-- `answer.pod` is the one pod that is explained in detail, and `answer.is_stuck` means that it gets no node.
-  `answer.shape` has its resource requests. `answer.holds` lists what blocks it regardless of the node, such
-  as a scheduling gate or a quota. `answer.preemption` is a sentence on whether preemption would help it.
-- `answer.nodes` has each node's reasons for rejecting that pod, or its scores by plugin. The nodes that fit
-  come first, by descending score. The "nearest" node is the rejecting node that comes closest to fitting.
-  Nodes with the same sorts of reasons, or the same scores, have the same `similarity_key`.
-- A DaemonSet's pod is tied to one node, so `answer.nodes` then has only that node. `answer.others` has the
-  other nodes that reject the DaemonSet's pods, with their reasons. For other workloads it is empty.
-- A reason has a category (`kind`), the resource, taint or label that it is about (`key`), and the `pods` that
-  cause it. For a resource, it has the amount that the pod requests (`asked`) and the amount that is `free`.
-- `answer.uses` has the measured usage of each resource for whose lack the pod is rejected, to reveal requests
-  that are too high. `amount` is the highest usage among the workload's running pods, and `pods` is how many
-  were measured. With `is_peak`, it is their maximum since they started, and otherwise their current usage.
-- `answer.advice` has the alternative sets of changes that would help. The `outcome.placed` of each is the
-  number of the object's pods that have a node after those changes. `answer.is_cut_short` means that the
-  search for advice gave up before it had tried everything.
-
-A parameter `namespace` is the user's default namespace, which suggested commands need not name. `target_of`
-returns an object's name as commands take it, such as `deployment/web`. `align` pads tab-separated columns.
+A parameter `namespace` is the user's default namespace, which suggested commands need not name.
 """
 
 import shlex
@@ -207,13 +182,11 @@ def _permission_lines(result: SchedulingResult) -> list[str]:
     if not result.hidden:
         return []
     pods = (result.answer.pod, *result.answer.subject.waiting)
-    # The message of the first of these pods whose condition PodScheduled is False.
     message = next(filter(None, map(unscheduled_message, pods)), "")
     hidden = " or ".join(result.hidden).replace("pods", "the pods of all namespaces")
     lines = []
     if message:
         lines.append(f"The scheduler reports: {message}")
-    # `result.event` is the message of the scheduler's Event that names the pod's nearest node, or "".
     if result.event:
         lines.append(result.event)
     lines.append(f"You may not list {hidden}. The whole answer and its advice need that.")

@@ -1,13 +1,7 @@
 """Collects the problems of the cluster's workloads, Ingresses, Gateways and Services for `orchestra doctor`.
 
-`orchestra doctor` checks this machine and the cluster, and prints *findings*: faults, each with a `remedy`
-that says what to do. In its messages, an "application" is a top-level workload, such as a Deployment, or a
-standalone pod.
-
-This module asks the leader (the control plane server, or "master", that runs the controllers) first for an
-overview (`summary`), which lists the problems, and then for each problem's chain of causes (`explain`). The
-`steps` of a chain lead from one object to the next, such as from an Ingress to its Service to a crashing pod.
-A problem's `subject` is the object that has it. The `session` has the command's API client.
+It asks the leader first for an overview, which lists the problems, and then for each problem's chain of
+causes.
 """
 
 import re
@@ -41,8 +35,8 @@ async def problem_findings(session: Session, on_skipped: Callable[[str], None]) 
         # This happens during a leader election, for example. The doctor still prints its other findings.
         on_skipped(f"applications and routes ({error.message})")
         return []
-    # `hidden` names the resources that RBAC forbids the user to list. A user who may not list the pods of
-    # all namespaces may still be allowed to list those of the current namespace.
+    # A user who may not list the pods of all namespaces may still be allowed to list those of the current
+    # namespace.
     if "pods" in summary.hidden:
         namespace = session.settings.namespace
         summary = await session.client.summary(namespace, problems=_PROBLEMS_MAX)
@@ -83,7 +77,6 @@ async def _finding(session: Session, problem: pb.Problem, *, is_explained: bool)
     subject = problem.subject
     kind = subject.kind.lower()
     words = ["get", "pods"] if subject.kind == _STATIC_PODS else ["why", f"{kind}/{subject.name}"]
-    # `cluster_flags` are the --context and --server flags of this command line.
     remedy = f"see `{shlex.join(['orchestra', *words, '-n', subject.namespace, *session.cluster_flags])}`"
     if problem.remedy:
         remedy = _as_clause(problem.remedy)
@@ -93,15 +86,14 @@ async def _finding(session: Session, problem: pb.Problem, *, is_explained: bool)
     details: list[str] = []
     if is_explained:
         try:
-            # `with_logs` adds the last log lines of the containers that the explanation points to.
             diagnosis = await with_logs(session, await session.client.explain(subject))
         except ApiError as error:
             details = [f"It cannot be explained: {error.message}"]
         else:
-            # A step's `events` are the warning Events of its object. A chain with neither a pod nor such an
-            # Event would only repeat the finding's text, so it is not shown.
+            # A chain with neither a pod nor a warning Event would only repeat the finding's text, so it is
+            # not shown.
             if any(step.ref.kind == "Pod" or step.events for step in diagnosis.steps):
                 details = diagnosis_lines(diagnosis, subject.namespace, session.cluster_flags)
     text = f"{kind} {subject.namespace}/{subject.name}: {problem.text.removesuffix('.')}"
-    # `printable` escapes the characters with which an object's content could control the terminal.
+    # An object's content could otherwise control the terminal.
     return Finding(printable(text), printable(remedy), is_fatal=False, details=tuple(details))

@@ -1,11 +1,4 @@
-"""The methods of `Client` for the bulk data in a cluster backup: container images and volume contents.
-
-The images are those that users have pushed to the registry built into the masters (API servers).
-
-An `Endpoint` is the gRPC channel to one master. `call_began` and `call_ended` count its open calls, so that
-it stays open for them if the client fails over to another master. `Connection.endpoint` returns the one in
-use, or else connects. Its argument, from `Connection.attempts`, limits how long it retries.
-"""
+"""The methods of `Client` for the bulk data in a cluster backup: pushed images and volume contents."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -57,7 +50,6 @@ class BackupCalls:
             pb.HasVolumeRequest(volume=volume),
             # The call changes nothing, so it may be retried.
             write=False,
-            # None selects the connection's default timeout.
             timeout=None,
         )
         return answer.has_data

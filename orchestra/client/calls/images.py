@@ -1,8 +1,6 @@
 """The methods of `Client` that list, pull and remove the container images on a node.
 
-A master (API server) relays each call to the node's agent, which is Orchestra's kubelet. An `Endpoint` is the
-gRPC channel to one master. `Connection.unary` makes a call with retries, but does not repeat a call with
-`write=True` if it may already have been executed.
+A master relays each call to the node's agent.
 """
 
 from collections.abc import Callable, Sequence
@@ -71,12 +69,10 @@ class ImageCalls:
         have arrived and the total, which is 0 at first.
         """
         request = pb.PullRequest(node=node, image=image, secrets=secrets)
-        # Tracks the deadline, and the pauses between retries.
         attempts = self._connection.attempts(timeout)
         while True:
             endpoint = await self._connection.endpoint(attempts)
             call = _images(endpoint).Pull(request, timeout=attempts.seconds_left())
-            # While this call is counted as in flight, the endpoint's channel is not closed.
             endpoint.call_began()
             try:
                 while True:
@@ -90,11 +86,11 @@ class ImageCalls:
                 raise Unavailable("the master has ended the pull: try again")
             except CallError as error:
                 failed = self._connection.api_error(error)
-                # A retry is safe only if the request was not sent, or certainly had no effect (`not_done`).
+                # A retry is safe only if the request was not sent, or certainly had no effect.
                 if error.sent and not failed.not_done:
                     raise failed from None
-                # Try the next master, unless the time has run out. `answered` tells that a master could be
-                # reached. The retries then go on for longer, since the cluster may be electing a leader.
+                # If a master could be reached, the retries go on for longer, since the cluster may be
+                # electing a leader.
                 self._connection.fail_over(endpoint)
                 if not await attempts.wait_for_retry(answered=error.sent):
                     raise failed from None

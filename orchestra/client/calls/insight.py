@@ -1,9 +1,6 @@
 """The client's calls to Insight, the diagnostic gRPC service behind the dashboard and `orchestra why`.
 
 The methods of `Client` import this module when they are first called, which keeps `Client` fast to import.
-An `Endpoint` has the channel to one API server, and the gRPC metadata to send with each call. A `Connection`
-chooses among the endpoints, and its `unary` makes a call with retries. With `write=False` the call changes
-nothing, so it is always safe to repeat. A `pb.Ref` names an object.
 """
 
 from typing import TYPE_CHECKING, cast
@@ -71,12 +68,10 @@ async def overview(
 
     The streaming method Overview sends only one message here, because the request does not set `watch`.
     """
-    # Tracks the call's deadline and its retries.
     attempts = connection.attempts(timeout or _OVERVIEW_SECONDS)
     while True:
         endpoint = await connection.endpoint(attempts)
         call = _insight(endpoint).Overview(request, timeout=attempts.seconds_left())
-        # The endpoint counts its calls, so that it is not closed during one.
         endpoint.call_began()
         try:
             updates = [update async for update in call]
@@ -84,10 +79,9 @@ async def overview(
             error = connection.api_error(failure)
             if not isinstance(error, Unavailable):
                 raise error from None
-            # The next attempt goes to the next server.
             connection.fail_over(endpoint)
-            # `failure.sent` means that the request may have reached a server. That server may be waiting for
-            # a leader election, so `answered=True` makes a client of several servers retry for longer.
+            # A server that the request has reached may be waiting for a leader election, so a client of
+            # several servers then retries for longer.
             if not await attempts.wait_for_retry(answered=failure.sent):
                 raise error from None
         else:

@@ -1,10 +1,4 @@
-"""The methods of `Client` for API discovery, and the helpers that its calls need for custom resources.
-
-A master is an API server. A definition is a CustomResourceDefinition (CRD), and a custom kind is the kind
-that a CRD defines. An `Endpoint` is the gRPC channel to one master, and `endpoint.objects` is the gRPC stub
-with RPCs such as Get and Kinds. `write` tells the connection that a call changes something, so that it is not
-retried if it may have been executed.
-"""
+"""The methods of `Client` for API discovery, and the helpers that its calls need for custom resources."""
 
 import asyncio
 from collections.abc import Callable

@@ -1,11 +1,4 @@
-"""The methods of `Client` that manage the control plane: its status, its members and backups of its store.
-
-A master is a control plane process. The masters replicate the store with Raft, and each is a member of the
-Raft group. "The leader" is that group's leader.
-
-An `endpoint` is the gRPC channel to one master. `Connection.unary` makes a call with retries. `write` tells
-it that the call changes something, and so must not be repeated if it may have been executed.
-"""
+"""The methods of `Client` that manage the control plane: its status, its members and backups of its store."""
 
 from collections.abc import AsyncGenerator, Sequence
 
@@ -124,12 +117,10 @@ class MastersCalls:
 
     async def snapshot(self, *, timeout: float = SNAPSHOT_SECONDS) -> AsyncGenerator[bytes, None]:
         """Yields a backup of the store. It can fail over to another master until the first bytes arrive."""
-        # Tracks the retries and their deadline. `wait_for_retry` returns False when the time has run out.
         attempts = self._connection.attempts(timeout)
         best_error: ApiError | None = None
         while True:
             endpoint = await self._connection.endpoint(attempts)
-            # Until `call_ended`, the channel counts as in use, and the client does not close it on failover.
             endpoint.call_began()
             call = endpoint.cluster.Snapshot(api.SnapshotRequest(), timeout=attempts.seconds_left())
             started = False
@@ -140,7 +131,6 @@ class MastersCalls:
                 return
             except CallError as error:
                 api_error = self._connection.api_error(error)
-                # `error.sent` is False if the request has certainly not been processed by the master.
                 was_sent = error.sent
                 if started or not isinstance(api_error, Unavailable):
                     raise api_error from None

@@ -44,11 +44,9 @@ class PodCalls:
         request = policy.Eviction(
             metadata=meta.ObjectMeta(namespace=namespace, name=pod), deleteOptions=options
         )
-        # With `write=True`, the call is not retried if the server may already have executed it.
         answer = await self._connection.unary(
             lambda stubs: stubs.objects.Evict, request, write=True, timeout=timeout
         )
-        # `answer.object` is a oneof with a field for each kind.
         return answer.object.pod, answer.removed
 
     def exec(
@@ -123,9 +121,8 @@ class PodCalls:
     def use_service(self, namespace: str, name: str) -> Exchange:
         """Scales up a Service's workload that was scaled to zero, and keeps it up inside `async with`.
 
-        "Scale to zero" is an optional feature of Orchestra that stops a workload's pods while its Service is
-        idle. The `async with` block begins once the Service has a ready endpoint, or at once if the workload
-        does not use that feature.
+        The `async with` block begins once the Service has a ready endpoint, or at once if the workload does
+        not use scale to zero.
         """
         request = streams.StreamRequest(namespace=namespace, use=streams.UseRequest(service=name))
         return Exchange(self._connection, request)

@@ -1,8 +1,7 @@
 """The methods of `Client` for authentication, authorization, and the cluster's CA and encryption keys.
 
-A master is a control plane process. An authority is a certificate authority (CA). An open cluster has neither
-TLS nor authentication, and a secure cluster has both. The cluster's "keys" (its keyring) are the CAs' private
-keys and the keys for tokens and Secrets.
+An open cluster has neither TLS nor authentication, and a secure cluster has both. The cluster's keyring has
+the CAs' private keys and the keys for tokens and Secrets.
 """
 
 from collections.abc import Sequence

@@ -11,11 +11,7 @@ if TYPE_CHECKING:
 
 
 class UsageCalls:
-    """A base class of `Client`, the Python client of the cluster's gRPC API.
-
-    `_connection.unary` makes a call with retries. Its first argument is a function that returns the gRPC
-    method to call on an API server (`endpoint`). `write=False` marks a read, which is safe to repeat.
-    """
+    """A base class of `Client`."""
 
     _connection: Connection
 

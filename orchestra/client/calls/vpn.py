@@ -1,6 +1,6 @@
 """The client's calls to the service of the VPN for laptops and phones, which `vpn_v1.proto` documents.
 
-`Client.vpn` imports this module at its first use, which keeps `Client` fast to import.
+It is imported at the first use of `Client.vpn`, which keeps `Client` fast to import.
 """
 
 from typing import TYPE_CHECKING, cast

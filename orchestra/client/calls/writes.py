@@ -23,17 +23,11 @@ _OUTCOMES: dict[int, Outcome] = {
 class WriteCalls(KindCalls):
     """A base class of Client. Objects are protobuf messages, or manifests as dictionaries.
 
-    A custom resource has no protobuf message. It is passed as a dictionary or as a ParsedObject, which holds
-    its JSON content and its `metadata`. Requests and responses wrap the object in an "envelope": the message
-    `api.Object`, which can hold any kind. If `obj` is a message or a ParsedObject, `from_envelope` with
-    `like=obj` returns the same type. The TypeVar ObjectOrAnyT is that type, or Any for a dictionary.
-
-    `_call`, from KindCalls, chooses an API server (`endpoint`), and makes a gRPC call to it. The lambda
-    selects the RPC, such as Create of the gRPC service `objects`. `write=True` forbids retrying a call that
-    the server may have executed.
+    A custom resource has no protobuf message. It is passed as a dictionary or as a ParsedObject. If `obj` is
+    a message or a ParsedObject, the result has the same type.
 
     If this client has just written a CustomResourceDefinition, a write of an object of that kind waits until
-    the kind is served. `_remember_if_definition` records those definitions, and returns its first argument.
+    the kind is served.
     """
 
     _field_manager: str
@@ -158,7 +152,6 @@ class WriteCalls(KindCalls):
             kind_arguments: dict[str, Any] = {"resource": f"{manifest['kind']}.{version}.{group}"}
         else:
             kind = kind_of_argument(manifest["kind"])
-            # The request identifies a built-in kind by its number in the enum `api.Kind`.
             kind_arguments = kind_fields(kind)
             namespace = namespace if kind.namespaced else ""
         request = api.PatchRequest(

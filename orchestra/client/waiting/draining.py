@@ -4,9 +4,8 @@ Unlike kubectl, it can also wait for replacements: it does not evict a workload'
 of its pods is starting. Afterwards it waits until each workload has as many ready pods as before, or has no
 more pods to start.
 
-Orchestra can replicate a node-local PersistentVolume by regularly copying it to another node. After the pods
-have stopped, the drain waits for one more copy of each such volume (the "last copy"), so that the other node
-has all their writes. `redundancy.py` waits for mirrored volumes. A "master" is a control plane server.
+After the pods have stopped, the drain waits for one more copy of each replicated volume, so that the other
+node has all their writes. It also waits for mirrored volumes.
 """
 
 import asyncio
@@ -109,7 +108,7 @@ async def drain(client: Client, node: str, options: DrainOptions, say: Say, warn
     In the second case nothing is evicted. ApiError if a request fails.
     """
     answer = await client.list(POD, namespace="", fields=f"spec.nodeName={node}", labels=options.pod_selector)
-    # Skip mirror pods, because the node would recreate them. `mirrored_hash` is "" for all other pods.
+    # Skip mirror pods, because the node would recreate them.
     pods = [pod for pod in answer.items if not mirrored_hash(pod)]
     pods = [p for p in pods if not 0 < ns_of(p.metadata.deletionTimestamp) < options.skip_deleted_before_ns]
     problems = drain_blocker_lines(pods, options)
@@ -198,7 +197,6 @@ class _Evictions:
 
     def _track_workload(self, pod: core.Pod) -> None:
         owner = owner_of(pod)
-        # The kind and name of the pod's controller, if that is a built-in kind with replicas.
         scalable = scalable_controller(pod)
         if owner and scalable and self._options.patience_seconds != 0 and not self._options.dry_run:
             owner_kind, _ = scalable
@@ -214,7 +212,6 @@ class _Evictions:
 
         def can_stop_waiting(workload: Workload) -> bool:
             # The wait ends if as many pods are ready as before, or if no pod is starting or about to be made.
-            # `pending_message` describes such a pod, and is "" if there is none.
             if not workload.has_fewer_ready_pods(before) or not workload.pending_message:
                 return True
             if self._pending[name] == _NOT_CHECKED_YET:
@@ -225,9 +222,7 @@ class _Evictions:
         self._pending[name] = _NOT_CHECKED_YET
         try:
             async with asyncio.timeout_at(self._replacements_deadline):
-                # The result is the workload's last state, or None if its controller has been deleted.
                 workload = await tracked.reader.until(can_stop_waiting)
-            # `unschedulable_message` describes a pod that cannot be scheduled, and is "" if there is none.
             why = (
                 workload.unschedulable_message
                 if workload is not None and workload.has_fewer_ready_pods(before)
@@ -327,9 +322,9 @@ class _Evictions:
             grace = options.grace_seconds
             dry_run = bool(options.dry_run)
             if grace == 0 and is_fenced(pod):
-                # Orchestra "fences" a StatefulSet's pod: it keeps the Pod object until the containers have
-                # certainly stopped. A grace period of 0 would bypass that, so that the pod and its
-                # replacement could run at the same time.
+                # A StatefulSet's pod is fenced: the Pod object stays until the containers have certainly
+                # stopped. A grace period of 0 would bypass that, so that the pod and its replacement could
+                # run at the same time.
                 grace = 1
             await call(
                 metadata.namespace, metadata.name, grace_seconds=grace, uid=metadata.uid, dry_run=dry_run

@@ -1,10 +1,5 @@
-"""Waits for a Job's pods to start, for `orchestra logs job/NAME`, and for a Job to end, for `orchestra up`.
-
-`orchestra up` runs a local cluster and applies manifests to it.
-
-`watch_objects_until(client, kind, namespace, predicate, seconds)` watches objects until the predicate is true
-of them, and raises TimeoutError after `seconds`. The predicate gets a dict with keys such as "default/web".
-`watch_object_until` watches one object, and its predicate gets None if that does not exist.
+"""Waits for a Job's pods to start, for `orchestra logs job/NAME`, and for a Job to end, for `orchestra
+up`.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -105,8 +100,6 @@ async def wait_for_job(
     try:
         await watch_objects_until(client, JOB, namespace, is_finished, _END_SECONDS)
     except TimeoutError:
-        # `unready_reasons` returns a line for each reason why the Job's pods are not ready.
         say("\n".join([f"job/{name} has not finished yet", *await unready_reasons(client, job)]))
-    # The message says how the Job has ended, and is "" if it has not.
     if message := outcome_of(job):
         say(message)

@@ -1,8 +1,8 @@
 """The final step of `orchestra drain`: waits until the replicas of the node's volumes are up to date.
 
-Orchestra can replicate a node-local PersistentVolume, by copying it periodically to another node. The
-volume's "last copy" is the one that is made after its pods have stopped. Only with that copy can the volume
-fail over to the other node without losing data. Until then, its pods cannot start on another node.
+A replicated volume is copied periodically to another node. Its "last copy" is the one that is made after its
+pods have stopped. Only with that copy can the volume fail over to the other node without losing data. Until
+then, its pods cannot start on another node.
 """
 
 import asyncio
@@ -67,10 +67,8 @@ async def _claims_without_last_copy(client: Client, node: str) -> dict[str, str]
         # The state cannot be read, so do not wait. That is safe, because the control plane itself does not
         # fail a volume over before it has its last copy.
         return {}
-    # The namespace "" means all namespaces.
     pods = (await client.list(POD, "", fields=f"spec.nodeName={node}")).items
     # A volume is due for its last copy if it is stored on this node, and no unfinished pod there uses it.
-    # `claim_of` returns the namespace and the name of its claim.
     return {
         "/".join(claim_of(each)): why_no_last_copy(each) or node_problem
         for each in volumes_due_for_last_copy(unsynced, node, pods)

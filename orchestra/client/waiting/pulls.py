@@ -1,7 +1,7 @@
 """Reports the progress and the failures of image pulls while a command waits for pods.
 
-`orchestra up`, `apply --wait` and `rollout status` use it. Unlike a kubelet, an Orchestra node publishes a
-pull's progress in the message of the container's waiting state: `pulling image "web": 1.5 of 9.0 MB`.
+Unlike a kubelet, an Orchestra node publishes a pull's progress in the message of the container's waiting
+state: `pulling image "web": 1.5 of 9.0 MB`.
 """
 
 import asyncio
@@ -41,7 +41,6 @@ class PullReporter:
         # The most megabytes seen so far, by node and by the start of the message (`pulling image "web"`).
         # Only a new maximum counts as progress, so that a pull that keeps restarting does not.
         self._megabytes_max: dict[tuple[str, str], float] = {}
-        # The failure messages that have been reported.
         self._reported_failures: set[str] = set()
         # The monotonic time from which `show` may be called again.
         self._next_progress_at = 0.0
@@ -78,7 +77,6 @@ class PullReporter:
             if reason in PULL_FAILURES and message not in self._reported_failures:
                 self._reported_failures.add(message)
                 self._failed(f"{where}: {reason}: {message}")
-            # `megabytes_pulled` returns 0 for a message that is not about a pull's progress.
             elif (arrived := megabytes_pulled(message)) > self._megabytes_max.get(key, 0):
                 self._megabytes_max[key] = arrived
                 self._advanced()

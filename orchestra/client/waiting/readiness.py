@@ -1,8 +1,4 @@
-"""Waits until an applied object is ready.
-
-Its callers are `orchestra apply --wait`, the benchmarks, and `orchestra up`, which starts a cluster on this
-machine and applies manifests to it.
-"""
+"""Waits until an applied object is ready."""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -68,13 +64,11 @@ async def wait_for_object(
     def is_pod_ready(objects: "Mapping[str, core.Pod]") -> bool:
         pod = objects.get(f"{namespace}/{name}")
         show(f"{label}: {pod.status.phase if pod is not None else 'waiting'}")
-        # The FINISHED phases are Succeeded and Failed.
         return pod is not None and (is_ready(pod) or pod.status.phase in FINISHED)
 
     def is_service_ready(slices: "Mapping[str, discovery.EndpointSlice]") -> bool:
         show(f"{label}: waiting for a ready endpoint")
-        # Orchestra can scale an idle workload to zero, and up again when a client connects. If a slice
-        # belongs to such a workload (`service_may_sleep`), its Service is ready even without endpoints.
+        # A Service whose workload can scale to zero is ready even without endpoints.
         return any(
             each.metadata.labels.get("kubernetes.io/service-name") == name
             and (
@@ -93,15 +87,12 @@ async def wait_for_object(
 
         async with asyncio.timeout(seconds) as limit:
             # Watch the image pulls of all pods in the namespace: a web server, say, may not get ready while
-            # the image of its database is still being pulled. `failed` is called with the error message of a
-            # pull, and `advanced` whenever more bytes have arrived.
+            # the image of its database is still being pulled.
             reporter = PullReporter(show=show, failed=say or show, advanced=extend_timeout)
             pulls = reporter.watch(client, namespace)
-            # `first_of` runs both concurrently. When one ends, it cancels the other.
             await first_of(watch_objects_until(client, watched, namespace, is_done, seconds=None), pulls)
 
     try:
-        # This is true for Deployments, StatefulSets, DaemonSets and the like, but not for Jobs.
         if keeps_pods_running(kind):
             await wait_until(cast("Kind[ScalableObject | apps.DaemonSet]", kind), is_rolled_out)
         elif kind is JOB:
@@ -125,7 +116,6 @@ def _is_job_done(job: "batch.Job | None") -> bool:
     from orchestra.client.waiting.unready import outcome_of
 
     if job is not None and jobs.true_condition(job.status, jobs.FAILED):
-        # `outcome_of` returns a text with the Job's name, and the reason and message of its Failed condition.
         raise OrchestraError(outcome_of(job))
     return job is not None and (job.spec.suspend or jobs.finished_condition(job) is not None)
 

@@ -1,8 +1,6 @@
 """Reads and watches the workload of an evicted pod, to see when the pod has been replaced.
 
-`orchestra drain` uses it, and so does `orchestra rebalance`, which evicts pods that would now be scheduled on
-a better node. Here, "controller" and "owner" both mean the API object that owns the pod, such as a
-ReplicaSet. A `Workload` is a snapshot of that object and its pods.
+Here, "controller" and "owner" both mean the API object that owns the pod, such as a ReplicaSet.
 """
 
 import asyncio

@@ -1,8 +1,4 @@
-"""Sends HTTP requests to an Ingress until the application answers, and explains why it does not.
-
-`orchestra expose` and `orchestra up` use it to check a new Ingress. An `IngressRoute` is one host and path of
-an Ingress. The proxy is the HAProxy that Orchestra's built-in ingress controller runs on the nodes.
-"""
+"""Sends HTTP requests to an Ingress until the application answers, and explains why it does not."""
 
 import asyncio
 import contextlib
@@ -71,7 +67,6 @@ async def wait_for_route(
     while True:
         ingress = await client.get(INGRESS, metadata.namespace, metadata.name)
         addresses = addresses_of(ingress)
-        # The port for HTTP or HTTPS, among those in the Ingress's status.
         port = port_of(ingress, has_tls=route.has_tls)
         status = 0
         why_not = ""
@@ -80,7 +75,7 @@ async def wait_for_route(
             status, why_not, should_retry = await _request(address or addresses[0], port, route)
         if status == 404:
             should_retry = now() < began + _ROUTE_LOAD_SECONDS
-        # Orchestra issues certificates for Ingresses. If the Ingress reports that this has failed, give up.
+        # If the Ingress reports that issuing its certificate has failed, give up.
         if why_not == NO_CERTIFICATE and failed_certificate(ingress, route.host):
             should_retry = False
         if not should_retry or now() >= began + seconds:

@@ -114,7 +114,6 @@ async def unready_reasons(client: "Client", obj: ApiObject) -> list[str]:
     """
     kind = kind_of(obj)
     metadata = obj.metadata
-    # `keeps_pods_running` is true for DaemonSets, and for the built-in kinds with a `scale` subresource.
     if kind not in (POD, JOB) and not keeps_pods_running(kind):
         return []
     try:
@@ -143,13 +142,11 @@ async def _pods(client: "Client", obj: "WorkloadObject | core.Pod") -> Sequence[
     pods = await pods_of(client, obj)
     if kind_of(obj) is JOB:
         return [pod for pod in pods if pod.status.phase != "Succeeded"]
-    # `DEPLOYMENT.message` is the protobuf class Deployment.
     if not isinstance(obj, DEPLOYMENT.message):
         return pods
     sets = await client.list(
         REPLICA_SET, obj.metadata.namespace, labels=str(selector_from(obj.spec.selector))
     )
-    # The ReplicaSet that has the Deployment's current pod template.
     newest = current_replica_set(obj, sets.items)
     if newest is None:
         return []

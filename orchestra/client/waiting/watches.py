@@ -1,7 +1,4 @@
-"""Watches an object, or all objects of a kind, until a condition holds.
-
-Commands that wait, such as `orchestra wait` and `orchestra delete`, use these functions.
-"""
+"""Watches an object, or all objects of a kind, until a condition holds."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping

@@ -1,6 +1,6 @@
 """Converts a Compose project to Kubernetes objects, and plans their update and removal. It does no I/O.
 
-The command line and the dashboard call it in this order:
+It is called in this order:
 
 1. `plan_builds` lists the images to build.
 2. `convert` takes the project and a `Target`, which has the facts about the cluster. It returns the objects

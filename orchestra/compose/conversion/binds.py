@@ -1,4 +1,4 @@
-"""Decides what each bind mount of a Compose project becomes. `mounts.py` calls this.
+"""Decides what each bind mount of a Compose project becomes.
 
 | The source                                  | It becomes                                              |
 |---------------------------------------------|---------------------------------------------------------|

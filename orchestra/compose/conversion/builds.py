@@ -1,6 +1,6 @@
 """Plans which images of a Compose project are built, and chooses the image that each service runs.
 
-The command line builds what `plan_builds` lists, and passes the results to `convert` in `Target.references`.
+The caller builds what `plan_builds` lists, and passes the results to `convert` in `Target.references`.
 """
 
 from collections.abc import Collection

@@ -2,7 +2,6 @@
 
 A claim holds a named volume, an anonymous volume, or a data folder of a project that is applied from another
 machine. It has an *identity*, such as `volume:db_data`, by which later conversions find it whatever its name.
-`mounts.py` and `binds.py` ask `Claims` for the claim of an identity.
 """
 
 from collections.abc import Mapping

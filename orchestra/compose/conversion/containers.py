@@ -1,7 +1,7 @@
 """Converts the keys of a Compose service that concern its process: command, variables, limits and privileges.
 
-`converter.py` calls `configure_container` for each service. What a Kubernetes container has no field for goes
-into the service's Docker options (see `orchestra.objects.pods.docker_options`).
+What a Kubernetes container has no field for goes into the service's Docker options (see
+`orchestra.objects.pods.docker_options`).
 """
 
 import math

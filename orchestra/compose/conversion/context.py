@@ -1,7 +1,6 @@
 """The state that all steps of converting one Compose project share: its inputs, and the results so far.
 
-`converter.py` creates one `Context` for each conversion. A `KeyPath`, such as ("services", "web", "ports"),
-names the key that a note or an object comes from.
+A `KeyPath`, such as ("services", "web", "ports"), names the key that a note or an object comes from.
 """
 
 from collections.abc import Mapping

@@ -1,7 +1,7 @@
 """Reads and checks `x-orchestra`, the one extension key of Compose files.
 
 On a service it gives host names and a node, on a volume a size and a storage class, and on a bind mount it
-says whether the files are copied. The steps of the conversion call these functions. A mistake is an error.
+says whether the files are copied. A mistake is an error.
 """
 
 from collections.abc import Mapping, Sequence

@@ -1,8 +1,7 @@
 """Copies files of a Compose project into ConfigMaps and Secrets, and mounts its `secrets` and `configs`.
 
 Each such object is immutable, and its name ends in a suffix that changes with the content. So a changed file
-changes the pod template, which replaces the pods, and an unchanged file changes nothing. `binds.py` copies
-bind mounts with these functions.
+changes the pod template, which replaces the pods, and an unchanged file changes nothing.
 """
 
 import posixpath

@@ -1,7 +1,7 @@
 """Turns a Compose service's requests for GPUs into a limit of the resource of NVIDIA's device plugin.
 
-`containers.py` calls `set_gpus`. Docker lets all containers share a GPU, whereas the scheduler gives each GPU
-to one container, so the requests of a project's services may add up to more than the cluster has.
+Docker lets all containers share a GPU, whereas the scheduler gives each GPU to one container, so the requests
+of a project's services may add up to more than the cluster has.
 """
 
 from collections.abc import Iterator

@@ -1,8 +1,8 @@
 """Groups the services of a Compose project into pods, and orders the pods by their dependencies.
 
 Nearly every service has a pod of its own. A service with `network_mode: service:OTHER` is a further container
-in the pod of OTHER, which is the *leader* of that group. `converter.py` calls `group_services` first, and the
-later steps fill in each group's pod template.
+in the pod of OTHER, which is the *leader* of that group. Later steps of the conversion fill in each group's
+pod template.
 """
 
 import re

@@ -1,8 +1,7 @@
 """Remembers where the bind mounts and devices of a Compose project are, from one `up` to the next.
 
 A project may be applied on a node today and from a laptop tomorrow, and the cluster may grow in between. Its
-services must still find their data. So each decision is stored in a ConfigMap, which `down` keeps. `binds.py`
-reads and writes the locations, and `placement.py` chooses the nodes of those that have none yet.
+services must still find their data. So each decision is stored in a ConfigMap, which `down` keeps.
 """
 
 import json

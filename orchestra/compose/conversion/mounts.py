@@ -1,8 +1,4 @@
-"""Converts the `volumes` and `volumes_from` of Compose services, and the VOLUMEs of their images.
-
-`converter.py` calls `add_mounts` once for the whole project. `claims.py` creates the claims, and `binds.py`
-decides what bind mounts become.
-"""
+"""Converts the `volumes` and `volumes_from` of Compose services, and the VOLUMEs of their images."""
 
 import posixpath
 from collections.abc import Sequence

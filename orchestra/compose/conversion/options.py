@@ -1,7 +1,6 @@
 """Converts the keys of a Compose service that become Docker options, such as `healthcheck` and `ulimits`.
 
-Docker options are a pod annotation for the settings that Kubernetes lacks: see
-`orchestra.objects.pods.docker_options`. `converter.py` calls `set_docker_options` for each service.
+Docker options are a pod annotation for the settings that Kubernetes lacks.
 """
 
 import posixpath

@@ -1,7 +1,7 @@
 """Decides on which nodes the pods of a Compose project may run.
 
-`converter.py` calls `add_constraints` for what the file asks for. Once the volumes are known, it calls
-`place_data`, which pins pods to their bind mounts, and keeps services that share data on one node.
+`add_constraints` handles what the file asks for. Once the volumes are known, `place_data` pins pods to their
+bind mounts, and keeps services that share data on one node.
 """
 
 import re

@@ -1,7 +1,7 @@
 """Plans which stored objects of a Compose project are deleted, by an update and by `down`.
 
-The command line and the dashboard carry the plans out. No plan deletes a claim that holds data, except that
-of `down --volumes`. An *orphan* is an object of a service that the project's files do not define any more.
+No plan deletes a claim that holds data, except that of `down --volumes`. An *orphan* is an object of a
+service that the project's files do not define any more.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence

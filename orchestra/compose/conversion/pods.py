@@ -1,6 +1,6 @@
 """Converts the keys of Compose services that concern their whole pod, and assembles the pod's template.
 
-`converter.py` calls `configure_pod` before the volumes are added, and `assemble_pod` afterwards.
+`configure_pod` runs before the volumes are added, and `assemble_pod` afterwards.
 """
 
 import math

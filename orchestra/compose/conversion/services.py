@@ -1,7 +1,7 @@
 """Creates the Services and Ingresses of a Compose project: DNS names, published ports and host names.
 
-`converter.py` calls `add_services` once. Each pod gets a headless Service, so that its name leads to the pod
-itself on every port. Published ports are a second Service, and `x-orchestra.host` a third with an Ingress.
+Each pod gets a headless Service, so that its name leads to the pod itself on every port. Published ports are
+a second Service, and `x-orchestra.host` a third with an Ingress.
 """
 
 import re

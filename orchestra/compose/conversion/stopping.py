@@ -2,7 +2,7 @@
 
 `orchestra compose stop` keeps a service's workload, but without pods: a Deployment or a StatefulSet has zero
 replicas, a Job is suspended, and a DaemonSet selects no node. Applying the project's objects again does not
-undo all of that, so the command line and the dashboard also send `resume_patch`.
+undo all of that, so the caller also sends `resume_patch`.
 """
 
 from typing import Final

@@ -1,7 +1,6 @@
 """The facts that the conversion of a Compose project needs about the cluster and the user's machine.
 
-The command line or the dashboard collects them, and passes them to `convert`. Every fact is optional, so that
-manifests can be printed without a cluster.
+Every fact is optional, so that manifests can be printed without a cluster.
 """
 
 from collections.abc import Collection, Mapping, Sequence

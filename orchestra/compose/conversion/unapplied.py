@@ -1,4 +1,4 @@
-"""Reports the keys of a Compose project that the conversion does not apply. `converter.py` calls this.
+"""Reports the keys of a Compose project that the conversion does not apply.
 
 A value that changes nothing a user could observe gets no note, such as `logging.driver: json-file`.
 tests/unit/compose/conversion/test_keys.py lists those keys, and fails for any key of the model that is

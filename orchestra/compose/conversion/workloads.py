@@ -1,8 +1,8 @@
 """Creates the Deployment, StatefulSet, DaemonSet or Job for each pod of a Compose project.
 
-`converter.py` calls `add_workloads` last, when the pod templates are complete. A *stateful* pod writes to a
-volume. It never runs beside the pod that it replaces: the StatefulSet or Job waits for that pod, and so does
-the scheduling gate START_ORDER_GATE, which also covers a change of the workload's kind.
+`add_workloads` runs last, when the pod templates are complete. A *stateful* pod writes to a volume. It never
+runs beside the pod that it replaces: the StatefulSet or Job waits for that pod, and so does the scheduling
+gate START_ORDER_GATE, which also covers a change of the workload's kind.
 """
 
 import json

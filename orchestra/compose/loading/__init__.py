@@ -1,6 +1,6 @@
 """Reads a Compose project into the canonical model, with the result that `docker compose config` gives.
 
-The command line and the dashboard call `load_project`. It does no I/O itself: a `Reader` supplies the files.
+`load_project` does no I/O itself: a `Reader` supplies the files.
 
 The steps, in order:
 

@@ -1,7 +1,7 @@
 """Combines the files of a Compose project into one tree: override files, `include` and `extends`.
 
-`loader` calls it. An included file is a project of its own, with its own directory and `.env`, whose
-resources are added to the including file. `extends` merges a service over another one, of any file.
+An included file is a project of its own, with its own directory and `.env`, whose resources are added to the
+including file. `extends` merges a service over another one, of any file.
 """
 
 import re

@@ -1,6 +1,6 @@
 """Checks that the parts of a Compose project fit together, for example that a service's volumes are defined.
 
-`loader` calls it after profiles have been applied, so a disabled service may be incomplete.
+It runs after profiles have been applied, so a disabled service may be incomplete.
 """
 
 from collections.abc import Iterator, Mapping

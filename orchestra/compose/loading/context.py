@@ -1,8 +1,7 @@
 """What all steps of loading one Compose project share: its files, its limits, and the problems so far.
 
-`loader` creates one `LoadContext` and passes it to every step. A step records an error with `error` and
-continues, so that the user sees many errors at once. The loader calls `raise_errors` before a step that would
-only report their consequences.
+A step records an error with `error` and continues, so that the user sees many errors at once. The loader
+calls `raise_errors` before a step that would only report their consequences.
 """
 
 import codecs

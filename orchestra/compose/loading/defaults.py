@@ -1,7 +1,7 @@
 """Adds what Compose files leave out: default values, implied dependencies, and the names of resources.
 
-`composition` calls `set_defaults` for the project and for each included project. `loader` then calls
-`normalize` once, for what depends on the whole project.
+`set_defaults` runs for the project and for each included project. `normalize` then runs once, for what
+depends on the whole project.
 """
 
 from collections.abc import Mapping

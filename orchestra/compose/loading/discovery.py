@@ -1,8 +1,8 @@
 """Finds a project's Compose files, its directory and its variables, as the `docker compose` command does.
 
-`loader` calls it first. Without named files, it honors COMPOSE_FILE, and otherwise searches the working
-directory and its parents. `.env` may set COMPOSE_FILE, and the files decide where `.env` is, so `.env` is
-read both before and after the search.
+Without named files, it honors COMPOSE_FILE, and otherwise searches the working directory and its parents.
+`.env` may set COMPOSE_FILE, and the files decide where `.env` is, so `.env` is read both before and after the
+search.
 """
 
 from collections.abc import Mapping, Sequence

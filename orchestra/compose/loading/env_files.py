@@ -1,7 +1,6 @@
 """Parses env files: `.env`, and the files of `env_file` and `label_file`, in Docker Compose's dotenv syntax.
 
-`discovery`, `composition` and `service_files` call it. Messages about syntax never quote a value, because
-these files hold passwords.
+Messages about syntax never quote a value, because these files hold passwords.
 """
 
 import re

@@ -1,7 +1,7 @@
-"""Makes the relative paths in a Compose file absolute. `composition` calls it with the right directory.
+"""Makes the relative paths in a Compose file absolute.
 
-That is the project's directory for the main file and its overrides, and a file's own directory if it is
-included or extended.
+They are relative to the project's directory for the main file and its overrides, and to a file's own
+directory if it is included or extended.
 """
 
 from orchestra.compose.loading.context import LoadContext

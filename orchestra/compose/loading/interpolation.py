@@ -1,7 +1,7 @@
 """Substitutes variables such as `$TAG` and `${TAG:-latest}` in the values of Compose files and env files.
 
-`composition` calls it for each Compose file before that file is merged with others, and `env_files` for each
-value that is not in single quotes.
+It applies to each Compose file before that file is merged with others, and to each value of an env file that
+is not in single quotes.
 """
 
 import re

@@ -1,7 +1,7 @@
 """Merges one Compose file over another, by the rules for override files, `extends` and `include`.
 
 Mappings are merged key by key, lists are concatenated, and scalars are replaced. The tables here have the
-exceptions. `composition` calls it with trees that are in long syntax.
+exceptions. The trees must be in long syntax.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""Parses the short syntax of volumes and devices, `[SOURCE:]TARGET[:OPTIONS]`, for `short_syntax`."""
+"""Parses the short syntax of volumes and devices, `[SOURCE:]TARGET[:OPTIONS]`."""
 
 import re
 

@@ -1,4 +1,4 @@
-"""Parses the short syntax of a port, `[[ADDRESS:]HOST_PORT:]PORT[/PROTOCOL]`, for `short_syntax`."""
+"""Parses the short syntax of a port, `[[ADDRESS:]HOST_PORT:]PORT[/PROTOCOL]`."""
 
 import re
 

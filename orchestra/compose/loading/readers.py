@@ -1,7 +1,6 @@
 """The file systems from which a Compose project is loaded: the disk, or texts in memory.
 
-The command line passes a `DiskReader` to `load_project`. A master loads pasted text with a `MemoryReader`,
-so that the text cannot name the master's own files.
+A master loads pasted text with a `MemoryReader`, so that the text cannot name the master's own files.
 """
 
 import errno

@@ -1,7 +1,7 @@
 """The keys of a Compose file and their types, as the Compose specification defines them.
 
-`decode` checks the merged tree of a project, which is in long syntax, and converts it into the model.
-`loader` calls it. A new key needs a line here and one in `compose/model`; a test compares the two.
+`decode` checks the merged tree of a project, which is in long syntax, and converts it into the model. A new
+key needs a line here and one in `compose/model`; a test compares the two.
 """
 
 import re

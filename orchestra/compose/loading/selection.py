@@ -1,7 +1,4 @@
-"""Decides which services of a Compose project are enabled, by profiles and by the names that a user gives.
-
-`loader` calls it, and then removes the networks, volumes and other resources that no enabled service uses.
-"""
+"""Decides which services of a Compose project are enabled, by profiles and by the names that a user gives."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase

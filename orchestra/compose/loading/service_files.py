@@ -1,6 +1,6 @@
 """Merges the files of a service's `env_file` and `label_file` into its variables and labels.
 
-`loader` calls it last and only for enabled services, so the files of a disabled service need not exist.
+It runs last and only for enabled services, so the files of a disabled service need not exist.
 """
 
 from collections.abc import Mapping

@@ -1,8 +1,8 @@
 """Rewrites the short forms of a Compose file as long syntax, so that files can be merged key by key.
 
-For example, `ports: ["80:80"]` becomes a list of mappings, and `environment: [A=1]` a mapping. `composition`
-calls it after interpolation. A value of the wrong type stays as it is, and `schema` reports it later.
-Commands and health checks stay strings here, because a later file replaces them as a whole.
+For example, `ports: ["80:80"]` becomes a list of mappings, and `environment: [A=1]` a mapping. This runs
+after interpolation. A value of the wrong type stays as it is, and `schema` reports it later. Commands and
+health checks stay strings here, because a later file replaces them as a whole.
 """
 
 from collections.abc import Callable

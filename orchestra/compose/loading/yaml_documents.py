@@ -1,4 +1,4 @@
-"""Parses the YAML of a Compose file into trees of nodes. `composition` calls it.
+"""Parses the YAML of a Compose file into trees of nodes.
 
 It uses the tree builder of manifests, which expands aliases and merge keys within limits. What differs from
 manifests is the meaning of unquoted scalars, and two tags. `!reset` removes the value that an earlier file

@@ -1,4 +1,4 @@
-"""The canonical model of a Compose project, which `loading` produces and `conversion` reads.
+"""The canonical model of a Compose project.
 
 The model has the shape that `docker compose config --format json` prints: only long syntax, absolute paths,
 and the variables of `env_file` merged into `environment`. A key is absent if its value is empty, false or
@@ -9,9 +9,6 @@ zero, except where a comment says otherwise. The model differs from that output 
 - Extension keys (`x-...`) are kept at every level, as in that command's YAML output. A TypedDict cannot
   declare them, so read them with `extensions`.
 - The entries of `blkio_config` have lower-case keys, as in a Compose file.
-
-The types of a service's sections `build`, `deploy` and `develop` are in the modules of those names. `common`
-has the types that these sections share with the rest of a service.
 
 The Compose specification explains each key: https://compose-spec.io
 """

@@ -1,7 +1,6 @@
 """The type of a service's `build` section in the Compose model.
 
-`loading` produces the section. `conversion.builds` and the command line read it to build the image. The
-package's docstring says which keys are present.
+The package's docstring says which keys are present.
 """
 
 from typing import Required, TypedDict

@@ -1,7 +1,6 @@
 """The types of the Compose model that a service shares with its sections `build`, `deploy` and `develop`.
 
-`loading` produces their values, and `conversion` reads them. The package's docstring says which keys are
-present.
+The package's docstring says which keys are present.
 """
 
 from typing import TypeAlias, TypedDict

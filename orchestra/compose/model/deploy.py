@@ -1,7 +1,6 @@
 """The types of a service's `deploy` section in the Compose model: replicas, resources, updates and placement.
 
-`loading` produces the section, and `conversion` reads it. The package's docstring says which keys are
-present.
+The package's docstring says which keys are present.
 """
 
 from typing import TypedDict

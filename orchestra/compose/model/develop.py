@@ -1,6 +1,6 @@
 """The types of a service's `develop` section in the Compose model: the rules of `docker compose watch`.
 
-`loading` produces the section. The package's docstring says which keys are present.
+The package's docstring says which keys are present.
 """
 
 from typing import Required, TypedDict

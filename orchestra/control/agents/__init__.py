@@ -1,12 +1,7 @@
 """The leader's side of the node agents: their sessions, the updates that they are sent, and their reports.
 
-An agent runs on each node, like a kubelet. Its *session* is the one long-lived gRPC stream that it keeps open
-to the leader, which is the master (control plane server) that runs the controllers. The leader sends
-*updates* down the stream (a new, changed or removed object; `Order` in `agent_v1.proto`), and the agent sends
-heartbeats and status reports up.
-
-`api/grpc` accepts an agent's stream and passes it to `hub.AgentHub`, which opens a session for it and owns
-everything else in this package. Start reading there. From the top layer down:
+`hub.AgentHub` opens a session for each agent's stream, and owns everything else in this package. From the top
+layer down:
 
     hub                   creates the components, and serves each session
     opening, inbox        open a session, and dispatch the messages that arrive in it

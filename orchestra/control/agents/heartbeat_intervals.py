@@ -1,11 +1,8 @@
 """Chooses how often agents and masters exchange heartbeats and pings, by the size of the cluster. No I/O.
 
-An agent is Orchestra's kubelet, and a master is a control plane server. A ping and a heartbeat each cost a
-master about 0.1 ms, so the intervals of a small cluster would use a whole CPU core at 5,000 nodes. A *pace*
-is the set of intervals for one range of cluster sizes. `docs/concepts/sessions.md` has the table.
-
-A *session* is the long-lived gRPC stream between a node's agent and the leader (the master that runs the
-controllers). The leader sends the pace in the session's Welcome message (see `feeds/cluster_info.py`).
+A ping and a heartbeat each cost a master about 0.1 ms, so the intervals of a small cluster would use a whole
+CPU core at 5,000 nodes. A *pace* is the set of intervals for one range of cluster sizes.
+`docs/concepts/sessions.md` has the table. The leader sends the pace in the session's Welcome message.
 """
 
 from dataclasses import dataclass
@@ -31,13 +28,11 @@ class Pace:
 
     # The interval between an agent's Heartbeat messages.
     heartbeat_ms: int
-    # The interval and the timeout of HTTP/2 pings on the agent's connection, in milliseconds. With
-    # `without_calls`, pings are sent even while no call is open.
+    # The HTTP/2 pings on the agent's connection.
     keepalive: Keepalive
     is_large: bool = True
     # Added to the duration of each node's lease, to cover the time that all agents need to reach a new
-    # leader. The lease is not a Lease object, but a deadline that each answered heartbeat moves forward. An
-    # agent that cannot renew it stops its StatefulSet pods before the leader replaces them elsewhere.
+    # leader.
     lease_extension_ms: int = 0
 
     @property

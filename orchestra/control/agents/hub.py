@@ -1,28 +1,16 @@
-"""Serves the sessions of all node agents while this master (control plane server) is the leader.
+"""Serves the sessions of all agents while this master is the leader.
 
-The leader is the master that runs the controllers. A *session* is the long-lived gRPC stream between a node's
-agent and the leader. `api/grpc` passes each such stream to `AgentHub.Session`, which takes these steps:
+`AgentHub.Session` takes these steps for each stream:
 
 1. It checks the agent's Register message, and reserves the node's name.
 2. It writes the Node object, and queues the *initial snapshot*: all objects that the agent needs.
-3. It streams *updates* (changed objects) from the session's *outbox* (its send queue), while `Inbox` handles
-   the agent's messages. A session is *synced* once the agent has applied the initial snapshot.
-4. When the stream ends, it reports to `Liveness` (the controllers' view of which nodes are alive) whether the
-   agent is expected back, or the node is *lost*: its pods are no longer assumed to run.
+3. It streams updates from the session's outbox, while `Inbox` handles the agent's messages. A session is
+   *synced* once the agent has applied the initial snapshot.
+4. When the stream ends, it reports to `Liveness` whether the agent is expected back, or the node is *lost*:
+   its pods are no longer assumed to run.
 
-`opening.py` has steps 1 and 2.
-
-The hub also creates and connects the components that all sessions share, above all the *feeds*. Each feed
-produces some of the updates, such as the HTTP routes. The hub runs on one event loop, and keeps its own state
-only in memory.
-
-A *round* sends the collected changes of shared objects, such as Services, to all agents. A terminating pod is
-*drained* once no node routes new connections to it, and a *withdrawal* is the change of an EndpointSlice that
-removes it. The *pace* is the set of heartbeat and ping intervals for the cluster's current size. An agent's
-*instance* is an id that is new at each start of its process.
-
-A node's *spawner* is the process that starts containers. It outlives the agent, and then calls the leader
-(the RPCs Vouch and Attend) to say that the pods still run.
+The hub also creates and connects the components that all sessions share, above all the feeds. It runs on one
+event loop, and keeps its own state only in memory.
 """
 
 import asyncio
@@ -131,17 +119,13 @@ class AgentHub:
     ) -> None:
         self.informers = informers
         self.liveness = liveness
-        # `opened_ns` is when this master began to accept agents, which `start` sets. While it is None, no
-        # node is declared lost for not having connected yet.
+        # Until `start` sets it, no node is declared lost for not having connected yet.
         liveness.opened_ns = None
         # The wall time at which the store was last restored from a backup, or None. The control plane sets it
         # before start().
         self.restored_ns: int | None = None
-        # Passes on the streams between clients and agents, for logs, exec and port forwarding.
         self.relays = StreamRelays()
-        # Asks agents for their pods' current resource usage.
         self.usage_queries = UsageQueries()
-        # Which nodes offer which images for other nodes to download.
         self.image_peers = ImagePeers(objects.rng)
         self.objects = objects
         self._nodes = informers.of(NODE)
@@ -150,7 +134,6 @@ class AgentHub:
         self.registrations = RegistrationQueue()
         # The parent of the sessions' supervisors.
         self.supervisor = Supervisor("hub")
-        # Builds the Welcome messages, which accept an agent and tell it the masters' addresses and the pace.
         self._welcomes = WelcomeSender(
             master,
             masters,
@@ -166,34 +149,22 @@ class AgentHub:
         self.service_use.agent_outboxes = lambda: {
             each.node: each.outbox for each in self._sessions if each.synced
         }
-        # Which masters the nodes cannot reach.
         self.reachability = MasterReachability(self._sessions, objects.rng)
-        # `last_withdrawal` rises with each withdrawal. `Rounds` reads it to send withdrawals with priority.
         self.rounds = Rounds(objects.store, informers, lambda: self._drain_notifier.drains.last_withdrawal)
-        # `delay_ms` returns how long the rate limit of rounds may delay a change on its way to all agents.
         self.service_use.delay_ms = self.rounds.delay_ms
         self._drain_notifier: DrainNotifier = DrainNotifier(
             self._sessions, objects.clock, self.rounds.delay_ms
         )
-        # Sends each node its pods, and the other API objects that it needs.
         self._feed = ObjectFeed(informers, self._sessions, self.rounds, self._drain_notifier)
-        # Tells agents which image each tag in Orchestra's built-in registry currently points to.
         self.tags = TagFeed(objects.store, self.rounds)
-        # The HTTP routes of Ingresses and Gateways, for the nodes' proxies.
         self.routes = RouteFeed(self._sessions)
-        # The clients of the VPN for laptops and phones, for the node that is its gateway.
         self.vpn = VpnFeed(self._sessions)
         self._loads = LoadFeed(loads or PodLoads(objects.clock), self._sessions, self.usage_queries)
-        # Sends each agent its node's extended resources, and the directories whose free space it must report.
         self.resources = ResourceFeed(informers, self._sessions, space or CapacityTracker())
-        # Sends CSIDrivers and VolumeAttachments, and stores which CSI volumes each node uses.
         self._csi = CsiFeed(objects, informers, self._sessions)
         pod_cidrs = PodCidrAllocator(objects, informers)
-        # Gives each node its site, and maintains the members of the mesh between the sites.
         self.sites = SiteAssigner(objects, informers, self._sessions, self.rounds)
-        # Decides after a stream has broken whether the whole node is lost, or only its agent has died.
         self._crash_detector = CrashDetector(liveness, eviction_grace_ms / 1000)
-        # In a cluster of several sites: tells a dead node from a bad link, and grants site leases.
         self._site_health = SiteHealth(
             objects=objects, nodes=self._nodes, liveness=liveness, sites=site_index, sessions=self._sessions,
             welcomes=self._welcomes, crash_detector=self._crash_detector, renew=self._renew_lease,
@@ -201,10 +172,7 @@ class AgentHub:
         self._long_leases = LongLeaseGrants(
             objects, self._nodes, self._sessions, site_index, long_leases, self._renew_lease
         )
-        # Lengthens the leases in a large cluster, whose agents need longer to reach a new leader.
         self.lease_extension = LeaseExtension(objects, liveness, lease_ms)
-        # `check_guards` raises an error if the store shows that this master no longer leads. It is called
-        # before leases are renewed.
         self._leases = LeaseRenewer(
             objects.check_guards,
             self._welcomes.pace,
@@ -213,8 +181,6 @@ class AgentHub:
             self._long_leases.granted,
             objects.clock.monotonic_ns,
         )
-        # A receipt is a hash of the resourceVersions of a node's pods. The agent gets it from the leader, and
-        # presents it when it reconnects. If it still matches, the pods are not sent again.
         self._receipts = Receipts(self._feed.pods, self._may_lack_pods)
         self._inbox = Inbox(
             clock=objects.clock, liveness=liveness, crash_detector=self._crash_detector,
@@ -249,7 +215,6 @@ class AgentHub:
             self.resources.start()
             self._csi.start()
             self.sites.start()
-            # With `replays=False`, the handler is not called for the Nodes that are already cached.
             self._unsubscribe = self._nodes.subscribe(self._node_changed, replays=False)
 
     def start(self) -> None:
@@ -258,7 +223,6 @@ class AgentHub:
         self.follow()
         # Called for its side effect: it tells `liveness` how much extra time agents need to reconnect.
         self._welcomes.pace()
-        # Starts to drain the pods that were already terminating.
         self._feed.start_leading()
 
     def stop(self) -> None:
@@ -324,8 +288,6 @@ class AgentHub:
         now_ns = self.objects.clock.monotonic_ns()
         if state is None or state.connected:
             return state is not None or self.is_awaiting_new_leader(node)
-        # `restarting_until_ns` is the deadline for a restarting agent to return. It disconnected at
-        # `since_ns`.
         return now_ns < min(state.restarting_until_ns or 0, state.since_ns + _BACK_SOON_NS)
 
     def vouch(self, request: agent.VouchRequest) -> None:
@@ -365,8 +327,8 @@ class AgentHub:
         session.relay = relay
         session.arrival = arrival or Arrival()
         session.has_certificate = has_certificate
-        # `origin()` is the HTTP/2 connection of this call, whose keepalive pings follow the pace. A forwarded
-        # session's connection leads to another master instead of the agent, so its pings are left alone.
+        # A forwarded session's connection leads to another master instead of the agent, so its keepalive
+        # pings are left alone.
         session.origin = context.origin() if context is not None and not relay else None
         try:
             async with session:
@@ -388,9 +350,8 @@ class AgentHub:
     def _may_lack_pods(self, node: str) -> bool:
         """Whether a node may be missing one of its pods, even if its outbox is empty.
 
-        There are two such cases. The leader holds a pod back (`holds_pod_of`) until the node has the pod's
-        NetworkPolicies. And for a while after a restore from a backup, agents do not start pods with
-        PersistentVolumeClaims.
+        There are two such cases. The leader holds a pod back until the node has the pod's NetworkPolicies.
+        And for a while after a restore from a backup, agents do not start pods with PersistentVolumeClaims.
         """
         is_restored = bool(restore_updates(self.restored_ns, self.objects.clock.wall_ns()))
         return is_restored or self._feed.policies.holds_pod_of(node)
@@ -456,7 +417,7 @@ class AgentHub:
         name = old.metadata.name
         session = self._sessions.get(name)
         if session is not None:
-            # Records that the session ends on purpose, so that the agent's absence is not taken for a crash.
+            # The session ends on purpose, so the agent's absence must not be taken for a crash.
             self.liveness.mark_leaving(name)
             session.outbox.close(Unavailable("the Node object was deleted: dial again to register"))
         self.liveness.forget(name)

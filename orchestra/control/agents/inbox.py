@@ -1,14 +1,4 @@
-"""Dispatches the messages that node agents send to the control plane, each to the component that handles it.
-
-A node agent is a node's daemon, like the kubelet. It keeps a *session*, a gRPC stream, with the leading
-master (the control plane server that runs the controllers). There, `hub.AgentHub` runs `Inbox.read` for each
-session. The messages are the alternatives of `AgentMessage` in `agent_v1.proto`. A session's `outbox` queues
-the messages to the agent, and closing it ends the session. A session is *synced* once its agent has
-acknowledged the initial snapshot of the objects that it needs.
-
-The *spawner* is the process on a node that starts the containers, and outlives the agent. A class named
-`...Feed` sends updates on one topic to the agents, and may also receive their reports on it.
-"""
+"""Dispatches the messages that agents send in their sessions, each to the component that handles it."""
 
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
@@ -63,37 +53,20 @@ class Inbox:
     """Handles the messages of all sessions, except each session's first one (Register)."""
 
     clock: Clock
-    # Records which agents are connected, for the node lifecycle controller.
     liveness: Liveness
-    # Tells a crashed agent, whose pods still run, from a lost machine. After a stream has broken, the node is
-    # reported as lost only if neither its spawner nor a new agent contacts this master within a short time.
     crash_detector: CrashDetector
-    # Sends the message Welcome, with the masters' addresses and the heartbeat interval, when those change.
     welcomes: WelcomeSender
-    # Renews each node's lease. This is no Lease object, but a time-limited permission to run pods such as
-    # those of StatefulSets. When it expires, the node kills them, so that they can safely be replaced
-    # elsewhere.
     leases: LeaseRenewer
-    # Gives an agent a "receipt": a hash of the resource versions of its node's pods. The agent presents it
-    # when it reconnects. If it still matches, the pods and their statuses need not be exchanged again.
     receipts: Receipts
-    # Sends each agent the pods and other objects that its node needs.
     feed: ObjectFeed
-    # Notifies an agent when no node routes to its terminating pod any more.
     drain_notifier: DrainNotifier
-    # Receives the size and the free space of the file systems on which nodes create volumes.
     resources: ResourceFeed
-    # Receives the status of the nodes' HTTP proxies, which serve the routes of Ingresses and Gateways.
     routes: RouteFeed
-    # Receives the CPU and memory usage of autoscaled pods.
     loads: LoadFeed
-    # Records which nodes can serve which images to other nodes.
     image_peers: ImagePeers
-    # Receives reports on whether clients use the Services whose workloads can scale to zero.
     service_use: ServiceUse
     # Receives reports on the ports that Services publish on all nodes.
     published_ports: ReportHandler
-    # Receives the lists of the CSI volumes that nodes use.
     csi: CsiFeed
     # Receives the reports on how the nodes' machines are connected.
     sites: SiteAssigner
@@ -119,28 +92,23 @@ class Inbox:
     def _received(self, session: AgentSession, message: agent.AgentMessage) -> None:
         node = session.node
         kind = message.WhichOneof("message")
-        # Converts the message's timestamps in place, from the node's clock to this master's.
         session.clock.translate_received(message, self.clock.wall_ns())
         if kind == "heartbeat":
             self._heartbeat(session, message.heartbeat)
         elif kind == "status_report":
             session.pod_reports.enqueue(message.status_report.pods)
         elif kind == "applied":
-            # The agent acknowledges the updates up to this sequence number. The result is the version of the
-            # EndpointSlices that it thus has (see `_applied`), or None if it acknowledges nothing new.
             endpoints_version = session.outbox.acknowledge(message.applied.sequence)
             if endpoints_version is not None:
                 self._applied(session, endpoints_version)
         elif kind == "goodbye":
-            # The agent is about to stop or restart. `mark_leaving` records that the session ends on purpose.
+            # The agent is about to stop or restart.
             goodbye = message.goodbye
             self.liveness.mark_leaving(
                 node, stops_pods=not goodbye.restarting, returns_long_lease=goodbye.returns_long_lease
             )
             if goodbye.restarting:
                 session.restarting_seconds = clamp_wait_seconds(goodbye.restart_seconds)
-                # `spawner_calls` means that the spawner is expected to contact this master during the
-                # restart, to confirm that the pods still run. If it does not, the machine has gone down.
                 session.spawner_calls = goodbye.attended
         elif kind == "leaving":
             # Unlike "goodbye", this message is about the whole machine.
@@ -163,7 +131,6 @@ class Inbox:
             for service in message.wake.services:
                 self.service_use.record_use(service)
         elif kind == "idle_report":
-            # Tells for how long this node has carried no connection to each Service that can scale to zero.
             self.service_use.on_report(node, message.idle_report)
         elif kind == "load_report":
             self.loads.record_report(node, message.load_report)
@@ -194,10 +161,7 @@ class Inbox:
         session.heartbeat = heartbeat
         if session.origin is not None:
             session.origin.pause_ms_max = _SLOW_DISK_PAUSE_MS if heartbeat.has_slow_disk else 0
-        # This records the free space of the node's data directory, which the heartbeat reports.
         self.resources.record_heartbeat(session, heartbeat)
-        # `health/master_reachability.py` asks some agents to test their connections to every master, and
-        # waits for the event `has_tried_masters`. A heartbeat with `tried_masters` has the test's result.
         if heartbeat.tried_masters and session.has_tried_masters is not None:
             session.has_tried_masters.set()
         self.liveness.heartbeat(session.node, self.clock.monotonic_ns())
@@ -209,7 +173,7 @@ class Inbox:
         # An agent asks for a receipt by sending the id under which it is to be issued.
         if heartbeat.receipt_id:
             self.receipts.issue(session, heartbeat.receipt_id)
-        # Stops the task that stores the node's pod statuses, if it is idle. The next report restarts it.
+        # The next report restarts the writer.
         session.stop_idle_writer()
 
     def renew_lease(self, session: AgentSession) -> None:
@@ -246,13 +210,11 @@ class Inbox:
             session.registration_slot.release()
             now_ns = self.clock.monotonic_ns()
             self.crash_detector.agent_synced(session.node)
-            # `instance` is the id of the agent's process, which changes when the agent restarts.
             self.liveness.connected(session.node, session.instance, now_ns)
             self._pass_on_mirror_reports(session)
             # From now on, the pod statuses that the agent reports are stored.
             session.pod_reports.begin()
             self.renew_lease(session)
-        # This records `endpoints_version`, and returns the terminating pods to which no node routes any more.
         drained_pods = self.drain_notifier.drains.applied(session.node, endpoints_version)
         self.drain_notifier.notify(drained_pods)
 

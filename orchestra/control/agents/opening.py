@@ -1,7 +1,7 @@
-"""Opens the session of a node's agent. `hub.py` calls it for each new stream, and explains the terms.
+"""Opens the session of a node's agent.
 
 `SessionOpener.open` checks the agent's Register message, and reserves the node's name. `SessionOpener.begin`
-then writes the Node object, and queues the initial snapshot: all objects that the agent needs.
+then writes the Node object, and queues the initial snapshot.
 """
 
 import asyncio
@@ -62,7 +62,7 @@ REGISTER_SECONDS: Final = 10.0
 
 @dataclass(frozen=True, slots=True)
 class SessionOpener:
-    """Accepts or refuses agents. Its fields are the hub's components, which `AgentHub.__init__` describes."""
+    """Accepts or refuses agents. Its fields are the hub's components."""
 
     objects: ObjectStore
     informers: Informers
@@ -105,19 +105,15 @@ class SessionOpener:
         clock = NodeClock()
         register = first.register
         await yield_if_due()
-        # Converts the message's timestamps from the node's clock to this master's.
         clock.translate_received(first, received_ns)
-        # The caller needs the permission to act as the agent of this node.
         await CALLER.get().require(CONNECT_AGENT._replace(name=register.name))
         if refused := refusal_reason(register, is_restricted=has_certificate):
             return refused_message(register, refused)
-        # In a large cluster, a new agent is told to reconnect through a master that it picks at random.
         if redirect := self.welcomes.redirect_to_any_master(register):
             return redirect
         self.crash_detector.agent_registered(
             register.name, register.instance, self.objects.clock.monotonic_ns()
         )
-        # The slot is this agent's turn to register. Releasing it lets a waiting agent proceed.
         slot = await self.registration_queue.acquire()
         try:
             await yield_if_due()
@@ -153,7 +149,6 @@ class SessionOpener:
 
     def _name_taken(self, register: agent.Register, why: str) -> agent.MasterMessage:
         """Returns the refusal for an agent whose node name is in use, with an Event if the user must act."""
-        # True if the connected agent with this name is certainly alive, so two machines run under one name.
         displaced = self.sessions.is_displaced(register)
         node = self.nodes.get("", register.name) if displaced else None
         if node is not None:
@@ -170,8 +165,6 @@ class SessionOpener:
             clock,
             slot,
             Supervisor(f"session/{node}", rng=objects.rng, parent=self.supervisor),
-            # The bookmark identifies the state of the shared objects that the agent has from an earlier
-            # session, so that it is sent only the later changes.
             Outbox(node, self.rounds, register.bookmark if register.HasField("bookmark") else None),
             PodReportWriter(objects, self.feed.pods, node, self.writes, is_restricted=has_certificate),
             partial(NodeStatusWriter, objects, node),
@@ -198,7 +191,6 @@ class SessionOpener:
             await report_ignored_labels(self.objects, self.recorder, node, ignored_labels)
         if why := await self.pod_cidrs.assign(register):
             log.warning("node waits for a pod range", node=node, why=why)
-            # Sends the agent the reason why its node has no pod CIDRs yet.
             explain_wait = partial(self.feed.network.explain_wait, node)
             explain_wait(why)
             session.tasks.start("ranges", lambda: self.pod_cidrs.assign_later(register, explain_wait))
@@ -211,20 +203,17 @@ class SessionOpener:
             session.pod_reports.enqueue(register.pods)
         self.image_peers.record_report(node, register.images)
         self.drain_notifier.drains.session_opened(node)
-        # The update that tells the agent of a recent restore from a backup, or nothing if there was none.
         restore_notice = restore_updates(self.restored_ns(), self.objects.clock.wall_ns())
         keeps_pods = self.receipts.is_valid(register)
         self.resources.session_opened(session, register)
         self.csi.session_opened(session)
         self.vpn.update_agent(session)
         routes = self.routes.snapshot(node)
-        # Queues the NetworkPolicies that the node's pods need.
         self.feed.policies.send_all(node)
         snapshot = self.feed.snapshot(node, keeps_pods=keeps_pods)
-        # The notice is sent before all other updates. An update's key identifies it in the outbox.
+        # The notice is sent before all other updates.
         for key, update in restore_notice.items():
             session.outbox.push_ahead(key, update)
-        # KEEPS_PODS is the update that tells the agent to keep the pods that it has.
         keep_pods_notice = KEEPS_PODS if keeps_pods else {}
         # After a restore, the agent may not resume from its bookmark, and is sent all shared objects.
         session.outbox.begin({**snapshot, **keep_pods_notice, **routes}, may_resume=not restore_notice)

@@ -1,11 +1,11 @@
 """Detects that the store was restored from a backup, and so may be older than the pods and volumes on nodes.
 
-A restored store gets a new cluster id. Each new leader (the master that runs the controllers) calls
-`last_restore_ns`, which compares the current cluster id with the id recorded under a key in the store. If
-they differ, it marks all pods as not ready until their nodes report them again.
+A restored store gets a new cluster id. Each new leader calls `last_restore_ns`, which compares the current
+cluster id with the id recorded under a key in the store. If they differ, it marks all pods as not ready until
+their nodes report them again.
 
-Node agents that connect to the leader shortly afterwards are notified of the restore. Pods that were created
-after the backup are missing from the restored store, but may be serving a Service. So for a grace period, a
+Agents that connect to the leader shortly afterwards are notified of the restore. Pods that were created after
+the backup are missing from the restored store, but may be serving a Service. So for a grace period, a
 notified agent keeps them running, and keeps using the EndpointSlices that it had before the restore.
 """
 
@@ -49,15 +49,14 @@ _PODS_PER_BATCH: Final = 256
 def restore_updates(restored_ns: int | None, now_ns: int) -> dict[Hashable, bytes]:
     """Returns the encoded update that notifies an agent of a recent restore, or nothing if there was none.
 
-    The result is empty or {"restored": update}. "restored" identifies the update in the agent's send queue.
-    Both arguments are wall times.
+    The result is empty or {"restored": update}. "restored" identifies the update in the agent's outbox. Both
+    arguments are wall times.
     """
     if restored_ns is None:
         return {}
     age_ms = abs(now_ns - restored_ns) // NS_PER_MS
     if age_ms >= _RECENT_MS:
         return {}
-    # In the agents' protocol, an update is called an Order, and its content an OrderedObject.
     order = agent.Order(object=agent.OrderedObject(restored=agent.Restored(age_ms=age_ms)))
     return {"restored": agent.Orders(orders=[order]).SerializeToString()}
 
@@ -70,7 +69,6 @@ async def last_restore_ns(
     If it detects a new restore, it marks all pods as not ready. `guards` are transaction conditions that hold
     only while this master leads. `cluster` is the cluster's id. Raises: ApiError, StoreUnavailable.
     """
-    # `objects.store` is the key-value store that holds the API objects. Its interface is like etcd's.
     found = (await objects.store.range(Range(_KEY))).kvs
     value = found[0].value.decode(errors="replace") if found else ""
     recorded_cluster, _, recorded_time = value.partition(" ")
@@ -80,7 +78,6 @@ async def last_restore_ns(
     # A new cluster has no recorded id.
     if recorded_cluster:
         log.warning("the store was restored from a backup: asking the nodes what they run and hold")
-        # These writes bypass all webhooks and admission policies.
         with writing_as(EXEMPT):
             await _mark_pods_not_ready(objects, informers)
         restored_ns = objects.clock.wall_ns()
@@ -108,7 +105,6 @@ async def _mark_pods_not_ready(objects: ObjectStore, informers: Informers) -> No
 
     async def write(pod: core.Pod) -> None:
         metadata = pod.metadata
-        # `unless_gone` ignores the error if the pod has been deleted or replaced.
         await unless_gone(
             objects.mutate(
                 POD, metadata.namespace, metadata.name, mark_not_ready, subresource="status", uid=metadata.uid
@@ -133,7 +129,6 @@ async def _mark_pods_not_ready(objects: ObjectStore, informers: Informers) -> No
     changed = asyncio.Event()
 
     def slice_changed(old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None) -> None:
-        # `latest` returns `new`, or `old` after a deletion. `key_of` returns the namespace and the name.
         key = key_of(latest(old, new))
         if new is not None and not uids.isdisjoint(ready_uids(new)):
             outdated.add(key)
@@ -141,7 +136,6 @@ async def _mark_pods_not_ready(objects: ObjectStore, informers: Informers) -> No
             outdated.discard(key)
         changed.set()
 
-    # This calls `slice_changed` for each cached EndpointSlice before it returns, and later for each change.
     # The "slices" in the method's name are time slices, not EndpointSlices: other tasks can run meanwhile.
     unsubscribe = await informers.of(ENDPOINT_SLICE).subscribe_in_slices(slice_changed)
     try:

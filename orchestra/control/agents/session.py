@@ -1,12 +1,7 @@
-"""The leader's state for one agent's session, the long-lived gRPC stream between the agent and the leader.
+"""The leader's state for one agent's session.
 
-An agent is Orchestra's kubelet, and the leader is the master (control plane server) that runs the
-controllers. An agent that is connected to another master has its stream *relayed* to the leader by that one.
-
-`hub.AgentHub` creates an `AgentSession` when an agent registers. It holds the agent's identity and
-capabilities, the outbox of messages for the agent, and the tasks that write the agent's reports to the API.
-Register, Heartbeat, Goodbye and the other messages named here are defined in `agent_v1.proto`. The *spawner*
-is the process on a node that starts containers and outlives the agent.
+An `AgentSession` holds the agent's identity and capabilities, its outbox, and the tasks that write its
+reports to the API.
 """
 
 import asyncio
@@ -67,7 +62,7 @@ class AgentSession:
         # The message NodeResources, which lists the Node's extended resources, and the directories whose free
         # disk space the agent should report. Only agents that support it set `disk_free_bytes`.
         self.follows_resources = register.HasField("disk_free_bytes")
-        # A slower "pace": large clusters use longer intervals between heartbeats and between keepalive pings.
+        # The longer intervals between heartbeats and between keepalive pings that large clusters use.
         self.follows_pace = register.follows_pace
         self.copies_host_folders = register.copies_host_folders
         # Being a witness of long leases, and whether the last Welcome has said that the node is one.
@@ -90,7 +85,6 @@ class AgentSession:
         self.sign_pod_token: PodTokenSigner = no_token
         # Whether the agent is too old for a pod, which must then not be sent to it.
         self.is_too_old_for: Callable[[core.Pod], bool] = lambda pod: False
-        # How far the node's wall clock is ahead of the master's.
         self.clock = clock
         # Counts against the limit of concurrent registrations. It is released once `synced` is set.
         self.registration_slot = registration_slot
@@ -137,8 +131,7 @@ class AgentSession:
         # The least ping timeout that the agent was last sent. It is 0 in a cluster of one site.
         self.site_ping_timeout_ms = 0
         # The last Receipt message to the agent: its id, and a hash of the resourceVersions of the node's
-        # pods. A Receipt confirms that the agent's pod reports are stored, and that the agent has been sent
-        # these versions. A new leader that computes the same hash need not send the pods again.
+        # pods.
         self.receipt = 0, b""
         # The revision of the pods' informer at which that hash was last found to be current.
         self.receipt_revision = 0
@@ -170,7 +163,6 @@ class AgentSession:
         return self.is_replaced or (bool(self.relay) and not self.is_closed_by_peer)
 
     async def __aenter__(self) -> None:
-        # The writer calls `on_work` whenever reports are queued.
         self.pod_reports.on_work = self._start_pod_writer
 
     async def __aexit__(self, *_: object) -> None:

@@ -1,10 +1,4 @@
-"""The leader's table of open agent sessions, by node name. It also resolves conflicts over a name.
-
-A *session* is the long-lived gRPC stream from one node's agent to the leader (the master that runs the
-controllers). It begins with the agent's `Register` message, and ends when its `outbox`, the queue of messages
-for the agent, is closed. `hub.AgentHub` adds and removes sessions. An *instance* is a random id that an agent
-chooses each time that it starts. Its *data directory* is the folder in which it keeps its state.
-"""
+"""The leader's table of open sessions, by node name. It also resolves conflicts over a name."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -30,7 +24,6 @@ class SessionTable:
     """Holds at most one session for each node name, and at most SESSIONS_MAX in all."""
 
     def __init__(self, liveness: Liveness, clock: Clock) -> None:
-        # Records for each node whether its agent is connected, and when its last message has arrived.
         self._liveness = liveness
         self._clock = clock
         self._sessions: dict[str, AgentSession] = {}

@@ -1,10 +1,10 @@
-"""Handles the heartbeats and the broken sessions of a cluster of several sites, for `hub.py`.
+"""Handles the heartbeats and the broken sessions of a cluster of several sites.
 
 A session between two sites may break although its node is fine, so the leader waits longer for such a node.
 Each heartbeat lists the *silent neighbors*: the nodes of the sender's site that do not answer its network
 probes. These nodes are probably down, and get the short timeouts of a cluster of one site.
 
-Heartbeats also drive the site leases (`health/site_leases.py`), which a cluster of one site does not load.
+Heartbeats also drive the site leases, which a cluster of one site does not load.
 """
 
 from collections.abc import Callable

@@ -33,7 +33,6 @@ class ControllerGroup:
     """The controllers that the supervision tree declares. The caller runs the informers and the recorders.
 
     Args:
-        recorder: returns the event recorder for a component's name, such as `deployment-controller`.
         run_commands: makes agents copy a volume's files.
 
     If `api_endpoints`, `authority` or `run_commands` is None, the controllers that need it are left out.

@@ -32,19 +32,16 @@ class SystemObjectsReconciler:
     """Creates the missing objects of `_OBJECTS`. The keys of its queue are the objects' names."""
 
     def __init__(self, context: ControllerContext) -> None:
-        # The random number generator adds jitter to the delay before a retry.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._caches: dict[Kind, Informer] = {
             kind: context.informers.of(kind) for kind in (NAMESPACE, PRIORITY_CLASS)
         }
-        # `reconcile` is called only once these caches are synced.
         self.informers = tuple(self._caches.values())
         for informer in self.informers:
             informer.subscribe(self._changed)
 
     def all_keys(self) -> list[str]:
-        """Returns the names of all objects that must exist."""
         return list(_OBJECTS)
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
@@ -54,7 +51,6 @@ class SystemObjectsReconciler:
     async def reconcile(self, key: str) -> ReconcileResult:
         """Creates the object if it is missing."""
         wanted = _OBJECTS[key]
-        # Both kinds are cluster-scoped, so the namespace is "".
         if self._caches[kind_of(wanted)].get("", key) is None:
             with contextlib.suppress(AlreadyExists):
                 await self._objects.create(copy.deepcopy(wanted))

@@ -1,15 +1,11 @@
-"""`Edge`: the state that the controllers of Ingresses, Gateways and TLS certificates share.
+"""The state that the controllers of Ingresses, Gateways and TLS certificates share.
 
-It exists only in the leader, the master (control plane server) that runs the controllers. These controllers
-put HTTP routing rules ("routes") into `Edge.table`. `Edge.run` sends the changes of that table to the node
-agent (Orchestra's kubelet) of each node that runs the built-in HTTP proxy. `loader.py` creates the Edge.
+These controllers put routes into `Edge.table`, and `Edge.run` sends the table's changes to each node that
+runs the proxy.
 
-Terms from `routes_v1.proto`:
-
-- A *front* is a port on which the proxies listen, such as the one for HTTPS.
-- A *source* is an object that defines routes, such as an Ingress. Its name is KIND/NAMESPACE/NAME.
-- A *piece* is the part of the table that one update carries: one front, one certificate, or one host name
-  with its rules. The table merges the rules of all sources for that host name.
+A *source* is an object that defines routes, such as an Ingress. Its name is KIND/NAMESPACE/NAME. A *piece* is
+the part of the table that one update carries: one front, one certificate, or one host name with the merged
+rules of all sources.
 """
 
 import asyncio
@@ -50,13 +46,11 @@ class CallbackSignal(Generic[P]):
         return lambda: self._subscribers.remove(subscriber)
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> None:
-        """Calls each subscriber."""
         for subscriber in self._subscribers:
             subscriber(*args, **kwargs)
 
 
 def _encode_update(change: PieceChange) -> bytes:
-    """Encodes a changed piece as an update for an agent. The protocol calls an update an `Order`."""
     update = agent.Order(object=agent.OrderedObject(route=change.piece), removed=change.removed)
     return agent.Orders(orders=[update]).SerializeToString()
 
@@ -70,8 +64,6 @@ class Edge(Actor):
         self.context = context
         # Returns a text that identifies the provider with which browsers sign in, or "" if there is none.
         self.sign_in_provider = sign_in_provider
-        # Connects the table to the agents' sessions, their gRPC streams to this master. Each session has an
-        # outbox: its queue of updates.
         self._feed = feed
         # Called with the names of fronts when the set of nodes that listen on them may have changed. None
         # stands for all fronts.
@@ -90,13 +82,11 @@ class Edge(Actor):
         self.table = RouteTable(self._table_changed, self.rejections_changed)
         follow_proxy_options(context, self.table)
         nodes = context.informers.of(NODE)
-        # Decides which nodes run the proxy (`selected_nodes`), and tracks what their proxies report.
         self.proxies = Proxies(
             nodes, feed, self._selection_changed, self.front_status_changed, self.rejections_changed
         )
         self.proxies.sign_in_support_changed = self._sign_in_support_changed
         self.secrets = TlsSecrets(context.informers.of(SECRET))
-        # Writes the Services through which clients reach the fronts.
         self.front_services = FrontServices(context, self.proxies)
         # The next two attributes are for `insight/route_checks`, which tells users why a route does not work.
         # The controllers of Ingresses and Gateways replace their initial values.
@@ -104,7 +94,6 @@ class Edge(Actor):
         self.ingress_problems: Callable[[Key], Sequence[tuple[str, str]]] = lambda key: ()
         # The informers of the Gateway API's objects, by the name of their kind.
         self.gateway_caches: Mapping[str, Informer] = {}
-        # The feed calls this to get all the pieces that a node needs.
         feed.pieces_for = lambda node: self._snapshot() if node in self.proxies.selected_nodes else {}
 
     async def wait_flushed(self) -> None:
@@ -123,8 +112,6 @@ class Edge(Actor):
         await self.wait_initial_sync()
         await self.wait_flushed()
         outboxes = [outbox for node in self.proxies.selected_nodes if (outbox := self._feed.outbox(node))]
-        # `applied()` is a future that completes once the agent has applied its updates or has disconnected.
-        # `iterate_time_sliced` lets other tasks run during a long iteration.
         for applied in [outbox.applied() async for outbox in iterate_time_sliced(outboxes)]:
             await applied
 

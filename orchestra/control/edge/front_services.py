@@ -1,16 +1,9 @@
-"""Maintains the Services through which clients reach the nodes' HTTP proxies.
+"""Maintains the Services through which clients reach the nodes' proxies.
 
-Unlike Kubernetes, Orchestra has built-in proxies for Ingresses and Gateways. A *front* is a port to which
-their clients connect, such as 443 for HTTPS. A *front Service* has one port for each front that is passed to
-`apply()`. It has no selector: this module writes its EndpointSlices, whose endpoints are the nodes that serve
-these fronts. `ingress/fronts.py` maintains one such Service for all Ingresses, and
-`gateways/status_writer.py` one for each Gateway. A Gateway's Service may also have UDP ports, whose endpoints
-are not the proxies, but the pods of a UDPRoute's backends (see `udp_endpoints.py`).
-
-`Proxies` collects what the nodes report about their proxies. Its `front_status` has the nodes that serve a
-front, each with its addresses and the port on which it listens. `OwnWrites` writes objects and remembers each
-write under a key, so that `wait_until_cached` can wait until the informers show it. `unless_gone` ignores the
-failure of a write whose object was deleted or replaced.
+A *front Service* has one port for each front that is passed to `apply()`. It has no selector: this module
+writes its EndpointSlices, whose endpoints are the nodes that serve these fronts. There is one such Service
+for all Ingresses, and one for each Gateway. A Gateway's Service may also have UDP ports, whose endpoints are
+not the proxies, but the pods of a UDPRoute's backends.
 """
 
 import hashlib
@@ -77,7 +70,7 @@ class FrontServices:
     @property
     def has_pool(self) -> bool:
         """Whether the cluster has a pool of IPs that Orchestra itself assigns to LoadBalancer Services."""
-        # The pool is stored in an annotation of the default ServiceCIDR, which is named "kubernetes".
+        # The pool is stored in an annotation of the default ServiceCIDR.
         default = self._cidrs.get("", KUBERNETES)
         return default is not None and bool(ranges_of(default).pool)
 
@@ -163,7 +156,6 @@ class FrontServices:
     ) -> None:
         key = key_of(service)
         statuses = {_port_name(front): self._proxies.front_status(front.name) for front in fronts}
-        # This index finds objects by the uid of their controlling owner.
         owned = self._slices.by_index(BY_CONTROLLER, service.metadata.uid)
         existing = {each.metadata.name: each for each in owned if is_front_service(each)}
         is_every_report_in = all(each.is_known for each in statuses.values())
@@ -186,7 +178,6 @@ class FrontServices:
             await unless_gone(self._writes.delete(key, live))
 
     def _udp_slices(self, service: core.Service, udp_ports: UdpPorts) -> Iterator[discovery.EndpointSlice]:
-        """Yields the EndpointSlices of a Service's UDP ports."""
         ready = discovery.EndpointConditions(ready=True, serving=True, terminating=False)
         for port, references in udp_ports.items():
             backends = [backend for each in references for backend in self._udp_backend(each)]

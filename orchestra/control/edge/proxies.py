@@ -1,16 +1,7 @@
-"""Selects the nodes that run the HTTP proxy for Ingresses and Gateways, and tracks what they report.
+"""Selects the nodes that run the proxy, and tracks what they report.
 
-Unlike Kubernetes, Orchestra has this proxy built in. A "front" is one port on which clients reach the
-proxies. The front "nodes/80" is port 80 on the nodes' IP addresses. The front "NAMESPACE/GATEWAY/443" is port
-443 on an IP address that is allocated to that one Gateway.
-
-Each agent (the node daemon, like the kubelet) sends a ProxyReport (`routes_v1.proto`). Its `ports` has the
-port number of each front that the proxy serves, and `unserved_fronts` the reason for each other front.
-`refused` says for each object why the proxy has rejected its routing rules or its certificate, and `problem`
-says why the node runs no proxy at all.
-
-The class `Edge` in `context.py` sends the routing rules to the selected nodes. The controllers of Ingresses
-and Gateways derive statuses and EndpointSlices from the reports.
+The front "nodes/80" is port 80 on the nodes' IP addresses. The front "NAMESPACE/GATEWAY/443" is port 443 on
+an IP address that is allocated to that one Gateway.
 """
 
 import asyncio
@@ -71,8 +62,8 @@ class _NodeSummary(NamedTuple):
 
     # Its creationTimestamp, in Unix seconds.
     created: int
-    # The value of PROXY_LABEL (orchestra.dev/proxy): "true" selects the node for the proxy, "false" excludes
-    # it, and "" means that the label is not set.
+    # The value of PROXY_LABEL: "true" selects the node for the proxy, "false" excludes it, and "" means that
+    # the label is not set.
     proxy_label: str
     # Whether the node has an agent, of a release that can run the proxy.
     supports_proxy: bool
@@ -87,7 +78,6 @@ class _NodeSummary(NamedTuple):
 
 
 def _summarize(node: core.Node) -> _NodeSummary:
-    # Invalid addresses are skipped. `ip_problem` returns None for a valid one.
     internal, external = (
         tuple(
             each.address
@@ -101,7 +91,6 @@ def _summarize(node: core.Node) -> _NodeSummary:
     # Orchestra 0.3 and 0.4 have no proxy.
     supports_proxy = bool(release) and not release.startswith(("0.3.", "0.4."))
     label = node.metadata.labels.get(PROXY_LABEL, "")
-    # The label NETWORK_LABEL names the node's kind of pod network. HOST, or no label, means that it has none.
     has_pod_network = node.metadata.labels.get(NETWORK_LABEL, HOST) != HOST
     created = node.metadata.creationTimestamp.seconds
     return _NodeSummary(
@@ -158,8 +147,7 @@ def _lacks_sign_in(report: routes.ProxyReport) -> bool:
 class Proxies:
     """Watches the Nodes and their proxies' reports.
 
-    feed: receives the agents' reports. `feed.reports` has each node's latest one, still encoded. This class
-        sets the callback `feed.reported`, which the feed calls with a node's name when its report changes.
+    feed: receives the agents' reports. This class sets its callback `reported`.
     selection_changed: called with the names of the newly selected nodes, and of those no longer selected.
     front_status_changed: called with the fronts whose `front_status()` may have changed, or None for all.
     refusals_changed: called with the name of an object for which `refusal_reason(name)` may have changed.
@@ -278,7 +266,6 @@ class Proxies:
         return next((report.refused[name] for report in reports if name in report.refused), "")
 
     def front_status(self, front: str) -> FrontStatus:
-        """Returns which nodes serve the front with this name."""
         nodes = []
         # (rank, text) for each node that does not serve it. A text of rank 0 is preferred to one of rank 1.
         problems = []

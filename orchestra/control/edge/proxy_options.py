@@ -1,7 +1,6 @@
 """Applies the global settings that configure the proxies' ports, such as whether they expect PROXY protocol.
 
-The settings are in a ConfigMap (see `objects.ingress.global_settings`), and hold for Ingresses and Gateways
-alike. `context.Edge` calls `follow_proxy_options` once.
+The settings are in a ConfigMap, and hold for Ingresses and Gateways alike.
 """
 
 import ssl

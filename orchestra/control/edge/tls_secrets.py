@@ -1,8 +1,4 @@
-"""Validates TLS Secrets, and converts them into certificates for Orchestra's built-in ingress proxy.
-
-The controllers for Ingresses and Gateways, and the one that obtains certificates for them, share one
-`TlsSecrets`, which caches the results.
-"""
+"""Validates TLS Secrets, converts them into certificates for the proxies, and caches the results."""
 
 import base64
 import re

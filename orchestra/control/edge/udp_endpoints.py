@@ -1,8 +1,7 @@
 """Computes the EndpointSlices through which a Gateway's Service forwards UDP straight to a UDPRoute's pods.
 
-`front_services.py` calls this module, which does no I/O. It copies the ready endpoints of the route's backend
-Services. The weight of a backend is divided among its endpoints, and is written into the slices' annotation
-ENDPOINT_WEIGHT.
+It copies the ready endpoints of the route's backend Services. The weight of a backend is divided among its
+endpoints, and is written into the slices' annotation ENDPOINT_WEIGHT.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -33,8 +32,6 @@ class UdpBackend(NamedTuple):
 
 
 class WeightedSlice(NamedTuple):
-    """The content of one EndpointSlice."""
-
     # Identifies it among the slices of one port and IP family, even if its addresses or weight change.
     identity: tuple[int, ...]
     target_port: int

@@ -1,9 +1,6 @@
 """The server of Insight, the API that reports on the cluster's health and explains its problems.
 
-Its callers are the web dashboard, `orchestra why` (which explains one object's state) and `orchestra doctor`
-(which checks the whole cluster). It runs on the leader: the control plane server that runs the controllers.
-
-`service.py` runs everything here for as long as this server leads. It answers three kinds of question:
+It answers three kinds of question:
 
 - The current state, updated as it changes. `health.py` determines whether an object is healthy, and
   `cluster_index.py` keeps the results. `cards.py` summarizes each node, workload and PersistentVolumeClaim.

@@ -1,7 +1,6 @@
-"""Finds the URLs and addresses of an application, for its card in the dashboard's overview. It does no I/O.
+"""Finds the URLs and addresses of an application, for its card in the overview. It does no I/O.
 
-An "application" is a top-level workload, such as a Deployment, or a pod that belongs to no workload. Its
-addresses come from the Services that select its pods, and from the Ingresses and HTTPRoutes that lead to
+The addresses come from the Services that select its pods, and from the Ingresses and HTTPRoutes that lead to
 those Services.
 """
 
@@ -70,10 +69,8 @@ def _ingress_urls(services: set[str], ingresses: Sequence[networking.Ingress]) -
     if not services:
         return
     for ingress in ingresses:
-        # `addresses_of` and `port_of` read the Ingress's status.loadBalancer. An Ingress without an address
-        # there is not being served, so it gets no URL.
+        # An Ingress without an address in its status is not being served, so it gets no URL.
         for address in addresses_of(ingress)[:1]:
-            # A route is one path of one of the Ingress's rules, or its default backend.
             for route in routes_of(ingress):
                 if route.service in services and "*" not in route.host:
                     host = route.host or (f"[{address}]" if ":" in address else address)
@@ -91,7 +88,6 @@ def _service_addresses(services: Sequence[core.Service]) -> Iterator[str]:
     for service in services:
         for each in service.status.loadBalancer.ingress[:1]:
             for port in service.spec.ports:
-                # The scheme is "http", "https", or else the port's protocol, such as "tcp".
                 yield f"{guessed_scheme(port)}://{host_port(each.ip or each.hostname, port.port)}"
     for service in services:
         name = f"{service.metadata.name}.{service.metadata.namespace}"

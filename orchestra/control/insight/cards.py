@@ -1,13 +1,7 @@
-"""Builds the "cards" of the dashboard's overview. Each summarizes a node, an application or a PVC ("claim").
+"""Builds the overview's cards.
 
-An "application" is a top-level workload, or a pod that belongs to no workload. The ClusterIndex has an entry
-for each node, application and claim, with a `PodRow` for each of its pods: the few fields that the overview
-needs. Each card is built from an entry when `overview.py` first needs it, and is shared by all users of the
+A card is built from an entry of the ClusterIndex when it is first needed, and is shared by all users of the
 dashboard until the entry changes.
-
-The `health` of an entry or a pod has its `state`, and a short `status` text such as "3 of 4 ready". An
-`ObjectName` has an object's kind, namespace and name. Its `key` joins these into one string, and its `ref`
-has them as a protobuf message.
 """
 
 import heapq
@@ -33,11 +27,9 @@ from orchestra.store.informer import BY_CONTROLLER, Key
 
 # A card lists at most this many pods.
 PODS_MAX: Final = 120
-# A card lists at most this many copies of a volume. Unlike Kubernetes, Orchestra itself takes snapshots of a
-# volume, and can keep a "replica" of its data on a second node. Both count as copies.
+# A card lists at most this many copies of a volume. Snapshots and the replica both count as copies.
 _COPIES_MAX: Final = 4
-# If a card has too many pods, it shows those whose state comes first here. BAD needs attention, BUSY is
-# starting, LEAVING is being deleted, WELL is healthy, FAILED is kept only for its logs, IDLE has completed.
+# If a card has too many pods, it shows those whose state comes first here.
 _URGENCY: Final = {
     state: rank for rank, state in enumerate((pb.BAD, pb.BUSY, pb.LEAVING, pb.WELL, pb.FAILED, pb.IDLE))
 }
@@ -74,7 +66,6 @@ def _add_pod(card: pb.Card, name: str, row: PodRow) -> pb.Pod:
 
 def allocatable_of(node: core.Node) -> pb.Amounts:
     """Returns a node's allocatable cpu, memory and number of pods."""
-    # The amounts are integers: millicores for cpu, and bytes for memory.
     amounts = amounts_of(node.status.allocatable)
     return pb.Amounts(
         cores=amounts.get("cpu", 0) / 1000, memory_bytes=amounts.get("memory", 0), pods=amounts.get("pods", 0)
@@ -97,7 +88,6 @@ def fill_node(index: ClusterIndex, name: ObjectName, entry: IndexEntry, card: pb
 
 def fill_application(index: ClusterIndex, name: ObjectName, entry: IndexEntry, card: pb.Card) -> None:
     """Adds an application's pods and its addresses."""
-    # The application's kind if it is a built-in workload such as Deployment, and otherwise None.
     workload_kind = name.workload
     obj = index.find(workload_kind, name.namespace, name.name) if workload_kind else None
     current_revision = "" if obj is None else _current_revision(index, obj)
@@ -106,16 +96,12 @@ def fill_application(index: ClusterIndex, name: ObjectName, entry: IndexEntry, c
     for (_, pod), row in _pods_to_show(entry.pods):
         shown = _add_pod(card, pod, row)
         shown.node = row.node
-        # `row.revision` is the value of the pod's revision hash label.
         shown.outdated = bool(current_revision) and row.revision != current_revision
-    # `entry.addresses` is a cache. The ClusterIndex resets it to None when it may be outdated.
     if entry.addresses is None:
         services = index.informers.of(kinds.SERVICE).list(name.namespace)
         ingresses = index.informers.of(kinds.INGRESS).list(name.namespace)
         labels = _pod_labels(index, obj, entry)
-        # `gateway_urls` is a function that returns the URLs at which Gateways lead to given Services.
         entry.addresses = addresses_for(labels, services, ingresses, index.gateway_urls)
-    # `built_in` has the addresses from Ingresses and Services, and `of_gateways` the URLs from Gateways.
     card.addresses.extend(entry.addresses.built_in)
     card.gateway_urls.extend(entry.addresses.of_gateways)
 
@@ -132,8 +118,6 @@ def _pod_labels(
 
 def _current_revision(index: ClusterIndex, obj: ApiObject) -> str:
     """Returns the revision hash that a workload's up-to-date pods have as a label, or "" if it is unknown."""
-    # BY_CONTROLLER names the informers' lookup of objects by the uid of their controlling owner. HASH_LABEL
-    # is the label pod-template-hash.
     uid = obj.metadata.uid
     if isinstance(obj, apps.StatefulSet):
         return obj.status.updateRevision
@@ -159,7 +143,7 @@ def fill_claim(index: ClusterIndex, name: ObjectName, entry: IndexEntry, card: p
 
             card.copies.add(node=record_of(volume).peer, is_mirror=True, problem=why_not_redundant(volume))
         copies = health.copies_of(volume)
-        # The replica comes first, and then the snapshots. `time` is when a copy was made, in Unix seconds.
+        # The replica comes first, and then the snapshots.
         newest_first = sorted(copies.all(), key=lambda copy: (copy is not copies.replica, -copy.time))
         for each in newest_first[:_COPIES_MAX]:
             card.copies.add(name=each.name, node=each.node, time=each.time)

@@ -1,8 +1,7 @@
 """Answers Insight.Claims: how much disk space the volumes of some PersistentVolumeClaims use.
 
-The dashboard calls it for the claims that it shows. The leader (the control plane server that runs the
-controllers) passes the question on to the agents of the nodes that hold the volumes, and stores nothing.
-Only volumes of Orchestra's built-in provisioner are measured.
+The leader passes the question on to the agents of the nodes that hold the volumes, and stores nothing. Only
+volumes of Orchestra's built-in provisioner are measured.
 """
 
 import asyncio

@@ -1,16 +1,7 @@
-"""Indexes the health of every pod, application, node and volume claim, for the dashboard's overview.
+"""Indexes the health of every pod, application, node and volume claim, for the overview.
 
-The publisher (`publisher.py`) runs on the leader (the master that runs the controllers), and keeps a
-ClusterIndex current from its informers while the overview has viewers. An "application" is a top-level
-workload, or a pod without one. An "entry" is one item of the overview: a node with its pods, an application
-with its pods, or a PersistentVolumeClaim. Its "card" is the summary that the dashboard shows. The "addresses"
-of an application are the Services and URLs that lead to it.
-
-A `Health` is a state with a short status text. A "state" is a value of the enum `pb.State`, such as WELL or
-BAD (needs attention). A pod that has completed is IDLE, and one that has failed is FAILED. An `ObjectName` is
-an object's namespace, name, kind and API group. Its property `workload` is the `Kind` for a built-in workload
-such as a Deployment, and None for any other object. The informers' index BY_CONTROLLER finds objects by the
-uid of their controlling owner.
+The index is kept current from the informers while the overview has viewers. An "entry" is one item of the
+overview: a node with its pods, an application with its pods, or a PersistentVolumeClaim.
 
 A pod update evaluates only that pod, and marks its node and its application as changed. Those entries are
 evaluated when the overview is next published, so the cost of an update does not grow with the cluster.
@@ -116,8 +107,6 @@ class EntryList:
         """Evaluates the entries that have changed so far."""
         changed, self.changed = self.changed, set()
         for name in changed:
-            # Lets other tasks run if the time budget for this event loop iteration is used up. Controllers
-            # and API responses have separate budgets, and `for_response` selects the latter.
             await yield_if_due(for_response=True)
             if (entry := self.by_name.get(name)) is None:
                 continue
@@ -160,7 +149,6 @@ class ClusterIndex:
 
     def __init__(self, informers: Informers, clock: Clock) -> None:
         self.informers = informers
-        # `find(kind, namespace, name)` returns an object from the informers' caches, or None.
         self.find = informers.find
         self._clock = clock
         self.nodes = EntryList(self._evaluate_node)
@@ -180,7 +168,6 @@ class ClusterIndex:
         self._due: list[tuple[int, Key]] = []
         # The namespaces whose applications have outdated addresses. The namespace "" stands for all.
         self._outdated_namespaces: set[str] = set()
-        # Takes a namespace and Service names, and returns the Gateway API URLs that route to those Services.
         # The default finds none. The publisher replaces it when it watches Gateways.
         self.gateway_urls: GatewayUrlLookup = no_urls
 
@@ -197,7 +184,6 @@ class ClusterIndex:
         }
         for kind, handler in handlers.items():
             await self.informers.of(kind).synced.wait()
-            # `subscribe_in_slices` first replays the cached objects, and lets other tasks run in between.
             stack.callback(
                 await self.informers.of(kind).subscribe_in_slices(partial(self._dispatch, handler))
             )
@@ -254,7 +240,6 @@ class ClusterIndex:
             self._set_row(key, before, is_present=False)
         if row is not None:
             self._set_row(key, row, is_present=True)
-            # `due_ns` is the wall time at which the health changes even if the pod does not, or 0.
             if row.health.due_ns and (before is None or before.health.due_ns != row.health.due_ns):
                 heapq.heappush(self._due, (row.health.due_ns, key))
 
@@ -265,10 +250,8 @@ class ClusterIndex:
         if existing is not None and existing.pods:
             # All pods of an application share one name object in memory.
             application = next(iter(existing.pods.values())).application
-        # `pod_amounts` returns the whole pod's resource requests, by the name of the resource.
         requests = {} if pod_health.state in (pb.IDLE, pb.FAILED) else pod_amounts(pod.spec)
         labels = pod.metadata.labels
-        # The labels are pod-template-hash and controller-revision-hash.
         revision = labels.get(HASH_LABEL) or labels.get(REVISION_LABEL, "")
         return PodRow(
             pod_health,
@@ -292,7 +275,6 @@ class ClusterIndex:
         _add_to_count(self.pod_counts, key[0], row.health.state, 1 if is_present else -1)
 
     def _workload_changed(self, obj: ApiObject, old: ApiObject | None, new: ApiObject | None) -> None:
-        # A parent is the Deployment of a ReplicaSet, or the CronJob of a Job.
         parents = [parent_workload(each) for each in (old, new) if each is not None]
         for name in (ObjectName.of(obj), *filter(None, parents)):
             entry = self.applications.touch(name)

@@ -1,8 +1,6 @@
-"""Finds the URLs at which HTTPRoutes lead to Services, so that the dashboard's overview page can show them.
+"""Finds the URLs at which HTTPRoutes lead to Services, while someone has the overview open.
 
-This module reads only the Gateway API objects and their status, so it works with any Gateway controller.
-These are custom resources, so the code reads them as JSON data: `content_of(obj)` returns an object in that
-form. `publisher.py` runs `GatewayRoutes` while someone has the overview open.
+It reads only the Gateway API objects and their status, so it works with any Gateway controller.
 """
 
 import asyncio
@@ -119,8 +117,6 @@ class GatewayRoutes:
 
     async def run(self) -> None:
         """Watches these objects until it is cancelled."""
-        # This calls `_follow` with the informers ("caches") by kind, for the kinds whose CRD is installed. It
-        # restarts `_follow` whenever one of those CRDs changes. "routes" is only the asyncio task's name.
         await run_with_caches(self._objects, (GATEWAY, LISTENER_SET, HTTP_ROUTE), "routes", self._follow)
 
     async def _follow(self, caches: Mapping[str, Informer]) -> None:
@@ -130,7 +126,6 @@ class GatewayRoutes:
         self._routes = {}
         self._changed("")
         for kind, cache in caches.items():
-            # The handler is first called for all cached objects, with pauses that let other tasks run.
             handler = self._route_changed if kind == HTTP_ROUTE else partial(self._owner_changed, kind)
             await cache.subscribe_in_slices(handler)
         self.synced.set()
@@ -138,7 +133,6 @@ class GatewayRoutes:
         await asyncio.Event().wait()
 
     def _owner_changed(self, kind: str, old: ApiObject | None, new: ApiObject | None) -> None:
-        # `latest` returns `new`, or `old` after a deletion.
         metadata = latest(old, new).metadata
         ref = ResourceRef(kind, metadata.namespace, metadata.name)
         before = self._owners.pop(ref, None)
@@ -163,11 +157,9 @@ class GatewayRoutes:
         for name in sorted(name for name, route in routes.items() if route.paths.keys() & services):
             path = min(path for service, path in routes[name].paths.items() if service in services)
             for listener, address in self._listeners_of(routes[name]):
-                # `intersection` returns the more specific of the two host names, which may be wildcards, or
-                # None if no host matches both.
                 for host in (intersection(listener.hostname, each) for each in routes[name].hostnames):
                     if host is not None and "*" not in host:
-                        # An IngressRoute is a host and a path. It is used here only to format the URL.
+                        # The IngressRoute serves only to format the URL.
                         route = IngressRoute(host or address, path, service="", has_tls=listener.has_tls)
                         yield route.url(listener.port)
 

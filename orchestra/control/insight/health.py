@@ -1,7 +1,6 @@
 """Evaluates the health of pods, workloads, nodes and volume claims, without I/O.
 
-The dashboard's overview uses the results, and so does `orchestra why`, the command that explains what is
-wrong with an object. The states are:
+The states are:
 
     WELL      as desired
     BUSY      making progress, such as starting or rolling out
@@ -72,7 +71,6 @@ class Health(NamedTuple):
 
 def of_pod(pod: core.Pod, now_ns: int) -> Health:
     """Evaluates a pod. The status is that of `kubectl get pods`, unless that would hide a problem."""
-    # The values behind that command's columns. The last one is the time of the latest restart.
     status, _, restarts, restarted_ns = summary_of(pod)
     # Many pods have the same status, so let their results share one string.
     status = sys.intern(status)
@@ -85,14 +83,12 @@ def of_pod(pod: core.Pod, now_ns: int) -> Health:
         if restarts > 1 and now_ns < restarted_ns + STEADY_NS and not _was_last_restarted_by_reboot(pod):
             return Health(BAD, RESTARTING, restarted_ns + STEADY_NS)
         return Health(WELL, status)
-    # The control plane has set the pod to not ready because it has lost contact with the pod's node.
     if is_marked_node_lost(pod):
         # The workload's health then depends on the temporary replica.
         state = LEAVING if is_silent_original(pod) else BAD
         return Health(state, "NodeCutOff" if is_marked_cut_off(pod) else "NodeLost")
     if status == "SchedulingGated":
         return Health(BUSY, status)
-    # `unscheduled_message` returns the message of the pod's condition PodScheduled, if its status is False.
     if not pod.spec.nodeName and unscheduled_message(pod):
         return Health(BAD, "Unschedulable")
     # A status such as "Init:1/2" shows normal progress.
@@ -123,7 +119,7 @@ def unready_since_ns(pod: core.Pod) -> int:
 def of_workload(
     obj: WorkloadOrCronJob, pods_per_state: Mapping[int, int], child_jobs: Sequence[batch.Job] = ()
 ) -> Health:
-    """Evaluates a workload. `child_jobs` are a CronJob's Jobs."""
+    """`child_jobs` are a CronJob's Jobs."""
     kind = kind_of(obj)
     if obj.metadata.HasField("deletionTimestamp"):
         return Health(LEAVING, "Being deleted")
@@ -131,7 +127,6 @@ def of_workload(
         return _of_job(obj, pods_per_state)
     if isinstance(obj, batch.CronJob):
         return _of_cron_job(obj, pods_per_state, child_jobs)
-    # `wanted` is the desired number of pods, and `complete` says that the rollout has finished.
     progress = progress_of(obj)
     ready = pods_per_state.get(WELL, 0)
     ready_text = f"{ready} of {progress.wanted} ready"
@@ -144,8 +139,6 @@ def of_workload(
     if not progress.wanted and not ready and progress.complete:
         if kind is kinds.DAEMON_SET:
             return Health(IDLE, "Wanted on no node")
-        # Orchestra can scale an idle workload to zero until its next connection. `waking_replicas` is then
-        # the replica count to restore, and otherwise 0.
         return Health(IDLE, "Asleep" if waking_replicas(obj) else "Scaled to zero")
     if progress.complete and ready >= progress.wanted:
         return Health(WELL, ready_text)
@@ -237,7 +230,6 @@ def of_pods(pods_per_state: Mapping[int, int]) -> Health:
 
 
 def of_node(node: core.Node) -> Health:
-    """Evaluates a node."""
     if not is_ready(node):
         return Health(BAD, "Site cut off" if is_site_cut_off(node) else "Not ready")
     for each in node.status.conditions:
@@ -247,11 +239,7 @@ def of_node(node: core.Node) -> Health:
 
 
 def copies_of(volume: storage.PersistentVolume) -> Copies:
-    """Parses the annotation in which Orchestra records the copies of a volume's data.
-
-    Orchestra's built-in provisioner stores a volume on one node's disk, and can take snapshots of it or copy
-    it to another node. A corrupt annotation counts as empty.
-    """
+    """Parses the annotation that records the copies of a volume's data. A corrupt one counts as empty."""
     try:
         return read_copies(volume)
     except BadRequest:
@@ -265,13 +253,11 @@ def of_claim(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
         return Health(LEAVING, "Being deleted")
     if volume is None or phase != "Bound":
         return Health(BAD if phase == "Lost" else IDLE, phase or "Pending")
-    # A finding is a problem of the volume, such as that it is unavailable.
     if any(volume_findings([volume])):
         return Health(BAD, "At risk")
     is_on_node_disk = bool(volumes.node_of(volume))
     task = copies_of(volume).task if is_on_node_disk else None
     if task is not None:
-        # `task` is the operation in progress on the volume's data. `title` describes it, as in "move to n2".
         return Health(BUSY, title(task).capitalize())
     if volumes.is_mirrored(volume):
         from orchestra.objects.volumes.mirrors import why_not_redundant

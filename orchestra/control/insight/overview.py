@@ -1,26 +1,11 @@
 """Serves one call of Insight.Overview, the stream behind the dashboard's front page and `orchestra doctor`.
 
-The publisher (`publisher.py`) has the cluster's state for all callers. This module filters that state by the
-caller's permissions and request, and sends the differences from what the caller has already received.
+It filters the publisher's state by the caller's permissions and request, and sends the differences from what
+the caller has already received.
 
-The overview has a summary and three lists: nodes, applications (top-level workloads, or pods without one),
-and volume claims. A "card" describes one item of a list, and a "window" is the requested page of a list. The
-state BAD means that an object needs attention, and BUSY that it is making progress or has a warning.
-
-The summary includes problems, which have two more sources besides BAD items:
-
-- "Findings" are faults of the masters (the control plane servers), nodes and volumes, each with a remedy.
-  `publisher.machines` summarizes the nodes and volumes: their findings, and the ready nodes' total
-  allocatable resources.
-- Periodic checks test whether requests can get through each Ingress, Gateway, HTTPRoute, GRPCRoute and
-  Service. The code calls an object of these five kinds a "site".
-
-The publisher's `index` has an `EntryList` for each list, with an "entry" for each item. `entry.health` is the
-item's state and a short `status` text. For a node or an application, `entry.pods` has its pods, and
-`entry.counts` their number in each state. An EntryList's `order` has the entries' sort keys, each of which
-ends with the item's name.
-
-`Attributes` describes a request for authorization, by its verb, API group, resource and namespace.
+The overview has a summary and three lists: nodes, applications and volume claims. A "window" is the requested
+page of a list. The summary's problems come from BAD items, from the findings of masters, nodes and volumes,
+and from the periodic checks of sites (Ingresses, Gateways, routes and Services).
 """
 
 import time
@@ -91,15 +76,13 @@ async def overview(
         raise BadRequest(f"a search has at most {_SEARCH_CHARS_MAX} characters, as a name has")
     if request.problems > PROBLEMS_MAX:
         raise BadRequest(f"a summary has at most {PROBLEMS_MAX} problems")
-    # With `is_stream`, the call is ended if the caller later loses one of the permissions checked here.
     permissions = CallerPermissions(is_stream=True)
     namespace = request.application.namespace or request.namespace
     listable: set[Kind] = {kind for kind in _SHOWN_KINDS if await permissions.may_list(kind, namespace)}
     sees_all_pods = await permissions.may_list(kinds.POD)
-    # MEMBERS is the permission to list the masters, which RBAC rules call "members".
     sees_masters = await permissions.has(MEMBERS)
-    # `hidden` names the resources whose checks were denied so far, which the summary reports as omitted. Read
-    # it before the checks below: most clusters have no Gateways, so reporting them as omitted would be noise.
+    # Read `hidden` before the checks below: most clusters have no Gateways, so reporting them as omitted
+    # would be noise.
     hidden = permissions.hidden
     routing = Attributes("list", GATEWAYS, "gateways"), Attributes("list", GATEWAYS, "httproutes", namespace)
     sees_gateways = all([await permissions.has(each) for each in routing])
@@ -113,18 +96,16 @@ async def overview(
     viewer = _Viewer(
         publisher, request, namespace, listable, sees_all_pods, sees_masters, sees_gateways, hidden, granted
     )
-    # `states` yields once the cluster's state is known, and then after each change.
     async with aclosing(publisher.states()) as states:
         async for _ in states:
             began = time.thread_time()
             update = viewer.update()
-            # The publisher adds up the overview's CPU time in `spent_seconds`, and slows down its updates if
-            # that is high. A caller's first update is large, and is not counted.
+            # The publisher slows down its updates if `spent_seconds` is high. A caller's first update is
+            # large, and is not counted.
             if viewer.has_built_first_update:
                 publisher.spent_seconds += time.thread_time() - began
             viewer.has_built_first_update = True
             if update.ListFields():
-                # This is when the publisher last published its state, in seconds since the epoch.
                 update.now = publisher.now
                 yield update
             if not request.watch:
@@ -226,7 +207,7 @@ class _Viewer:
         self._hidden = hidden
         self.has_built_first_update = False
         self._summary: pb.Summary | None = None
-        # `publisher.usage_version` when the nodes' resource usage was last sent. It grows with each refresh.
+        # `publisher.usage_version` when the nodes' resource usage was last sent.
         self._usage_version = -1
         # The rates from which the applications' traffic was last computed, and the result.
         self._route_rates: RouteRates | None = None
@@ -257,14 +238,13 @@ class _Viewer:
         def is_application(name: ObjectName) -> bool:
             return search in name.name and only in (None, name) and self._sees_application(name)
 
-        # The fields of cards that the caller may not see. `requested` is the sum of a node's pod requests.
+        # The fields of cards that the caller may not see.
         hidden_of_nodes = () if sees_all_pods else ("pods", "pod_count", "requested")
         hidden_of_applications = []
         if not listable.issuperset((kinds.SERVICE, kinds.INGRESS)):
             hidden_of_applications.append("addresses")
         if not sees_gateways or kinds.SERVICE not in listable:
             hidden_of_applications.append("gateway_urls")
-        # These fields name the node that has the claim's volume, and describe the copies of its data.
         hidden_of_claims = () if kinds.PERSISTENT_VOLUME in listable else ("node", "copies")
         self._nodes = _Section(request.nodes, is_listed(kinds.NODE), cards.fill_node, hidden_of_nodes)
         self._applications = _Section(
@@ -340,7 +320,6 @@ class _Viewer:
         index = self._publisher.index
         summary = pb.Summary(hidden=self._hidden)
         if kinds.NODE in self._listable:
-            # `counts` is by namespace, with "" for all, and then by kind, API group and state.
             counts = index.nodes.counts.get("", {}).items()
             summary.nodes.update(_by_state((state, count) for (_, _, state), count in counts))
         if kinds.POD in self._listable:
@@ -379,8 +358,6 @@ class _Viewer:
         def is_granted(need: Attributes) -> bool:
             return (need.group, need.resource) in self._granted and self._namespace in ("", need.namespace)
 
-        # The observation is the result of checking the site. If it reveals objects that the caller may not
-        # list, `redacted` keeps its state and replaces the details with the name of the missing permission.
         seen = site.observation.redacted(is_granted)
         remedy = f"{seen.advice.removesuffix('.')}: `{seen.command}`." if seen.command else seen.advice
         return pb.Problem(

@@ -1,9 +1,6 @@
 """Checks the RBAC permissions of the current caller of the Insight service.
 
-Insight is the gRPC service that reports the cluster's health, for example to the web dashboard. It runs on
-the same master (control plane server) as the controllers, and reads their informers directly. So it must
-itself leave out what the caller may not list. A permission is given as the `Attributes` of a request: its
-verb, API group, resource and namespace.
+Insight reads the leader's informers directly, so it must itself leave out what the caller may not list.
 """
 
 from typing import Final
@@ -17,7 +14,6 @@ MEMBERS: Final = Attributes("list", ORCHESTRA_API_GROUP, "members")
 
 
 def listing(kind: Kind, namespace: str = "") -> Attributes:
-    """Returns the attributes of a request to list a kind."""
     return Attributes("list", kind.group, kind.plural, namespace if kind.namespaced else "")
 
 
@@ -29,12 +25,10 @@ class CallerPermissions:
 
     def __init__(self, *, is_stream: bool = False) -> None:
         self._is_stream = is_stream
-        # The context variable holds the authenticated caller of the current request.
         self._caller = CALLER.get()
         self._answers: dict[Attributes, bool] = {}
 
     async def has(self, attributes: Attributes) -> bool:
-        """Whether the caller has a permission."""
         if (answer := self._answers.get(attributes)) is None:
             answer = self._answers[attributes] = await self._caller.may(attributes)
             if answer and self._is_stream:
@@ -44,7 +38,6 @@ class CallerPermissions:
         return answer
 
     async def may_list(self, kind: Kind, namespace: str = "") -> bool:
-        """Whether the caller may list a kind."""
         return await self.has(listing(kind, namespace))
 
     @property

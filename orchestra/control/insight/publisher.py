@@ -1,22 +1,15 @@
-"""Maintains the data of the overview, the summary of the cluster in Orchestra's web dashboard.
+"""Maintains the data of the overview.
 
-Each viewer of the overview has a "stream": a streaming call that `overview.py` serves. A stream waits for a
-change with `OverviewPublisher.states`, and then reads the publisher's attributes. So all viewers share one
-copy of the data.
+Each viewer has a streaming call, which waits for a change with `OverviewPublisher.states`, and then reads the
+publisher's attributes. So all viewers share one copy of the data.
 
-The publisher runs on the leader among the masters (the control plane servers), and works only while there are
-viewers. It publishes:
+The publisher works only while there are viewers. It publishes:
 
-- the ClusterIndex, which has the health of pods, workloads, nodes and PersistentVolumeClaims;
+- the ClusterIndex;
 - the state of the masters, and the nodes' resource usage;
-- "findings": the problems that `orchestra doctor` reports, for masters and for "machines", which here means
-  Nodes and PersistentVolumes;
-- the problems of "sites": Ingresses, Gateways, Gateway API routes and Services;
-- the rates of the requests that the nodes' ingress proxies serve.
-
-`InsightSources` has the parts of the control plane that the dashboard reads. Its `hub` holds this master's
-informers, and its connections to the node agents (the kubelets). `MastersInfo` is what this master knows
-about all masters. A `Supervisor` runs named tasks, and restarts those that crash.
+- the doctor's findings for masters and for "machines", which here means Nodes and PersistentVolumes;
+- the problems of sites: Ingresses, Gateways, Gateway API routes and Services;
+- the rates of the requests that the proxies serve.
 """
 
 import asyncio
@@ -89,7 +82,7 @@ def _machine_findings(
 
 
 class OverviewPublisher:
-    """A master creates one each time that it becomes the leader. Start `run` under a supervisor."""
+    """Publishes for one term of leadership. Start `run` under a supervisor."""
 
     def __init__(self, sources: InsightSources, masters: MastersInfo, objects: ObjectStore) -> None:
         self._objects = objects
@@ -132,8 +125,7 @@ class OverviewPublisher:
         # Whether the current index has been filled and published at least once.
         self._is_current = False
         self._has_ended = False
-        # The index's `machines_version` from which `machines` was computed. That number increases with each
-        # change of a Node or a PersistentVolume.
+        # The index's `machines_version` from which `machines` was computed.
         self._findings_version = -1
 
     async def states(self) -> AsyncGenerator[None, None]:
@@ -167,7 +159,6 @@ class OverviewPublisher:
                 async with Supervisor("overview", rng=self._objects.rng) as tasks:
                     with contextlib.ExitStack() as stack:
                         await self._follow_gateways(tasks)
-                        # The index reads the informers, and subscribes to their changes until `stack` closes.
                         await self.index.follow(stack)
                         tasks.start("findings", self._update_findings_in_background)
                         tasks.start("sites", self._check_sites)
@@ -340,7 +331,7 @@ class OverviewPublisher:
             await asyncio.sleep(_USAGE_SECONDS)
 
     async def _poll_masters(self) -> None:
-        # `members` are those of the masters' Raft group. There are none with an external etcd.
+        # There are no members with an external etcd.
         members = self._masters.members()
         # `views` is for comparing the Raft membership that each master reports. The overview skips that.
         self.master_findings = list(master_findings(members, views={}))
@@ -404,8 +395,6 @@ class OverviewPublisher:
 
 def _member_state(member: api.ClusterMember) -> pb.State.ValueType:
     """Returns BAD for a master with a problem, BUSY for one that does not vote yet, and otherwise WELL."""
-    # `problem` describes a known fault, or is "". `started` is whether the member has ever run, and `active`
-    # whether the leader has heard from it lately.
     if member.problem or not member.started or (member.HasField("active") and not member.active):
         return pb.BAD
     return pb.BUSY if member.learner else pb.WELL

@@ -1,11 +1,7 @@
 """References to objects in the Insight service's answers, and the application to which an object belongs.
 
-Insight is the gRPC service that diagnoses the cluster's health. Its clients are the web dashboard and the
-troubleshooting command `orchestra why`.
-
-The dashboard groups pods into "applications". A pod's application is normally its controlling owner, of any
-kind. But a ReplicaSet is replaced by its Deployment, and a Job by its CronJob. A pod without a controlling
-owner is its own application. The module does no I/O.
+A pod's application is normally its controlling owner, of any kind. But a ReplicaSet is replaced by its
+Deployment, and a Job by its CronJob. A pod without a controlling owner is its own application.
 """
 
 from collections.abc import Callable
@@ -91,7 +87,6 @@ def application_of_pod(pod: core.Pod, find: FindObject) -> ObjectName:
     if owner is None:
         # A mirror pod has the name of its static pod, followed by that of its node.
         stem = name.name.removesuffix(f"-{pod.spec.nodeName}")
-        # This reads the annotation with the static pod's hash, which only a mirror pod has.
         is_mirror_pod = bool(mirrored_hash(pod))
         return name._replace(kind=STATIC_PODS, name=stem) if is_mirror_pod else name
     # A Deployment names its ReplicaSets DEPLOYMENT-HASH, where HASH is the label pod-template-hash.

@@ -1,8 +1,7 @@
 """Answers Insight.ListTraffic and Insight.AccessLog, about the requests of Ingresses and Gateway routes.
 
-The agents of the nodes that run the ingress proxy keep the counters and the latest log lines. The leader (the
-control plane server that runs the controllers) asks all of them for each call, and stores nothing.
-`publisher.py` also calls `current_rates`, for the cards of the dashboard's overview.
+The agents of the nodes that run the ingress proxy keep the counters and the latest log lines. The leader asks
+all of them for each call, and stores nothing.
 """
 
 import asyncio

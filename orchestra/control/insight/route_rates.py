@@ -1,8 +1,7 @@
 """Sums the request rates that the nodes' ingress proxies report, for a route or for an application.
 
-`route_monitoring.py` collects the reports. The dashboard and `orchestra top ingress` show the results. A
-route is named as KIND/NAMESPACE/NAME, and a "backend" is a Service, named as NAMESPACE/NAME. This module does
-no I/O.
+A route is named as KIND/NAMESPACE/NAME, and a "backend" is a Service, named as NAMESPACE/NAME. This module
+does no I/O.
 """
 
 import math

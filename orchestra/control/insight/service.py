@@ -1,13 +1,4 @@
-"""Runs the gRPC service Insight on the leading master (the one that runs the controllers) while it leads.
-
-The service answers the web dashboard and the diagnostic commands `orchestra why` and `orchestra doctor`. It
-gives an overview of the cluster's health, explanations of problems, and the history. An explanation consists
-of "steps" (`pb.Step`), each of which is one finding. The history has "samples" of resource usage, and
-"marks", which record when something happened, such as a rollout or the loss of a node.
-
-`orchestra/api/requests/insight.py` receives the calls on every master (control plane server), and forwards
-them here. The context variable CALLER holds the authenticated user of the current call.
-"""
+"""Runs the gRPC service Insight on the leader. Every master forwards its calls here."""
 
 import asyncio
 from collections import OrderedDict
@@ -53,11 +44,9 @@ def _is_destination(secret: core.Secret) -> bool:
 
 
 class InsightLeader:
-    """The leading master's implementation of the Insight service.
+    """The leader's implementation of the Insight service.
 
     Args:
-        sources: the parts of the control plane that the overview and the explanations read.
-        masters: this master's name, and the members of the masters' Raft group.
         usage: returns the current resource usage of nodes and pods.
         guarded: the store for writes, which fail once this master no longer leads.
     """
@@ -76,20 +65,16 @@ class InsightLeader:
         self._notifier: Notifier | None = None
         self._objects = objects
         self._sources = sources
-        # The hub is the server to which the node agents (like kubelets) connect. It also holds the informers.
         self._hub = sources.hub
         self._history = history
         self._usage = usage
-        # The publisher keeps the state that all viewers of the overview share, and notifies them of changes.
         self.publisher = OverviewPublisher(sources, masters, objects)
-        # Adds marks to the history.
         self.marker = MarkRecorder(history, objects, self._hub.informers, masters.own_name)
         # Maps (caller, pod's uid, scheduler's message) to (expiry in the event loop's time, advice).
         self._advice: OrderedDict[tuple[User, str, str], tuple[float, pb.Step | None]] = OrderedDict()
 
     async def run(self, interval_seconds: float) -> None:
         """Runs until it is cancelled. It samples usage at this interval, or never if the interval is 0."""
-        # The supervisor restarts a task that fails, after a delay with random jitter from `rng`.
         async with Supervisor("insight", rng=self._objects.rng) as supervisor:
             supervisor.start("overview", self.publisher.run)
             supervisor.start("marks", self.marker.run)
@@ -190,14 +175,12 @@ class InsightLeader:
         return await (await self._new_explainer()).explain_url(url)
 
     async def _new_explainer(self) -> "RouteChain":
-        """Returns a RouteChain, which follows the chain of causes from a URL or an object down to pods."""
         await import_in_thread("orchestra.control.insight.why.route_chain")
         from orchestra.control.insight.why.route_chain import RouteChain
 
         await import_in_thread("orchestra.control.insight.route_checks.services")
         from orchestra.control.insight.route_checks.services import wait_for_caches
 
-        # Start the informers that the explanation reads, and wait until they are synced.
         await wait_for_caches(self._hub.informers)
         permissions = CallerPermissions()
         return RouteChain(

@@ -8,7 +8,6 @@ of node that the provider offers) is called a *shape*.
 
 Start with `controller.py`. In each round it asks `plan.py` which nodes to add and to remove, and calls the
 provider through `provider.py`. `plan.py` does no I/O, and uses `scale_up.py`, `scale_down.py` and the
-scheduler's own filters. `state.py` defines what the controller keeps in the store, so that another master
-(control plane server) can continue its work. A master runs the autoscaler only while it is the elected
-leader, and only if it has the flag --node-provider.
+scheduler's own filters. `state.py` defines what the controller keeps in the store, so that the next leader
+can continue its work. The autoscaler runs only with the flag --node-provider.
 """

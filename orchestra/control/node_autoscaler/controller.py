@@ -1,21 +1,11 @@
 """The node autoscaler's control loop. See docs/how-to/nodes-by-demand.md.
 
-It runs on the master (control plane server) that is the elected leader. Each *round* makes a plan with
-`plan.fill_plan`, and carries it out: it cordons nodes, evicts pods, deletes Nodes, and runs the *provider*,
-the administrator's program that starts and stops machines.
+Each *round* makes a plan with `plan.fill_plan`, and carries it out: it cordons nodes, evicts pods, deletes
+Nodes, and runs the provider. A node that is being removed is "leaving".
 
-A *shape* is a kind of node that the provider offers, like a node group of Kubernetes' cluster-autoscaler. An
-*order* is a request to the provider for more nodes. Each shape has a *record* of its open orders and recent
-failures, which is stored in a ConfigMap. A record's `coming` counts the ordered nodes that cannot run pods
-yet, and its `retry` is the time at which the back-off after a failure ends.
-
-A node that is being removed ("leaving") passes through *stages*, which are stored in an annotation
-(`state.py`): DRAINING (its pods are evicted), REMOVING (the provider has been asked to remove it) and REMOVED
-(the provider has succeeded).
-
-This controller copies a shape's labels and taints to its nodes. It skips *restricted* labels, which a node
-may not set on itself, such as node-role.kubernetes.io/worker. A node declares its own shape, in the label
-SHAPE_LABEL, so copying them would let any node obtain the restricted labels of any shape.
+This controller copies a shape's labels and taints to its nodes. It skips restricted labels, such as
+node-role.kubernetes.io/worker. A node declares its own shape, in the label SHAPE_LABEL, so copying them would
+let any node obtain the restricted labels of any shape.
 """
 
 import asyncio
@@ -126,11 +116,9 @@ class NodeAutoscaler:
         self._objects = context.objects
         self._clock = context.clock
         self._informer_of = context.informers.of
-        # "node-demand" is this controller's name in Events and in its writes.
         self._recorder = context.recorder("node-demand")
         self._provider = provider
         self._is_master = is_master
-        # Creates the helper that works out on which nodes a pod's PersistentVolumeClaims allow it to run.
         self._new_pod_claims = partial(PodClaims, AttachmentCaches(context.informers), space=space)
         self._informers = context.informers
         self._changed = asyncio.Event()
@@ -159,12 +147,10 @@ class NodeAutoscaler:
         """Runs rounds until it is cancelled, and then cancels the provider's current run, if there is one."""
         await self._informers.wait_synced()
         self._changed.set()
-        # With `replays=False`, the handler is not called for the objects that are cached already.
         subscriptions = [
             self._informer_of(kind).subscribe(lambda old, new: self._changed.set(), replays=False)
             for kind in _WATCHED_KINDS
         ]
-        # The delay after a failed round doubles from 200 ms up to 10 s.
         backoff = Backoff(200, 10_000, rng=self._objects.rng)
         try:
             while True:
@@ -172,7 +158,6 @@ class NodeAutoscaler:
                 has_changed = self._changed.is_set()
                 self._changed.clear()
                 try:
-                    # The writes of the round are made with this controller's identity.
                     with writing_as(controller_author("node-demand")):
                         is_busy = await self._round(has_changed=has_changed)
                 except ApiError as error:
@@ -204,7 +189,6 @@ class NodeAutoscaler:
         now_ns = self._clock.monotonic_ns()
         self._unneeded_since_ns = {name: self._unneeded_since_ns.get(name, now_ns) for name in plan.unneeded}
         self._plan_count += 1
-        # `plan.rounds` is the number of successive plans that it takes to examine every node.
         self._rounds_left = plan.rounds - 1 if has_changed else max(0, self._rounds_left - 1)
         await self._carry_out(plan)
         self._explain(plan)
@@ -273,7 +257,6 @@ class NodeAutoscaler:
                 try:
                     await self._objects.update(changed)
                 except ApiError as error:
-                    # `is_from_review` is whether an admission webhook or admission policy caused the error.
                     if not error.is_from_review:
                         raise
                     # An admission webhook that rejects one node must not block the rest of the round.
@@ -349,12 +332,10 @@ class NodeAutoscaler:
             now=self._planned_at,
             shapes=provider.shapes,
             nodes=nodes,
-            # An ordinary (not async) iterator over all cached pods.
             pods=informer_of(POD).iterate_sync(),
             timeout_seconds=provider.timeout_seconds,
             records={shape.name: self._record_of(shape) for shape in provider.shapes},
             unneeded=self._unneeded_since_ns.keys(),
-            # The nodes that have been unneeded for long enough to be drained.
             overdue={name for name, since_ns in self._unneeded_since_ns.items() if since_ns <= due_ns},
             plan_number=self._plan_count,
             is_master=self._is_master,
@@ -370,7 +351,6 @@ class NodeAutoscaler:
         )
         busy_ns = 0
         slice_began_ns = began_ns
-        # `fill_plan` writes into `plan`. It is a generator that yields wherever the work can be paused.
         for _ in fill_plan(cluster, plan):
             if (slice_ns := self._clock.monotonic_ns() - slice_began_ns) > _SLICE_NS:
                 await asyncio.sleep(0)
@@ -386,7 +366,6 @@ class NodeAutoscaler:
         await self._objects.update(changed)
 
     async def _carry_out(self, plan: ScalingPlan) -> None:
-        # `plan.stages` has the nodes whose stage changes. The stage "" cancels a node's removal.
         for name, (stage, why) in plan.stages.items():
             node = self._planned_nodes[name]
             await self._set_stage(node, stage)
@@ -398,8 +377,6 @@ class NodeAutoscaler:
                 self._recorder.record(
                     node, event_type, "ScaleDown", f"The node is drained for removal: {why}"
                 )
-        # These are the Nodes whose machines the provider has removed. With `unchanged`, the delete requires
-        # the resourceVersion that the plan saw. `unless_gone` ignores NotFound and a failed precondition.
         for name in plan.delete:
             options = delete_options(self._planned_nodes[name], unchanged=True)
             await unless_gone(self._objects.delete(NODE, "", name, options))
@@ -414,7 +391,6 @@ class NodeAutoscaler:
             if self._run is None and plan.add.get(shape.name):
                 pods = plan.triggering_pods.get(shape.name, [])
                 await self._start_provider(shape, add=plan.add[shape.name], remove=[], pods=pods)
-        # `plan.drained` has, by shape, the names of the nodes whose drain is complete.
         for shape in self._provider.shapes:
             if self._run is None and plan.drained.get(shape.name):
                 await self._start_provider(shape, add=0, remove=plan.drained[shape.name], pods=[])
@@ -434,8 +410,7 @@ class NodeAutoscaler:
         remove = [name for name in remove if await self._begin_removal(name)]
         if not add and not remove:
             return
-        # The ordered nodes that have no Node object yet. `newcomers` returns those that have one, but cannot
-        # run pods yet.
+        # The ordered nodes that have no Node object yet.
         unregistered = max(0, record.coming - len(record.newcomers(nodes)))
         leaving = {name_of(node) for node in nodes if stage_of(node).name in (REMOVING, REMOVED)}.union(
             remove

@@ -1,13 +1,7 @@
 """The input and the output of the node autoscaler's planning, and the simulated cluster on which it works.
 
-`controller.py` builds a `ScalingInput`, and `plan.fill_plan` fills a `ScalingPlan` from it. The *provider* is
-the administrator's program that starts and stops machines. A `NodeShape` is a kind of node that it offers,
-and to *order* nodes is to request them from the provider. A `PodShape`, which `shape_of` computes, is
-unrelated: it is the scheduler's summary of a pod's requests and constraints. A pod is *movable* unless it is
-a DaemonSet's pod or a static pod.
-
-The scheduler also provides `ClusterView`, its record of the nodes and the pods placed on them, and
-`SchedulingCycle`, which filters and scores these nodes for one pod.
+The scheduler's `PodShape` and `shape_of` are unrelated to a `NodeShape`. A pod is *movable* unless it is a
+DaemonSet's pod or a static pod.
 """
 
 from collections import Counter
@@ -57,7 +51,7 @@ class ScalingInput:
     overdue: Collection[str] = ()
     # Counts the plans, so that successive plans examine different nodes of a large cluster.
     plan_number: int = 0
-    # Whether a node's machine also runs a control plane server.
+    # Whether a node's machine also runs a master.
     is_master: Callable[[core.Node], bool] = lambda node: False
     daemon_sets: Sequence[apps.DaemonSet] = ()
     # ReplicaSets, ReplicationControllers and StatefulSets, by uid.
@@ -66,8 +60,7 @@ class ScalingInput:
     volumes: Sequence[storage.PersistentVolume] = ()
     namespaces: Sequence[core.Namespace] = ()
     policies: Sequence[networking.NetworkPolicy] = ()
-    # Creates a `PodClaims`, which finds the nodes on which a pod can use its PersistentVolumeClaims. With
-    # None, claims are ignored.
+    # With None, PersistentVolumeClaims are ignored.
     claims: Callable[[ClusterView], PodClaims] | None = None
     # Returns the objects of dynamic resource allocation. It is called only if a pod has ResourceClaims.
     device_objects: Callable[[], Iterable[ApiObject]] = tuple
@@ -92,8 +85,7 @@ class ScalingPlan:
     # The nodes that must stay even if they are idle, each with the reason, such as a local volume's data. The
     # controller reports the reason in an Event.
     kept: dict[str, str] = field(default_factory=dict)
-    # By node: the stage that its removal has now reached ("draining", "removing" or "removed"), which is
-    # stored in an annotation, and the reason. The stage "" cancels the removal.
+    # By node: the stage that its removal has now reached, and the reason. The stage "" cancels the removal.
     stages: dict[str, tuple[str, str]] = field(default_factory=dict)
     # The pods to evict from draining nodes.
     evict: list[core.Pod] = field(default_factory=list)
@@ -107,7 +99,6 @@ class ScalingPlan:
 
 
 def _is_movable(pod: core.Pod) -> bool:
-    # Only the mirror pod of a static pod has a `mirrored_hash`.
     return not is_daemon(pod) and not mirrored_hash(pod)
 
 
@@ -131,8 +122,7 @@ class ClusterModel:
         # they choose.
         self.needed: set[str] = set()
         self._cluster = cluster
-        # Finds the NetworkPolicies that select a pod. Not every Orchestra node can enforce NetworkPolicies,
-        # and such a pod needs one that can.
+        # A pod that a NetworkPolicy selects needs a node that can enforce it, which not all nodes can.
         self._selections = PolicySelections(cluster.policies)
         self._claims = cluster.claims(self.view) if cluster.claims else None
         # The devices and their ResourceClaims. None unless a pod has such a claim.
@@ -146,7 +136,6 @@ class ClusterModel:
             self.view.set_node(node)
             yield
         for name in sorted(self.nodes):
-            # `shape_name` reads the name of the node's shape from one of its labels.
             nodes_of_shape = self.nodes_by_shape.get(shape_name(self.nodes[name]))
             if nodes_of_shape is not None:
                 nodes_of_shape.append(self.nodes[name])
@@ -157,8 +146,6 @@ class ClusterModel:
 
                 self.devices = simulation.SimulatedDevices(self._cluster.device_objects())
             encoded = pod.SerializeToString()
-            # `owner_of` returns the ownerReference to the pod's controller. FINISHED has the phases Succeeded
-            # and Failed.
             if owner := owner_of(pod):
                 self._of_owner.setdefault(owner.uid, []).append(encoded)
             if pod.status.phase not in FINISHED:
@@ -185,10 +172,7 @@ class ClusterModel:
 
     def requirements_of(self, pod: core.Pod) -> tuple[PodShape, str]:
         """Returns what a pod requires of a node, and the reason if its claims rule out all nodes, or ""."""
-        # `first_of` returns the name of a NetworkPolicy that selects the pod, or "".
         pod_shape = shape_of(pod, self._selections.first_of(pod))
-        # Each item of `needs.nodes` is one constraint from the claims, with the names of the nodes that it
-        # allows. `needs.obstacle` is the reason if the claims rule out all nodes.
         needs = self._claims.needs(pod) if self._claims and claim_names(pod) else VolumeNeeds()
         if needs.nodes:
             pod_shape = replace(pod_shape, volume_nodes=tuple(needs.nodes))
@@ -211,7 +195,6 @@ class ClusterModel:
         return obstacle or self.cycle.rejection_reason(pod_shape, self.view.nodes[node]) or ""
 
     def place(self, pod: core.Pod, node: str) -> None:
-        """Places a pod on a node of the model."""
         self.view.place(pod.metadata.uid, node, shape_of(pod))
         if self.devices is not None and pod.spec.resourceClaims:
             self.devices.place(self.cycle, pod, node)

@@ -1,6 +1,6 @@
 """The entry point of the node autoscaler's planning: which nodes to add, to drain and to remove.
 
-It does no I/O. The control loop in `controller.py` calls it repeatedly, and carries out each plan.
+It does no I/O.
 """
 
 from collections.abc import Iterator
@@ -15,7 +15,6 @@ def fill_plan(cluster: ScalingInput, plan: ScalingPlan) -> Iterator[None]:
 
     It is a generator that yields often, so that the caller can run other tasks.
     """
-    # A simulated cluster, in which the planners try out placements of pods. `fill` loads its nodes and pods.
     model = ClusterModel(cluster)
     yield from model.fill()
     # Scale-up comes first: it places the pending pods in the model, so that their nodes are not removed.

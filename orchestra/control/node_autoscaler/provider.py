@@ -17,7 +17,6 @@ from typing import Final
 from orchestra.base.log import get_logger
 from orchestra.control.node_autoscaler.shapes import NodeShape
 
-# "demand" is the node autoscaler's name in the logs: it adds nodes on demand.
 log = get_logger("demand")
 
 # How much of the end of the program's output is logged.
@@ -26,9 +25,9 @@ _LOGGED_BYTES: Final = 4096
 _SHOWN_CHARACTERS: Final = 300
 # The time between SIGTERM and SIGKILL.
 _GRACE_SECONDS: Final = 2.0
-# Prefixes of the environment variables that the program does not inherit from the master (the control plane
-# server that runs it). The first two cover the master's settings and the token for joining the cluster, which
-# may be secret. The last two belong to systemd's sd_notify protocol, and are meant only for the master.
+# Prefixes of the environment variables that the program does not inherit from the master. The first two cover
+# the master's settings and the token for joining the cluster, which may be secret. The last two belong to
+# systemd's sd_notify protocol, and are meant only for the master.
 _HIDDEN_PREFIXES: Final = ("ORCHESTRA_MASTER_", "ORCHESTRA_JOIN", "NOTIFY_SOCKET", "WATCHDOG_")
 
 

@@ -1,14 +1,8 @@
 """The node autoscaler's planning for scaling down: finds unneeded nodes, and advances their removal. No I/O.
 
-A node is *unneeded* if its *movable* pods (all but DaemonSets' pods and static pods) fit on other nodes of
-the *model*, a simulated cluster. A node that has been unneeded for long enough is *overdue*, and is removed
-in three *stages*, which are stored in an annotation. It is DRAINING while its pods are evicted, REMOVING once
-the provider is asked to remove its machine, and REMOVED once that has succeeded.
-
-The *provider* is a program that creates and deletes machines. The cluster's administrator supplies it, and
-messages call it "the program". A *shape* is a kind of node that it offers, like a node group of the
-cluster-autoscaler. `scale_up.py` runs before this module, and puts the number of nodes to order for each
-shape into the plan's `add`.
+A node is *unneeded* if its movable pods fit on other nodes of the model. A node that has been unneeded for
+long enough is *overdue*, and is removed in the stages DRAINING, REMOVING and REMOVED. Messages call the
+provider "the program". The plan for scaling up must have been made already.
 
 Source of the annotations, and of the pods that prevent a node's removal: the cluster-autoscaler's FAQ.
 """
@@ -46,21 +40,12 @@ SETTLE_SECONDS: Final = 2
 
 
 class ScaleDownPlanner:
-    """Moves the pods of removable nodes to other nodes of the model, as far as they fit there together.
-
-    `cluster` is the observed state. Its `owners` are the workloads that control pods, by uid, and its
-    `unneeded` has the nodes that the last plan found unneeded. Its `timeout_seconds` is how long a drain, or
-    the provider's removal of a machine, may take, and its `now` is the Unix time in seconds.
-
-    The decisions go into `plan`: `stages` has each node's new stage with the reason, `evict` the pods to
-    evict, `drained` the nodes that the provider may now remove, and `delete` the Node objects to delete.
-    """
+    """Moves the pods of removable nodes to other nodes of the model, as far as they fit there together."""
 
     def __init__(self, cluster: ScalingInput, model: ClusterModel, plan: ScalingPlan) -> None:
         self._cluster = cluster
         self._model = model
         self._plan = plan
-        # The shapes whose configuration allows scaling down.
         self._shapes = {shape.name: shape for shape in cluster.shapes if shape.removable}
         # By shape: how many ready, uncordoned nodes remain if the plan so far is carried out.
         self._remaining_nodes: Counter[str] = Counter()
@@ -91,8 +76,7 @@ class ScaleDownPlanner:
         count = self._model.movable_count
         unneeded = self._cluster.unneeded
         for shape in self._shapes.values():
-            # A shape that is growing loses no nodes. `record` returns the autoscaler's state for a shape, and
-            # `coming` counts the nodes that were ordered but are not usable yet.
+            # A shape that is growing loses no nodes.
             if not self._plan.add.get(shape.name) and not self._cluster.record(shape).coming:
                 for node in self._model.nodes_by_shape[shape.name]:
                     if is_ready(node) and not node.spec.unschedulable and not stage_of(node).name:
@@ -105,8 +89,7 @@ class ScaleDownPlanner:
                 first.append(name)
             else:
                 others.append(name)
-        # Successive plans examine successive batches of `others`, and `plan_number` counts the plans.
-        # `rounds`, the number of batches, tells the controller how many plans it takes to examine all nodes.
+        # Successive plans examine successive batches of `others`.
         self._plan.rounds = max(1, math.ceil(len(others) / CANDIDATES_MAX))
         start = self._cluster.plan_number % self._plan.rounds * CANDIDATES_MAX
         # Empty nodes come first. Within both groups, the last plan's unneeded nodes come first, so that the
@@ -118,8 +101,6 @@ class ScaleDownPlanner:
         """Checks whether a ready, uncordoned node is unneeded, and starts its drain if it is overdue."""
         name = name_of(node)
         shape = self._shapes[shape_name(node)]
-        # `needed` has the nodes to which the model has assigned pending or moved pods. `kept` maps the nodes
-        # that must stay even if they are idle to the reason. `scale_up.py` may already have added some.
         if (
             name in self._model.needed
             or name in self._plan.kept
@@ -195,7 +176,6 @@ class ScaleDownPlanner:
         pods = [pod for pod in self._movable(node) if not is_deleting(pod)]
         model.set_cordon(name, is_cordoned=True)
         checkpoint = 0 if model.devices is None else model.devices.checkpoint()
-        # `release` takes a pod off its node, and `choose` returns the node that the scheduler would pick.
         for pod in pods:
             model.release(pod)
         targets = set()
@@ -218,7 +198,6 @@ class ScaleDownPlanner:
 
     def _why_kept(self, node: core.Node) -> str:
         """Returns the reason why a node must be kept even if it is idle, or ""."""
-        # A master is a control plane server.
         if self._cluster.is_master(node):
             return "a master runs on it"
         if node.metadata.annotations.get(SCALE_DOWN_DISABLED) == "true":
@@ -239,7 +218,6 @@ class ScaleDownPlanner:
 
         For a volume that is not local, such as a CSI volume, that is assumed if no other node can mount it.
         """
-        # A volume is reachable from the nodes that match its node affinity.
         if not is_reachable(volume, node.metadata):
             return False
         others = (each.metadata for each in self._cluster.nodes if name_of(each) != name_of(node))
@@ -249,7 +227,6 @@ class ScaleDownPlanner:
         """Returns why a pod must not be evicted, as the rest of a sentence about the pod, or ""."""
         safe_to_evict = pod.metadata.annotations.get(SAFE_TO_EVICT)
         owner = owner_of(pod)
-        # Only the mirror pod of a static pod has a `mirrored_hash`.
         if is_daemon(pod) or mirrored_hash(pod):
             return ""
         if safe_to_evict == "false":
@@ -302,8 +279,8 @@ class ScaleDownPlanner:
     def _volumes(self) -> tuple[dict[str, str], Sequence[storage.PersistentVolume]]:
         """The volumes that may prevent a node's removal, in two parts.
 
-        Orchestra has built-in storage, which keeps a volume on one node's disk and may copy it to others. The
-        first part maps the name of each such node to the name of one of its volumes, for the message.
+        The built-in storage keeps a volume on one node's disk and may copy it to others. The first part maps
+        the name of each such node to the name of one of its volumes, for the message.
 
         The second part lists the other volumes that have a node affinity. Volumes with the same affinity and
         the same `_is_local` depend on the same nodes, so only one of them is listed.

@@ -1,13 +1,6 @@
 """The node autoscaler's planning for scaling up: which new nodes the pending pods need. No I/O.
 
-The pods are placed on a *model*, a simulated cluster, to which *simulated nodes* are added as needed. A
-*shape* is a kind of node that the *provider*, the administrator's program, can start. To *order* nodes is to
-request them from the provider. A shape's *record* has its open orders and recent failures. `PodShape` is
-unrelated: it is the scheduler's summary of a pod's requests and constraints.
-
-A node that the autoscaler removes goes through *stages*, of which the first is *draining*: its pods are
-evicted. A node is *usable* if it is Ready, and has no `node.kubernetes.io/` taint other than `unschedulable`.
-`fill_plan` in `plan.py` runs `ScaleUpPlanner`, with the cluster's state as `ScalingInput`.
+The pods are placed on the model, to which *simulated nodes* are added as needed.
 """
 
 from collections import Counter
@@ -40,8 +33,7 @@ class ScaleUpPlanner:
         self._model = model
         self._plan = plan
         self._daemons = [
-            # A DaemonSetGeneration builds the pods of one DaemonSet, and checks on which nodes they may
-            # start. `revision` is the pod template's hash, which does not matter for simulated pods.
+            # The revision does not matter for simulated pods.
             DaemonSetGeneration(each, revision="")
             for each in cluster.daemon_sets
             if not each.metadata.HasField("deletionTimestamp")
@@ -59,7 +51,7 @@ class ScaleUpPlanner:
         self._examples: dict[str, core.Node | None] = {}
         # By shape: the name of its newest schedulable node, or "".
         self._newest: dict[str, str] = {}
-        # Why a pod with these requirements (a `PodShape`) got no node. Placing any pod clears this cache.
+        # Why a pod with these requirements got no node. Placing any pod clears this cache.
         self._failure_reasons: dict[PodShape, str] = {}
 
     def run(self) -> Iterator[None]:
@@ -68,7 +60,6 @@ class ScaleUpPlanner:
             yield from self._prepare_shape(shape)
         # The second element breaks ties, so that sorting never compares pods.
         waiting: list[tuple[object, int, core.Pod]] = []
-        # The node name "" selects the unscheduled pods.
         for pod in self._model.pods_on(""):
             if _needs_node(pod):
                 waiting.append((_placement_sort_key(pod), len(waiting), pod))
@@ -88,9 +79,8 @@ class ScaleUpPlanner:
         schedulable = [node for node in nodes if is_usable(node) and not node.spec.unschedulable]
         schedulable.sort(key=lambda node: node.metadata.creationTimestamp.seconds)
         self._newest[shape.name] = name_of(schedulable[-1]) if schedulable else ""
-        # The ordered nodes that are not usable yet.
         coming = min(record.coming, shape.max_nodes)
-        # Those of them that already have a Node object are in `nodes` too, and must not be counted twice.
+        # The ordered nodes that already have a Node object are in `nodes` too, and must not be counted twice.
         registered = record.newcomers(nodes)
         self._sizes[shape.name] = len(nodes) + max(0, coming - len(registered))
         for _ in range(coming):
@@ -101,10 +91,8 @@ class ScaleUpPlanner:
             yield
 
     def _place(self, pod: core.Pod) -> None:
-        # The node that the scheduler would choose, if any.
         node = self._model.choose(pod)
         if node is None and not is_daemon(pod):
-            # `obstacle` is the reason if the pod's volume claims rule out all nodes, and otherwise "".
             requirements, obstacle = self._model.requirements_of(pod)
             why = obstacle or self._failure_reasons.get(requirements, "")
             node = None if why else self._cancel_drain_for(pod)
@@ -120,10 +108,8 @@ class ScaleUpPlanner:
             self._failure_reasons.clear()
             self._model.place(pod, node)
             if not is_daemon(pod):
-                # A node in `needed` is not removed by this plan's scale-down.
                 self._model.needed.add(node)
             if node in self._ordered:
-                # Records the pod as a reason for ordering nodes of this shape.
                 self._plan.triggering_pods.setdefault(self._ordered[node], []).append(pod)
 
     def _cancel_drain_for(self, pod: core.Pod) -> str | None:
@@ -132,7 +118,6 @@ class ScaleUpPlanner:
             self._model.set_cordon(name, is_cordoned=False)
             if not self._model.rejection_reason(pod, name):
                 self._draining.remove(name)
-                # This sets the node's next stage of removal, with a reason. The stage "" cancels the removal.
                 self._plan.stages[name] = "", f"pod {name_of(pod)} needs it"
                 return name
             self._model.set_cordon(name, is_cordoned=True)
@@ -168,7 +153,6 @@ class ScaleUpPlanner:
         why = model.rejection_reason(pod, name)
         if not why:
             return ""
-        # `kept` has the nodes that must not be removed, each with the reason.
         self._plan.kept.setdefault(name, f"it does not take pod {name_of(pod)}, which would order another")
         return f"its newest node {name} is idle and does not take the pod: {why}"
 
@@ -178,14 +162,13 @@ class ScaleUpPlanner:
         if self._sizes[shape.name] >= shape.max_nodes:
             return f"the shape is at its max of {shape.max_nodes}"
         if record.is_backing_off(self._cluster.now):
-            # Ordering pauses after a failure. `problem` describes the last one.
             return record.problem
         if len(self._ordered) >= NODES_PER_PLAN_MAX:
             return f"{NODES_PER_PLAN_MAX} nodes are being ordered first"
         return ""
 
     def _order(self, shape: NodeShape, name: str) -> None:
-        """Orders a real node for a simulated one. The plan's `add` counts the nodes to order, by shape."""
+        """Orders a real node for a simulated one."""
         self._ordered[name] = shape.name
         self._sizes[shape.name] += 1
         self._plan.add[shape.name] = self._plan.add.get(shape.name, 0) + 1
@@ -194,8 +177,6 @@ class ScaleUpPlanner:
         """Adds a simulated node to the model, with the DaemonSets' pods for it. Returns its name."""
         # No real node has a space in its name.
         name = f"new {shape.name} {len(self._simulated)}"
-        # The Node that a new machine of this shape is expected to register. It is added to the model's
-        # `view`, which is the scheduler's state of the nodes and their pods.
         node = shape.template(name, self._examples[shape.name])
         self._model.view.set_node(node)
         example = self._examples[shape.name]
@@ -215,7 +196,6 @@ class ScaleUpPlanner:
 
     def _remove_last_simulated_node(self) -> None:
         name = self._simulated.pop()
-        # Releasing a pod removes it from the scheduler's state.
         for pod in self._daemon_pods.pop(name):
             self._model.release(pod)
         self._model.view.remove_node(name)

@@ -1,9 +1,7 @@
 """The node autoscaler's shapes, and the parser of the YAML file that declares them (--node-shapes).
 
-A *shape* is a kind of node, like a node group of Kubernetes' cluster-autoscaler. The *provider*, a program
-that the administrator supplies, starts machines of these shapes. `docs/how-to/nodes-by-demand.md` describes
-the file. A *restricted* label is a label that a node may not set on itself, as under Kubernetes'
-NodeRestriction admission plugin.
+`docs/how-to/nodes-by-demand.md` describes the file. A *restricted* label is a label that a node may not set
+on itself, as under Kubernetes' NodeRestriction admission plugin.
 """
 
 from collections.abc import Mapping
@@ -18,7 +16,6 @@ from orchestra.objects.pods.resources import is_extended
 from orchestra.objects.quantity import parse_quantity
 from orchestra.pb import core
 
-# A node's value for this label is the name of its shape.
 SHAPE_LABEL: Final = "orchestra.dev/shape"
 SHAPES_MAX: Final = 100
 NODES_MAX: Final = 5000
@@ -85,8 +82,6 @@ class NodeShape:
             node.metadata.labels.update(self.labels)
             for resource, quantity in self.resources.items():
                 node.status.allocatable[resource].string = quantity
-            # POD_NETWORK and POLICIES_ENFORCED are node conditions that only Orchestra has. They say that the
-            # node's pods get their own IP addresses, and that the node can enforce NetworkPolicies.
             for condition in ("Ready", POD_NETWORK, POLICIES_ENFORCED):
                 node.status.conditions.add(type=condition, status="True")
         else:

@@ -1,9 +1,8 @@
-"""The state that the node autoscaler keeps in API objects, so that another control plane server can resume.
+"""The state that the node autoscaler keeps in API objects, so that the next leader can resume.
 
-The *provider* is the administrator's program that starts and stops machines. A *shape* is a kind of node that
-it offers, and an *order* is a request to it for more nodes. Each shape has a `ShapeRecord` with its open
-order, stored as JSON under the shape's name in one ConfigMap. Further requests are added to that order. A
-node that is being removed has an annotation with its *stage*. All times are seconds since the epoch.
+An *order* is a request to the provider for more nodes. Each shape has a `ShapeRecord` with its open order,
+stored as JSON under the shape's name in one ConfigMap. Further requests are added to that order. A node that
+is being removed has an annotation with its *stage*. All times are seconds since the epoch.
 """
 
 import json
@@ -16,7 +15,6 @@ from orchestra.control.controllers.node.plans.lifecycle import UNSCHEDULABLE_TAI
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core
 
-# "demand" is the node autoscaler's name in the logs: it adds nodes on demand.
 log = get_logger("demand")
 
 # The namespace and the name of the ConfigMap with the records.
@@ -28,7 +26,7 @@ STAGE_ANNOTATION: Final = "orchestra.dev/scale-down"
 DRAINING: Final = "draining"
 # The provider has been asked to remove the node.
 REMOVING: Final = "removing"
-# The provider has succeeded, and the node's agent (its kubelet) is expected to stop.
+# The provider has succeeded, and the node's agent is expected to stop.
 REMOVED: Final = "removed"
 
 # The back-off after a failure of the provider. It doubles with each further failure.

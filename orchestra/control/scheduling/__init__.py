@@ -1,6 +1,6 @@
 """The scheduler, which chooses a node for each pod. See docs/concepts/scheduling.md.
 
-These modules read API objects through informers, and write them to the control plane's object store:
+These modules read API objects through informers, and write them to the store:
 
     cache        holds the known nodes and pods, and the queue of pending pods
     scheduler    takes pods from that queue, in batches

@@ -1,14 +1,8 @@
 """Writes the scheduler's decisions to the store, like kube-scheduler's binding cycle.
 
-The Scheduler calls `bind` for a pod that fits on a node without preemption and has no unbound
-PersistentVolumeClaims. For any other pod it calls `prepare`, which evicts the victims of a preemption,
-annotates the unbound claims with the chosen node, or reports that the pod is unschedulable. A pod's "key" is
-its namespace/name. As in kube-scheduler, a pod is "assumed" on a node from the decision until the informer
-shows its binding.
-
-The `SchedulerCache` has the scheduling queue, the uid of each pod by its key (`uids`), and the uids of the
-pods that are `assumed` or for which `prepare` is running (`preparing`). Its `release` frees the resources
-that are reserved for a pod, and `mark_dirty` makes it read an object from the informer again.
+`bind` is for a pod that fits on a node without preemption and has no unbound PersistentVolumeClaims. Any
+other pod goes to `prepare`, which evicts the victims of a preemption, annotates the unbound claims with the
+chosen node, or reports that the pod is unschedulable.
 """
 
 import asyncio
@@ -58,7 +52,6 @@ class Binder:
         self._objects = objects
         self._cache = cache
         self._preemptor = preemptor
-        # The scheduler's account of the disk space that is free for provisioning PersistentVolumes.
         self._disk_capacity = space
         self._recorder = recorder
         self._clock = clock
@@ -67,7 +60,6 @@ class Binder:
     async def bind(self, pod: core.Pod, node: str, annotations: Mapping[str, str]) -> bool:
         """Binds a pod to the node on which it is assumed. Returns whether that has succeeded."""
         key = f"{pod.metadata.namespace}/{pod.metadata.name}"
-        # Lets other tasks run first if the CPU time allowed for one iteration of the event loop is used up.
         await yield_if_due()
         try:
             await self._objects.bind(
@@ -80,7 +72,6 @@ class Binder:
         except ApiError as error:
             log.warning("binding failed, retrying", pod=key, node=node, error=error)
             self._unassume(pod, key, error)
-            # `is_from_review` means that an admission webhook or admission policy has refused the write.
             if error.is_from_review:
                 self._recorder.record(pod, "Warning", "FailedScheduling", f"Binding rejected: {error}")
         else:
@@ -99,7 +90,6 @@ class Binder:
         # the next attempt to schedule it releases them if it is still unbound.
         if error.is_from_review:
             self._cache.release(pod.metadata.uid)
-        # With `unschedulable=False`, the pod is retried when its back-off ends, even if nothing has changed.
         self._cache.queue.failed(key, self._clock.monotonic_ns(), unschedulable=False)
         self._cache.mark_dirty(POD, pod)
 
@@ -113,8 +103,7 @@ class Binder:
     ) -> None:
         """Makes the writes for a pod that cannot be bound yet.
 
-        `needs` has the constraints of the pod's claims, and those claims that are still `unbound`. If `node`
-        is None or there is a preemption, `needs.obstacle` has the message for why no node fits.
+        If `node` is None or there is a preemption, `needs.obstacle` has the message for why no node fits.
         """
         try:
             await yield_if_due()
@@ -134,8 +123,8 @@ class Binder:
             self._cache.preparing.discard(pod.metadata.uid)
 
     async def _preempt(self, pod: core.Pod, preemption: Preemption, obstacle: str) -> None:
-        # Two kinds of victim need no eviction, and have `is_harmless` set: terminating pods, and unbound pods
-        # for which the scheduler has only reserved resources on this node. This releases those reservations.
+        # Terminating and unbound victims need no eviction. This releases the reservations of the unbound
+        # ones.
         for victim in preemption.victims:
             if victim.is_harmless and not victim.pod.spec.nodeName:
                 self._cache.release(victim.pod.metadata.uid)
@@ -155,7 +144,6 @@ class Binder:
         try:
             await self._objects.update(changed)
         except ApiError as error:
-            # Frees the disk space that the scheduler has reserved for the claim on that node.
             self._disk_capacity.forget_claim(claim.metadata.uid)
             log.debug("a claim's node could not be written", claim=claim_key(claim), error=error)
             self._cache.queue.failed(key, self._clock.monotonic_ns(), unschedulable=False)

@@ -1,9 +1,7 @@
 """The scheduler's mutable state: its view of nodes and pods, and its queue, kept current from informers.
 
-The Scheduler chooses nodes, and its Binder writes the decisions to the API. They share one SchedulerCache.
 Informer handlers only mark objects as dirty, and the scheduler applies the changes before each batch of pods.
-A pod's "key" is its namespace/name, and its "shape" has the fields that affect scheduling. As in
-kube-scheduler, a pod is "assumed" to be on its node while its binding is being written.
+As in kube-scheduler, a pod is "assumed" to be on its node while its binding is being written.
 """
 
 import sys
@@ -43,14 +41,12 @@ class SchedulerCache:
         self._wake = wake
         # The objects with changes to apply, oldest first, as (numeric id of the kind, namespace, name).
         self.dirty: OrderedDict[tuple[int, str, str], None] = OrderedDict()
-        # The "view": all nodes, and the pods that are "placed" on each: bound to it, or in `reserved` for it.
+        # All nodes, and the pods that are "placed" on each: bound to it, or in `reserved` for it.
         self.view = ClusterView()
-        # The algorithm that chooses a node for a pod. The seed varies how it breaks ties.
         self.cycle = SchedulingCycle(self.view, seed=clock.monotonic_ns() & 0xFFFFFFFF)
         # The pending pods, including the unschedulable ones.
         self.queue = SchedulingQueue()
-        # Groups the pods that fit no node by shape, and `retry_after_changes` checks whether a group fits
-        # now. That check ignores volumes, NetworkPolicies and preemption. If those matter to a pod,
+        # Its checks ignore volumes, NetworkPolicies and preemption. If those matter to a pod,
         # `queue.retry_unschedulable` also retries it after every change that might help.
         self.unschedulable = UnschedulablePods(self.cycle, clock.monotonic_ns)
         # The uid of each pod, by its key.
@@ -138,7 +134,6 @@ class SchedulerCache:
         elif node := pod.spec.nodeName:
             self.dequeue(key)
             if not self._is_as_assumed(pod):
-                # `as_placed` drops the node affinity from the shape, since the pod already has its node.
                 had_other_node_or_shape = self.view.place(uid, sys.intern(node), as_placed(shape_of(pod)))
                 if had_other_node_or_shape:
                     self.queue.retry_unschedulable(self._clock.monotonic_ns())

@@ -1,8 +1,8 @@
 """The scheduler's handling of pods with ResourceClaims (dynamic resource allocation).
 
-The Scheduler creates `DeviceClaims` for the first such pod. It keeps the inventory of `devices/` current from
-the informers, retries pods when devices become available, and writes allocations and reservations before a
-pod is bound. A pod's "key" is its namespace/name.
+`DeviceClaims` is created with the first such pod. It keeps the inventory of `devices/` current from the
+informers, retries pods when devices become available, and writes allocations and reservations before a pod is
+bound.
 
 No device is given to two claims, because an allocation is "assumed" from the decision on: its devices count
 as used before it is stored. The write of the allocation requires a certain revision of the claim. The

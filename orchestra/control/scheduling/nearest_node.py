@@ -1,11 +1,6 @@
 """Records an Event on an unschedulable pod that names the node which comes closest to fitting it.
 
-The Event shows up in `kubectl describe`, and refers to the command `orchestra why` for a full diagnosis. The
-scheduler runs a `NearestNodeReporter`, and passes it each such pod with its "shape": the fields that affect
-scheduling.
-
-A node's `distance` from fitting is the sum over its reasons to reject the pod. The lack of a resource counts
-as the missing fraction of the request, and any other reason counts as 1.
+The Event refers to `orchestra why` for a full diagnosis.
 """
 
 import asyncio
@@ -35,8 +30,7 @@ _PAUSE_SECONDS: Final = 0.02
 class NearestNodeReporter:
     """A background task. A pod gets one event each time that its unschedulable message changes.
 
-    `cycle` returns the SchedulingCycle, which runs the scheduler's filters against `view`, its cache of nodes
-    and pods. It is a function because the scheduler replaces that object after a crash.
+    `cycle` is a function because the scheduler replaces its SchedulingCycle after a crash.
     """
 
     def __init__(
@@ -52,8 +46,7 @@ class NearestNodeReporter:
     def enqueue(self, pod: core.Pod, shape: PodShape, message: str) -> None:
         """Queues an unschedulable pod if `message` differs from that of its condition PodScheduled.
 
-        Call it before the new message is written to the pod. `unscheduled_message` returns the pod's current
-        message, or "" unless that condition is false.
+        Call it before the new message is written to the pod.
         """
         if message != unscheduled_message(pod) and len(self._waiting) < BACKLOG_MAX:
             self._waiting[pod.metadata.namespace, pod.metadata.name, pod.metadata.uid] = shape
@@ -84,14 +77,11 @@ class NearestNodeReporter:
     async def _describe_nearest(self, shape: PodShape) -> str:
         """Describes why the nearest node rejects the pod. Returns "" if there is no node, or one fits now."""
         cycle = self._cycle()
-        # The event's readers may be allowed to see only this pod. So the examiner gets no function to look up
-        # pod names (`name_of`), which makes it leave other pods and node label values out of the reasons.
-        # `space` would give each node's needed and free disk space for the pod's volumes. It is left empty,
-        # so the reasons omit these numbers.
+        # The event's readers may be allowed to see only this pod, hence `name_of=None`. With an empty
+        # `space`, the reasons omit the needed and free disk space.
         examiner = NodeExaminer(cycle, shape, name_of=None, space={})
         # (distance from fitting, node name, rejection reasons)
         best: tuple[float, str, list[RejectionReason]] | None = None
-        # The candidates are all nodes, or only the one that the pod is pinned to, as a DaemonSet's pod is.
         for number, node in enumerate(examiner.candidates()):
             if number % _NODES_PER_SLICE == _NODES_PER_SLICE - 1:
                 await asyncio.sleep(_PAUSE_SECONDS)

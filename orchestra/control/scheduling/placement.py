@@ -1,9 +1,8 @@
-"""Chooses the node for one pending pod, like kube-scheduler's scheduling cycle. The Scheduler calls it.
+"""Chooses the node for one pending pod, like kube-scheduler's scheduling cycle.
 
 It collects the constraints of the pod's PersistentVolumeClaims ("claims"), ResourceClaims and
 NetworkPolicies, runs the filters and scores of `algorithm/`, and plans a preemption if no node fits. It
-writes nothing to the store. A "shape" has the fields of a pod that affect scheduling, a pod's "key" is its
-namespace/name, and the "view" is the scheduler's model of nodes and pods.
+writes nothing to the store.
 """
 
 from dataclasses import replace
@@ -23,9 +22,8 @@ if TYPE_CHECKING:
     from orchestra.control.scheduling.device_claims import DeviceClaims
     from orchestra.control.scheduling.devices.constraints import DeviceNeeds
 
-# Choosing a node may require evaluating thousands of nodes. That work is counted in units of about a
-# microsecond. After this many units, the exception DecisionPaused interrupts the attempt, so that other tasks
-# can run. The pod is queued again, and its next attempt reuses the results so far, which are cached.
+# After this many units of work, of about a microsecond each, DecisionPaused interrupts the attempt. The pod
+# is queued again, and its next attempt reuses the cached results so far.
 WORK_BUDGET_UNITS = 1500
 
 
@@ -35,8 +33,6 @@ class Attempt(NamedTuple):
     # The node on which the pod is now reserved, or None.
     node: str | None
     # The constraints of the pod's claims. If no node fits without preemption, `needs.obstacle` says why.
-    # `needs.unbound` has the claims that get their volumes only once a node is chosen. `needs.refused` lists
-    # the nodes' local disks that are too full for those volumes, each with the space that is needed on it.
     needs: VolumeNeeds
     # The victims that have to leave `node` first, or None.
     preemption: Preemption | None
@@ -75,7 +71,6 @@ class Placer:
         view = cache.view
         cycle = cache.cycle
         shape = shape_of(pod)
-        # The name of one NetworkPolicy that selects the pod, or "".
         policy = self._selections.first_of(pod)
         previous_name = view.node_of(uid) or cache.previous_nodes.get(uid)
         if previous_name:
@@ -97,11 +92,8 @@ class Placer:
         if not needs.obstacle:
             constrained = shape
             if needs.nodes or policy:
-                # `needs.nodes` has the sets of nodes to which the pod's volumes restrict it. If a
-                # NetworkPolicy selects the pod, it is also restricted to nodes that can enforce policies.
                 constrained = replace(shape, volume_nodes=tuple(needs.nodes), policy=policy)
             # The node of an earlier attempt is kept if it fits, because volumes may be provisioned there.
-            # `needs.selected_node` is that node according to the selected-node annotation of the claims.
             previous = view.nodes.get(previous_name or needs.selected_node)
             with view.node_index.work_budget.limited(WORK_BUDGET_UNITS):
                 if needs.avoided:
@@ -127,8 +119,6 @@ class Placer:
             node = preemption.node if preemption else None
         cache.previous_nodes.pop(uid, None)
         if node is not None:
-            # `as_placed` drops the node affinity, which a placed pod does not need. A DaemonSet's pods
-            # differ only in that, so they then share one shape object.
             view.place(uid, node, as_placed(shape))
             cache.reserved[uid] = key
         if previous_name not in (None, node):

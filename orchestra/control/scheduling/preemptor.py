@@ -2,12 +2,6 @@
 
 `algorithm/preemption.py` chooses the victims. This module supplies it with pods and PodDisruptionBudgets from
 the informers, caches failed searches, and pauses a long search so that the event loop is not blocked.
-
-A "shape" has the fields of a pod that affect scheduling. The "view" is the scheduler's model of nodes and
-pods, and its `version` increases with every change. An "occupant" is a potential victim. The "work budget"
-limits how long the scheduler computes without yielding; any other "budget" is a PodDisruptionBudget. Sets of
-nodes are bitmasks. `SchedulerCache.cycle` is the algorithm that chooses a node for a pod. `Steps[T]` is a
-generator that yields wherever it may be paused, and returns a T.
 """
 
 import math
@@ -67,9 +61,7 @@ class Preemptor:
         # The unfinished search, as ((pod's uid, pod's resourceVersion), generator).
         self._paused: tuple[tuple[str, str], Steps[Preemption | None]] | None = None
         # An LRU cache, by a pod's (priority, requests, host ports), of the nodes that fail the precheck.
-        # `NodeReasons.current()` repeats the precheck for changed nodes, and returns {reason: failing nodes}.
         self._unhelpful: OrderedDict[Hashable, NodeReasons] = OrderedDict()
-        # With NO_PART, the handler is called for creations and deletions, but not for updates.
         self._pods.subscribe(self._pod_changed, parts=NO_PART)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
@@ -110,7 +102,6 @@ class Preemptor:
             return None
         pod_version = pod.metadata.uid, pod.metadata.resourceVersion
         if self._paused is None or self._paused[0] != pod_version:
-            # `potential_nodes` leaves out the nodes that would reject the pod even if they were empty.
             potential_nodes = cache.cycle.potential_nodes(shape)
             unhelpful_nodes = union(self._unhelpful_nodes(view, shape).current().values())
             nodes = potential_nodes & ~unhelpful_nodes
@@ -176,16 +167,13 @@ class Preemptor:
         """
         shapes_by_uid = cache.view.pods_on(node)
         found = []
-        # `cache.reserved` maps uid to "namespace/name" for the pods that the scheduler has chosen a node for,
-        # but that the informer still shows as unbound, for example because they wait for volumes.
         keys = [cache.reserved[uid].split("/", 1) for uid in shapes_by_uid if uid in cache.reserved]
         reserved = [self._pods.get(*key) for key in keys]
         unbound = [pod for pod in reserved if pod is not None and not pod.spec.nodeName]
         for pod in (*self._pods.by_index(BY_NODE, node), *unbound):
             uid = pod.metadata.uid
             shape = shapes_by_uid.get(uid)
-            # A mirror pod is skipped, because evicting it does not stop its static pod. `mirrored_hash`
-            # returns the hash of that static pod, and "" for a pod that is no mirror.
+            # A mirror pod is skipped, because evicting it does not stop its static pod.
             if shape is None or pod.spec.priority >= priority or mirrored_hash(pod):
                 continue
             labels = shape.namespace, shape.labels
@@ -193,8 +181,7 @@ class Preemptor:
                 budgets_by_labels[labels] = [
                     each for each in self.budgets.list(shape.namespace) if selected_pods(each, [pod])
                 ]
-            # `cache.assumed` has the pods whose binding is being written, or is written but has not reached
-            # the informer. They count as bound.
+            # Assumed pods count as bound.
             is_bound = bool(pod.spec.nodeName) or uid in cache.assumed
             found.append(make_occupant(pod, shape, budgets_by_labels[labels], is_bound=is_bound))
         return found
@@ -207,10 +194,9 @@ class Preemptor:
         # The message names the preempting pod by uid, because users who may read the victim may not be
         # allowed to see the other pod's namespace.
         message = f"Preempted by pod {for_pod.metadata.uid} on node {preemption.node}"
-        # A "harmless" victim needs no eviction: it is terminating already, or has not been bound.
         victims = [each.pod for each in preemption.victims if not each.is_harmless]
-        # `budget_violations` has the uids of the victims that are evicted although a budget forbids it. They
-        # come last, because they would otherwise use up the disruptions that budgets allow for the others.
+        # The victims that are evicted although a budget forbids it come last, because they would otherwise
+        # use up the disruptions that budgets allow for the others.
         for pod in sorted(victims, key=lambda pod: pod.metadata.uid in preemption.budget_violations):
             metadata = pod.metadata
             cause = EvictionCause(

@@ -1,9 +1,6 @@
 """The rebalancer, which moves pods to better nodes, like Kubernetes' descheduler.
 
-It runs in the control plane's elected leader. A `Move` is the eviction of one pod whose replacement the
-scheduler is expected to place better. `move.owner` is the pod's ReplicaSet or ReplicationController
-(OWNER_KINDS), and a `Workload` is such an owner with its pods. At a configurable interval, the rebalancer has
-`algorithm/rebalancing.py` plan one move, and carries it out.
+At a configurable interval, it has `algorithm/rebalancing.py` plan one move, and carries it out.
 """
 
 import asyncio
@@ -47,7 +44,7 @@ _DISABLED_POLL_SECONDS: Final = 10.0
 
 
 class Rebalancer:
-    """Carries out the moves that `algorithm/rebalancing.py` finds, one at a time.
+    """Carries out one move at a time.
 
     `interval_seconds` returns the configured time between moves, which can change. 0 turns moves off.
     """
@@ -93,14 +90,12 @@ class Rebalancer:
             if not self._interval_seconds() or not self._finish_last_move():
                 continue
             if move := await self._plan():
-                # The eviction is attributed to the ServiceAccount kube-system/rebalancer.
                 with writing_as(controller_author("rebalancer")):
                     await self._evict(move)
 
     def _workload(self, move: Move) -> Workload | None:
         metadata = move.owner.metadata
         owner = self._informers.of(kind_of(move.owner)).get(metadata.namespace, metadata.name)
-        # The index BY_CONTROLLER finds pods by the uid of their controlling owner.
         return None if owner is None else Workload(owner, self._pods.by_index(BY_CONTROLLER, metadata.uid))
 
     def _finish_last_move(self) -> bool:
@@ -114,11 +109,8 @@ class Rebalancer:
         if self._last_move is not None:
             move, began_ns = self._last_move
             workload = self._workload(move)
-            # A workload is settled when it has exactly the desired number of pods, all ready and none being
-            # deleted. Finished pods are ignored.
             if workload and not workload.is_settled and now_ns - began_ns < _COOLDOWN_NS:
                 return False
-            # A move has helped if the replacement is ready on one of the nodes that the plan expected.
             if workload and not move.has_helped(workload):
                 self._cooldown_until_ns[move.owner.metadata.uid] = now_ns + _COOLDOWN_NS
             self._last_move = None
@@ -157,9 +149,7 @@ class Rebalancer:
         # The cluster may have changed while the plan was made, so the workload is checked again.
         workload = self._workload(move)
         metadata = move.pod.metadata
-        # A workload can spare a pod if it has exactly the desired number of pods, at least two, all ready.
-        # Orchestra can reboot nodes (`orchestra node reboot`), and drains each one first. No pod is moved
-        # during a reboot, so as not to add to the drain's evictions.
+        # No pod is moved during a node's reboot, so as not to add to the evictions of its drain.
         if workload is None or not workload.can_spare_one or rebooting_node(self._nodes.list()):
             return
         options = meta.DeleteOptions(preconditions=meta.Preconditions(uid=metadata.uid))

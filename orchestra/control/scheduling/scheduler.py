@@ -1,23 +1,8 @@
 """The scheduler's main loop: binds pending pods to nodes, and reports why others cannot be scheduled.
 
-Every master (control plane server) has a Scheduler. `follow` keeps its cache current, and `start` begins
-scheduling once the master is elected as the leader. The scheduler works in "rounds". A round applies the
-informers' changes to the cache, chooses nodes for a batch of pods one after the other, and then makes all
-their writes concurrently.
-
-A "shape" has the fields of a pod that affect scheduling. A pod's "key" is its namespace/name, and a "claim"
-is a PersistentVolumeClaim. The cache has these parts:
-
-- `view` is the model of nodes and pods. `cycle` (the scheduling cycle) filters and scores its nodes.
-- `queue` has the keys of the pending pods. `unschedulable` groups those that fit no node by their shape.
-- `dirty` has the objects with changes to apply, as (numeric id of the kind, namespace, name).
-- `reserved` has the pods that the view has on a node, but that the informer still shows as unbound.
-- `uids` has each pod's uid by its key.
-- `previous_nodes` has the node on which a pod was reserved. An attempt to place a pod first releases that
-  reservation. If the attempt is interrupted, the next one still finds the node here, and tries it first.
-- `assumed` has the pods whose binding is being written, or has not reached the informer yet.
-- `preparing` has the pods that cannot be bound yet, and for which `Binder.prepare` is making other writes: it
-  evicts their victims, requests their volumes, or reports them as unschedulable.
+Every master has a Scheduler. `follow` keeps its cache current, and `start` begins scheduling once the master
+is the leader. The scheduler works in "rounds". A round applies the informers' changes to the cache, chooses
+nodes for a batch of pods one after the other, and then makes all their writes concurrently.
 """
 
 import asyncio
@@ -80,9 +65,8 @@ BATCH = 256
 ROUND_NS = NS_PER_SECOND // 10
 
 _Write = Callable[[], Coroutine[None, None, object]]
-# Yields to the event loop once a time budget for the loop's current iteration is spent. `for_cache` selects
-# the budget that is reserved for the informers and the scheduler. The default budget is shared with the
-# controllers, whose hundreds of tasks would starve the scheduler.
+# The default time budget is shared with the controllers, whose hundreds of tasks would starve the scheduler.
+# `for_cache` selects the one that is reserved for the informers and the scheduler.
 _yield_if_due = partial(yield_if_due, for_cache=True)
 
 
@@ -101,20 +85,16 @@ class Scheduler(Actor):
         self._volumes = AttachmentCaches(informers)
         self._preemptor = Preemptor(objects, informers, recorder)
         self._policies = informers.of(NETWORK_POLICY)
-        # Finds the NetworkPolicies that select a pod.
         self.selections = PolicySelections()
-        # Orchestra provisions volumes on the nodes' own disks, and this tracks their free space. It calls
-        # `on_room` when claims that did not fit may now fit.
         self.space = CapacityTracker(on_room=partial(self._retry_pods_of_claim, UNBOUND))
         self._csi_informers = informers.of(CSI_DRIVER), informers.of(CSI_STORAGE_CAPACITY)
-        # Records an Event on each unschedulable pod, which names the node that comes closest to fitting it.
         self._nearest = NearestNodeReporter(self._pods, recorder, lambda: self._cache.cycle)
         # Allocates ResourceClaims. None until a claim exists, or a pending pod refers to one.
         self._devices: DeviceClaims | None = None
         # Whether the next round has to create `_devices`.
         self._needs_devices = False
         self._resource_claims = informers.of(RESOURCE_CLAIM)
-        # Returns the annotations to add to a pod that is being bound to a node. The control plane sets it.
+        # Returns the annotations to add to a pod that is being bound to a node. The master sets it.
         self.binding_annotations: Callable[[core.Pod, str], Mapping[str, str]] = lambda pod, node: {}
         self._reset()
         self._has_run = False
@@ -130,7 +110,6 @@ class Scheduler(Actor):
         self._volumes.claims.subscribe(self._claim_changed)
         self._volumes.attachments.subscribe(self._volume_limits_changed, parts=NO_PART)
         self._volumes.csi_nodes.subscribe(self._volume_limits_changed)
-        # `reservation_key` returns the key of the claim in a volume's spec.claimRef, or UNBOUND.
         self._volumes.volumes.subscribe(partial(self._storage_changed, reservation_key))
         self._volumes.classes.subscribe(lambda old, new: self._retry_pods_of_claim(UNBOUND))
         self._pods.subscribe(self._pod_changed)
@@ -145,7 +124,6 @@ class Scheduler(Actor):
         self._binder = Binder(self._objects, cache, self._preemptor, self.space, self._recorder, self._clock)
 
     def start(self, supervisor: Supervisor) -> None:
-        """Starts the scheduler under a supervisor."""
         supervisor.start("scheduler", self)
         supervisor.start("nearest-nodes", self._nearest.run)
 
@@ -162,18 +140,15 @@ class Scheduler(Actor):
         self._meter.add_to(metrics, self._queue)
 
     def why_unplaced(self, pods: Sequence[core.Pod], node: core.Node, present: Sequence[core.Pod]) -> str:
-        """Returns why `pods` could not move to a node that has the pods `present`, or "" if they could.
-
-        Orchestra can move a volume to another node. It first asks this about the pods that use the volume.
-        """
+        """Returns why `pods` could not move to a node that has the pods `present`, or "" if they could."""
         why = why_unplaced(pods, node, present, self.selections, self._cache.cycle)
         if why or self._devices is None or not any(pod.spec.resourceClaims for pod in pods):
             return why
         return self._devices.why_no_devices(pods, node.metadata.name)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        # While this handler runs, the informer's `changed_parts` says which top-level fields of the pod, such
-        # as spec or status, may differ between `old` and `new`.
+        # While this handler runs, `changed_parts` says which top-level fields may differ between `old` and
+        # `new`.
         if (
             old is None
             or new is None
@@ -240,7 +215,7 @@ class Scheduler(Actor):
 
     async def _wait_synced(self) -> None:
         """Waits until all informers have synced, except that of the pods."""
-        # `budgets` is the informer of the PodDisruptionBudgets. `_volumes.informers` includes the pods' one.
+        # `_volumes.informers` includes the pods' informer.
         others = self._policies, self._preemptor.budgets, *self._volumes.informers, *self._csi_informers
         for_limits = self._volumes.attachments, self._volumes.csi_nodes
         informers: tuple[Informer, ...] = (self._nodes, self._namespaces, *others, *for_limits)
@@ -266,7 +241,6 @@ class Scheduler(Actor):
         await self._apply_changes()
         self._queue.start_backlog()
         self._wake.set()
-        # SCHEDULER is the user in whose name the writes are made.
         await run_workers(self._run_round, count=1, author=SCHEDULER)
 
     async def _run_round(self) -> None:
@@ -319,8 +293,6 @@ class Scheduler(Actor):
         """Schedules up to BATCH pods. Returns False if none was due."""
         cache = self._cache
         began_ns = self._clock.monotonic_ns()
-        # After a pod has failed on a node, that node has a lower score for the pods of the same controller,
-        # for a limited time. This ends the penalties whose time is over.
         cache.view.expire_failures(began_ns)
         writes: list[_Write] = []
         is_due = False

@@ -1,8 +1,6 @@
 """Computes on which nodes a pod's PersistentVolumeClaims ("claims") allow it to run.
 
-This is the counterpart of kube-scheduler's VolumeBinding plugin. The scheduler, the node autoscaler and
-`orchestra why` (which explains an object's state) use it. The "view" is the scheduler's model of nodes and
-pods.
+This is the counterpart of kube-scheduler's VolumeBinding plugin.
 
 Unlike Kubernetes, Orchestra has a built-in provisioner, which creates each volume as a directory on one node.
 The StorageClass names the parent directory, which is called the "folder" here. CapacityTracker (`space`)
@@ -119,8 +117,6 @@ class PodClaims:
         """Adds the constraints of one claim to `needs`. Returns why the claim is unusable, or ""."""
         if claim.metadata.HasField("deletionTimestamp"):
             return "is being deleted"
-        # The claim of a generic ephemeral volume is named POD-VOLUME. A claim with that name is "foreign" if
-        # the pod does not own it.
         if volumes.is_foreign_ephemeral_claim(claim, pod):
             return "was not created for this pod"
         if why := volumes.why_awaits_data(claim):
@@ -130,13 +126,11 @@ class PodClaims:
             if claim.spec.volumeName:
                 return f'is not bound to its volume "{claim.spec.volumeName}"'
             volume = next(iter(self._prebound_volumes(claim)), None)
-            # `waits_for_pod` is true if the class has WaitForFirstConsumer or uses the built-in provisioner.
             if volume is None and not matching.waits_for_pod(self._caches.class_of(claim)):
                 return _why_unbound(claim, self._caches.class_of(claim))
             needs.unbound.append(claim)
         if volume is not None:
-            # A volume is "held" while it is being erased or has the annotation orchestra.dev/hold, as during
-            # a move to another node. No pod may start with it then.
+            # No pod may start with a volume that is being erased or is on hold, as during a move.
             if hold_reason := volumes.why_held(volume):
                 return f"waits: {hold_reason}"
             needs.nodes.append(self._nodes_of(volume, claim.metadata.name))
@@ -145,7 +139,6 @@ class PodClaims:
 
     def _nodes_of(self, volume: storage.PersistentVolume, claim: str) -> tuple[frozenset[str], str]:
         """Returns the nodes that can reach a volume, and the rejection reason for all other nodes."""
-        # `node_of` returns the node that has a volume of the built-in provisioner, and "" for other volumes.
         if node := volumes.node_of(volume):
             return frozenset([node]), f'node(s) didn\'t have the data of claim "{claim}" (it is on {node})'
         nodes = (n.name for n in self._view.nodes.values() if matching.is_reachable(volume, n))
@@ -248,8 +241,6 @@ class PodClaims:
             storage_class,
             is_mirrored=is_mirrored,
             size_bytes=volumes.storage_bytes(claim.spec.resources.requests),
-            # The class's "space rule" is its annotation orchestra.dev/space. The folder is None if that rule
-            # is "unchecked", or if the class does not use the built-in provisioner.
             folder=volumes.checked_folder(storage_class),
             reserves=volumes.space_rule(storage_class) == volumes.SPACE_RESERVED,
             assumed_node=self.space.assumed_node(claim),
@@ -267,11 +258,10 @@ class PodClaims:
             if options.folder is not None:
                 reserves, size = wanted.get(options.folder, (False, 0))
                 wanted[options.folder] = reserves or options.reserves, size + options.size_bytes
-            # `driver_has_room` checks the CSIStorageCapacity objects of the class's driver, if it uses any.
             elif not self.space.driver_has_room(options.external_class, options.size_bytes, node.labels):
                 return False
         for folder, (reserves, size) in wanted.items():
-            # For the default folder, in the node agent's data directory, this counts as the disk's size.
+            # For the default folder, in the agent's data directory, this counts as the disk's size.
             allocatable = node.allocatable.get("ephemeral-storage", UNLIMITED)
             demand = DiskDemand(node.name, folder, reserves, allocatable, size)
             if needs.mirrored and any(each.is_mirrored and each.folder == folder for each in claim_options):
@@ -324,7 +314,6 @@ def _claims_to_provision(
             name = next((each for each in reachable if each not in taken), "")
         if name:
             taken.add(name)
-        # `is_in_topology` checks the class's allowedTopologies.
         elif options.storage_class is not None and matching.is_in_topology(
             options.storage_class, node.labels
         ):

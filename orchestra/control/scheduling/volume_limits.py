@@ -1,9 +1,8 @@
 """Finds the nodes that cannot take a pod's CSI volumes, like kube-scheduler's NodeVolumeLimits plugin.
 
 A CSI driver declares in each node's CSINode how many of its volumes the node can have. A volume counts once
-on each node where a pod uses it, and for as long as its VolumeAttachment exists. `volume_constraints.py`
-calls this module. The "view" is the scheduler's model of nodes and pods, which includes the pods that have a
-node reserved but are not bound yet.
+on each node where a pod uses it, and for as long as its VolumeAttachment exists. The view includes the pods
+that have a node reserved but are not bound yet.
 """
 
 from collections import defaultdict

@@ -1,16 +1,7 @@
 """Applies admission to a pod that does not exist yet, so that `orchestra why` can simulate its scheduling.
 
-`orchestra why` explains an object's state, or with -f predicts what applying files would do. Admission
-changes where a pod fits: it adds default requests, tolerations and a priority. Where possible, this module
-asks the API for a dry run. Otherwise it applies the built-in admission plugins locally. A *draft* is such a
-pod, built from a template or a manifest. The *manifests* are the objects of `why -f`, not applied yet.
-
-A `ClusterReader` lists objects with the user's API client, `access.client`. Its method `stored` returns the
-objects in the cluster, and `with_manifests` adds the manifests that are new. If the API refuses to list a
-kind, `stored` returns no objects, and `may_list(kind)` becomes false. `note` adds a caveat to the output.
-
-`prepare_create` returns an object as a create would store it: with a name and a uid, and without fields that
-only the server may set. A kind's `message` is its protobuf class.
+Admission changes where a pod fits: it adds default requests, tolerations and a priority. Where possible, this
+module asks the API for a dry run. Otherwise it applies the built-in admission plugins locally.
 """
 
 from typing import Final

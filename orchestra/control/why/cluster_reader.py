@@ -1,11 +1,8 @@
 """Reads the objects that the scheduling simulation of `orchestra why` needs, with the user's own permissions.
 
-That command explains where pods are placed, or why they cannot be, and suggests fixes. For that it runs the
-scheduler's logic on a copy of the cluster's objects, either in the CLI or in a master (control plane server).
-
 A user may lack the permission to list some kinds. That is not an error: the reader treats such a kind as
 empty, and records it, so that the answer can state what it could not see. The *manifests* are the objects of
-`orchestra why -f`, which are not applied yet. `query.py` and `subjects.py` use the reader.
+`orchestra why -f`, which are not applied yet.
 """
 
 from collections.abc import Coroutine, Iterable, Sequence
@@ -26,8 +23,8 @@ from orchestra.pb import metrics_v1_pb2 as metrics
 if TYPE_CHECKING:
     from orchestra.control.scheduling.devices.simulation import SimulatedDevices
 
-# The timeout for usage queries. It exceeds the four seconds that a master waits for the node agents
-# (Orchestra's kubelets) before it returns the usage of the nodes that have answered.
+# The timeout for usage queries. It exceeds the four seconds that a master waits for the agents before it
+# returns the usage of the nodes that have answered.
 _USAGE_TIMEOUT_SECONDS: Final = 6.0
 # The kinds that the scheduler's filters need. The snapshot names those that the user may not list.
 _ESSENTIAL: Final = (
@@ -104,7 +101,6 @@ class ClusterReader:
         self._forbidden: set[Kind] = set()
 
     def note(self, sentence: str) -> None:
-        """Adds a caveat to the answer."""
         self.notes[sentence] = None
 
     def may_list(self, kind: Kind) -> bool:
@@ -130,7 +126,6 @@ class ClusterReader:
     async def with_manifests(self, kind: Kind[ObjectT], namespace: str = "") -> list[ObjectT]:
         """Lists the cluster's objects, and adds those of the manifests that the cluster does not have yet."""
         stored = await self.stored(kind, namespace)
-        # `name_of` includes the namespace.
         stored_names = set(map(name_of, stored))
         of_kind = (cast("ObjectT", each) for each in self.manifests if kind_of(each) is kind)
         new = (each for each in of_kind if name_of(each) not in stored_names)
@@ -161,12 +156,10 @@ class ClusterReader:
             try:
                 for node in await self.access.client.node_usage(timeout=_USAGE_TIMEOUT_SECONDS):
                     if node.HasField("disk_free_bytes"):
-                        # `space` tracks how much room each node has for the volumes that are kept on it.
                         self.storage.space.record_free_bytes(node.name, node.disk_free_bytes)
             except ApiError:
                 self.note("The free space of the nodes' disks could not be read, so only their sizes count.")
             for each in self.manifests:
-                # A kind's `message` is the protobuf class of its objects.
                 if isinstance(each, kinds.PERSISTENT_VOLUME_CLAIM.message):
                     self.storage.add_claim(each)
         return self.storage
@@ -197,8 +190,8 @@ class ClusterReader:
         pods = await self.stored(kinds.POD)
         if not self.may_list(kinds.POD):
             pods = [pod for namespace in namespaces for pod in await self.pods(namespace)]
-        # Namespace selectors can match NAME_LABEL, which is kubernetes.io/metadata.name. A namespace that the
-        # user may not read, or that does not exist yet, is represented by an object with only that label.
+        # Namespace selectors can match NAME_LABEL. A namespace that the user may not read, or that does not
+        # exist yet, is represented by an object with only that label.
         by_name = {name: core.Namespace(metadata=meta.ObjectMeta(name=name)) for name in namespaces}
         by_name |= {each.metadata.name: each for each in await self.with_manifests(kinds.NAMESPACE)}
         for name, namespace in by_name.items():

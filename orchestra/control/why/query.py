@@ -1,9 +1,8 @@
 """The entry point of `orchestra why`: explains where pods are scheduled, or why they get no node.
 
 For each pod or workload, it reads the cluster, and simulates the scheduler with `control/scheduling/advice`.
-If a pod is *stuck* (gets no node), it measures the CPU and memory usage of running pods, and searches for
-changes that would help. The CLI calls it, and so does `control/insight/why`, which runs on the masters (the
-control plane servers) and explains unhealthy objects. A *subject* is a pod, or a workload with its pods.
+If a pod is stuck, it measures the CPU and memory usage of running pods, and searches for changes that would
+help.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -49,21 +48,18 @@ class SchedulingResult:
     def fits(self) -> bool | None:
         """Whether each pod in question has a node or would get one. None means that this is unknown."""
         answer = self.answer
-        # `waiting` are the subject's pods without a node. If the user has named a pod, that is `answer.pod`.
+        # If the user has named a pod, that is `answer.pod`.
         waiting = answer.subject.waiting
         if self.is_about_pod:
             waiting = [] if answer.pod.spec.nodeName else [answer.pod]
         if not waiting:
             return True
-        # Each of `answer.holds` is an obstacle that keeps the pod off all nodes, such as a scheduling gate or
-        # a quota. The kind "scheduler" means that the pod's schedulerName is that of another scheduler.
+        # The kind "scheduler" means that the pod's schedulerName is that of another scheduler.
         if any(each.kind == "scheduler" for each in answer.holds):
             return None
         if not self.hidden:
-            # `is_stuck` is about the named pod. `outcome.stuck` is the workload's first stuck pod, or None.
             return not (answer.is_stuck if self.is_about_pod else answer.outcome.stuck)
         # The simulation is incomplete, so only the holds and the real scheduler's verdict can be trusted.
-        # `unscheduled_message` is the message of a pod's false condition PodScheduled, or "".
         return False if answer.holds or any(map(unscheduled_message, waiting)) else None
 
 
@@ -94,23 +90,17 @@ async def explain_scheduling(
     results = []
     for obj, subject in zip(objects, subjects, strict=True):
         uid = obj.metadata.uid if kind_of(obj) is POD else ""
-        # `examine` simulates scheduling the subject, and checks every node for one of its pods: the pod with
-        # this uid, or else the first stuck pod.
         answer: SchedulingExplanation = await compute(partial(examine, model, subject, uid))
         unreadable_kinds = model.snapshot.hidden
         if answer.is_stuck and not unreadable_kinds:
-            # `nearest` maps the nodes that come closest to fitting to the reasons why they do not.
-            # `full_nodes` are those of them that have too little of a resource left.
             full_nodes = [
                 node
                 for node, reasons in answer.nearest.items()
                 if any(reason.kind == "resource" for reason in reasons)
             ]
-            # The measured CPU and memory usage of running pods, by uid.
             usages: Usages = {}
             if full_nodes:
                 usages = await reader.usages(obj.metadata.namespace, _selector(subject), full_nodes)
-            # `advise` modifies `answer`: it adds the usage, and suggestions for how to make the pod fit.
             await compute(partial(advise, model, answer, usages))
         if subject.file:
             # The subject comes from a manifest. Add its pods to `model`, which `examine` has left unchanged.
@@ -121,9 +111,7 @@ async def explain_scheduling(
 
 def _selector(subject: SchedulingSubject) -> str:
     """Returns the label selector of a workload whose running pods are worth measuring, or ""."""
-    # This is the pod or the workload itself, as the cluster or a manifest has it.
     source = subject.source
-    # The pods of the current template that have a node, and the pods of older templates.
     running = len(subject.placed) + len(subject.outdated)
     if kind_of(source) is POD or not 0 < running <= _MEASURED_MAX:
         return ""

@@ -1,11 +1,8 @@
 """The PersistentVolumeClaims and volumes in the scheduling simulation of `orchestra why`.
 
-That command explains why a pod gets no node. The real scheduler reads claims, volumes and StorageClasses
-from informers, through the lookups of `AttachmentCaches`. `ListedStorage` offers the same ones for objects
-that were listed once, so the scheduler's own volume checks (`PodClaims`) can run on them.
-
-A *draft* is a pod or a claim that exists only in the simulation, such as a claim that does not exist yet but
-would be created for a pod. A `ClusterView` is the scheduler's record of all nodes and of the pods on each.
+The real scheduler reads claims, volumes and StorageClasses from informers, through the lookups of
+`AttachmentCaches`. `ListedStorage` offers the same ones for objects that were listed once, so the scheduler's
+own volume checks (`PodClaims`) can run on them.
 """
 
 from collections import defaultdict
@@ -46,7 +43,6 @@ class ListedStorage(AttachmentCaches):
     """
 
     def __init__(self, objects: Sequence[ApiObject]) -> None:
-        # The free disk space of the nodes.
         self.space = CapacityTracker(objects)
         self._listed: defaultdict[Kind, ObjectCache] = defaultdict(ObjectCache)
         self.of(VOLUME_ATTACHMENT).add_index(BY_NODE, node_name)
@@ -96,10 +92,7 @@ class ListedStorage(AttachmentCaches):
         with self._ephemeral_claims(pod):
             needs = PodClaims(self, view, self.space).needs(pod)
         constraints = needs.nodes
-        # `refused` has a `DiskDemand` for each disk that is too full for the pod's claims. It names the
-        # disk's node, and the bytes that the claims need there.
         simulation_lacks_space = bool(needs.refused)
-        # NO_SPACE is the real scheduler's text for a lack of disk space, in the pod's PodScheduled condition.
         if NO_SPACE in unscheduled_message(pod) and not simulation_lacks_space:
             # Report the real scheduler's result, because it knows more: the nodes send it measurements of
             # their free disk space, which are not stored in any API object.

@@ -1,20 +1,6 @@
-"""Collects the pods whose scheduling `orchestra why` simulates, to explain whether they can get a node.
+"""Collects the pods whose scheduling `orchestra why` simulates into a `SchedulingSubject`.
 
-For a pod or a workload, `query.py` builds a *subject* (`SchedulingSubject`) here: the object in question
-(`source`) with its pods, sorted into `placed` (on a node), `waiting` (for a node), and `outdated` (of an
-older template, to be replaced by a rollout). The pods that the workload's controller has yet to create are
-built in memory as *drafts*, and count as waiting.
-
-A subject also describes how its pods are replaced:
-- `rolls` is whether a change of the pod template starts a rolling update.
-- `order` says which old pod a new pod replaces: by default any, with BY_NAME the one of the same name, and
-  with BY_NODE the one on the same node.
-- `unavailable` is a Deployment's maxUnavailable. With BY_NAME and BY_NODE it is only a flag: 1 if an old pod
-  is deleted before its replacement gets a node, and 0 if afterwards.
-
-A pod is `is_active` if it has neither finished nor been deleted. `target_of` returns a name such as
-`deployment/web`, and `spec_of` the spec of a pod or of a workload's pod template. `ClusterReader.note` adds a
-caveat to the answer that the user gets, and `ClusterReader.stored` lists the cluster's objects of a kind.
+The pods that the workload's controller has yet to create are built in memory as drafts, and count as waiting.
 """
 
 from collections.abc import Iterable, Sequence
@@ -102,7 +88,6 @@ class SubjectBuilder:
                         )
         if any(pod.spec.resourceClaims for pod in (*subject.waiting[:1], *subject.placed[:1])):
             self._reader.device_namespaces.add(obj.metadata.namespace)
-        # Flags such as --context, which the commands that the answer suggests have to repeat.
         flags = self._reader.access.cluster_flags
         return replace(subject, file=file, is_autoscaled=await self._is_autoscaled(subject), flags=flags)
 
@@ -112,7 +97,6 @@ class SubjectBuilder:
         metadata = subject.source.metadata
         if not kind.scalable or not subject.waiting:
             return False
-        # These are the cluster's autoscalers, and those that exist only in the user's manifests.
         autoscalers = await self._reader.with_manifests(kinds.HORIZONTAL_POD_AUTOSCALER, metadata.namespace)
         targets = (each.spec.scaleTargetRef for each in autoscalers)
         return any((each.kind, each.name) == (kind.kind, metadata.name) for each in targets)
@@ -225,8 +209,8 @@ class SubjectBuilder:
             return _with_pods(subject, pods), revision
         for each in history:
             if same_template(each.template, obj.spec.template):
-                # `each.holder` is the ControllerRevision. A DaemonSet (BY_NODE) labels its pods with that
-                # object's hash, and a StatefulSet with its name.
+                # A DaemonSet (BY_NODE) labels its pods with the ControllerRevision's hash, and a StatefulSet
+                # with its name.
                 revision = (
                     hash_of(cast("apps.ControllerRevision", each.holder))
                     if subject.order is ReplacementOrder.BY_NODE
@@ -255,8 +239,8 @@ class SubjectBuilder:
         return await self._add_drafts(subject, [stateful_sets.new_pod(observed, n) for n in missing])
 
     async def _of_daemon_set(self, obj: apps.DaemonSet) -> SchedulingSubject:
-        # A `DaemonSetGeneration` interprets a DaemonSet's spec. This first one serves only to read the update
-        # strategy. The second, which knows the revision, chooses the nodes and builds the pods.
+        # This first generation serves only to read the update strategy. The second, which knows the revision,
+        # chooses the nodes and builds the pods.
         daemon = DaemonSetGeneration(obj, revision="")
         subject = SchedulingSubject(
             obj,
@@ -266,7 +250,6 @@ class SubjectBuilder:
         )
         subject, revision = await self._add_pods_by_revision(obj, subject)
         daemon = DaemonSetGeneration(obj, revision)
-        # `node_of` returns a pod's node, or else the one node that its node affinity allows.
         nodes_with_pod = {node_of(pod) for pod in (*subject.placed, *subject.waiting)}
         nodes = [
             node.metadata.name for node in await self._reader.stored(kinds.NODE) if daemon.may_start_on(node)
@@ -288,7 +271,6 @@ class SubjectBuilder:
         """Adds drafts to the waiting pods. Only the first goes through admission; all reuse that result."""
         if not drafts:
             return subject
-        # `refusal` is the reason why admission rejects the pod, or "".
         first, refusal = await admit_draft(self._reader, drafts[0], may_write=self._may_write)
         pods = []
         for draft in drafts:

@@ -1,10 +1,7 @@
 """Downloads packages from Debian 13's archive, and verifies them against Debian's signature.
 
 Debian signs the file InRelease, which has the hash of each package index, which has the hash of each package.
-So a mirror need not be trusted. `programs.py` uses this module to get programs that machines lack.
-
-The parameter `workspace` provides a download cache (`cache_path`, `add_to_cache`), paths for temporary files
-(`new_path`), and a way to show a message to the user (`report`).
+So a mirror need not be trusted.
 """
 
 import asyncio
@@ -59,14 +56,12 @@ class DebianArchive:
             self.url + suffix: await self._package_index(self.url + suffix, _SUITE + suffix, arch, workspace)
             for suffix in ("", "-security")
         }
-        # `with_libraries` looks the names up in the indexes, and follows their dependencies on libraries.
         return await asyncio.to_thread(packages.with_libraries, names, indexes)
 
     async def _package_index(self, url: str, suite: str, arch: str, workspace: BuildWorkspace) -> bytes:
         """Returns the verified and decompressed package index (the file Packages) of a suite."""
         release_url = f"{url}/dists/{suite}/InRelease"
         folder = f"main/binary-{arch}"
-        # `release` is the text of the file, or None unless one of the keys has signed it.
         release = signed_text(await _get(release_url, _RELEASE_BYTES_MAX), self.keys)
         if release is None or packages.field(release, "Codename") != suite:
             raise OrchestraError(f"{_redacted(release_url)} lacks Debian's signature for {suite}")

@@ -1,4 +1,4 @@
-"""Describes how `programs.py` packs Debian's HAProxy, with which nodes serve Ingresses and Gateways."""
+"""Describes how `programs.py` packs Debian's HAProxy."""
 
 from typing import Final
 

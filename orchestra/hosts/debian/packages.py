@@ -1,8 +1,7 @@
 """Parses Debian's formats: package indexes (the file Packages), version numbers and .deb files.
 
-Orchestra uses it to download HAProxy, its proxy for Ingresses, without apt or dpkg. An index has one
-paragraph of `Name: value` fields for each package. In the functions below, `indexes` maps the URL of each
-Debian archive (an apt repository) to the text of its index.
+An index has one paragraph of `Name: value` fields for each package. In the functions below, `indexes` maps
+the URL of each Debian archive to the text of its index.
 
 Sources: Debian's Policy Manual, chapter 5, and deb(5).
 """

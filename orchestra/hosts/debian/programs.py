@@ -1,11 +1,7 @@
 """Packs a program of Debian with its libraries and its dynamic loader, so that it runs on any distribution.
 
-The programs are HAProxy, wireguard-go and restic, each with its module. `orchestra fleet`, which installs a
-cluster over SSH, sends the resulting .tar.gz file to nodes that lack the program. `orchestra up`, which runs
-a cluster on the local machine, unpacks HAProxy into the user's cache.
-
-In this module, `arch` is Linux's name of an architecture, such as "aarch64". `workspace` provides a download
-cache, a scratch folder, and a callback for messages to the user. A `DebianArchive` is a package repository.
+`orchestra fleet` sends the resulting .tar.gz file to nodes that lack the program, and `orchestra up` unpacks
+HAProxy into the user's cache. In this module, `arch` is Linux's name of an architecture, such as "aarch64".
 """
 
 import asyncio
@@ -111,8 +107,7 @@ async def newest_program(
         workspace.report(
             f"downloading {program.title} for {arch} from Debian's archive ({program.megabytes} MB)"
         )
-    # The result includes the libraries that these packages depend on. base-files has the licence texts to
-    # which the other packages' copyright files refer.
+    # base-files has the licence texts to which the other packages' copyright files refer.
     packages = await debian.find((program.package, "base-files"), ARCHITECTURES[arch], workspace)
     lines = [f"{each.name} {each.version} {each.sha256}\n" for each in packages]
     package_list = "".join(
@@ -176,7 +171,6 @@ def _files_to_pack(program: DebianProgram, debs: Mapping[str, bytes]) -> Iterato
     target_path = partial(_target_path, program.target_paths)
     for name, deb in debs.items():
         try:
-            # `files_of` leaves out the files for which `target_path` returns "".
             yield from ((target_path(path), content) for path, content in files_of(deb, target_path))
         except (ValueError, tarfile.TarError) as error:
             raise OrchestraError(f"Debian's package {name} cannot be read: {error}") from error

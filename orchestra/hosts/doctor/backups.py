@@ -1,7 +1,4 @@
-"""The checks of scheduled backups, and of a machine that needs restic for them, for `orchestra doctor`.
-
-Each check is a pure function, and yields findings: a problem with its remedy.
-"""
+"""The checks of scheduled backups, and of a machine that needs restic for them."""
 
 from collections.abc import Iterable, Iterator
 from typing import Final

@@ -1,12 +1,8 @@
 """The checks of `orchestra fleet up` that compare hosts with each other, before anything is installed.
 
-That command installs a cluster over SSH on the hosts that a file, the "inventory", lists. The checks find
-duplicate names and addresses, clocks that differ, and ports that one host cannot reach on another. Each
-returns findings: a problem with its remedy. All functions are pure: the caller tests the connections that
-`paths_to_probe` lists, and passes the failed ones to `blocked_port_findings`.
-
-Hosts are identified by their index in the list `hosts`. A host has one or both of two roles: a "master" runs
-the control plane, and an "agent" (like the kubelet) makes its host a node.
+They find duplicate names and addresses, clocks that differ, and ports that one host cannot reach on another.
+All functions are pure: the caller tests the connections that `paths_to_probe` lists, and passes the failed
+ones to `blocked_port_findings`. Hosts are identified by their index in the list `hosts`.
 """
 
 from collections import defaultdict
@@ -29,9 +25,7 @@ class ExaminedHost(NamedTuple):
     name: str
     # The address at which the other hosts are to reach it, or "" if that is unknown.
     address: str
-    # What was read from the machine itself, such as its machine id, networks and firewalls.
     facts: MachineFacts
-    # The roles that it is meant to have, and the command-line flags of their daemons.
     purpose: MachinePurpose
     # Hosts with the same number reach each other without NAT. The others are connected by a WireGuard mesh.
     site: int = 0
@@ -44,7 +38,7 @@ class ProbePath(NamedTuple):
 
     source: int
     target: int
-    # A port on which the target will listen. Its `use` is a phrase for messages, such as "the master's API".
+    # A port on which the target will listen.
     port: RolePort
 
     def address(self, hosts: Sequence[ExaminedHost]) -> str:
@@ -71,12 +65,10 @@ def between_hosts_findings(hosts: Sequence[ExaminedHost]) -> Iterator[tuple[int,
     for index, first in _duplicates(hosts, (host.facts.machine_id for host in hosts)):
         problem = f"the machine id is a copy of {first.name}'s, so DHCP may give both one address"
         yield index, Finding(problem, DUPLICATE_MACHINE_ID_REMEDY, is_fatal=False)
-    # `facts.clock` is the offset of a host's clock from that of the machine on which the command runs.
     median = median_offset([host.facts.clock for host in hosts])
     reference_name = "those of the other hosts" if len(hosts) > 1 else "that of the machine that you type on"
     for index, host in enumerate(hosts):
         is_master = MASTER in host.purpose.roles
-        # This reports a host whose clock is too far from the median.
         for finding in clock_skew_findings(host.facts, median, reference_name, is_master):
             yield index, finding
         if not host.address:
@@ -109,7 +101,6 @@ def paths_to_probe(hosts: Sequence[ExaminedHost]) -> list[ProbePath]:
     # Every host calls the API of every master.
     for target in masters:
         paths += [ProbePath(source, target, hosts[target].purpose.api_port) for source in with_address]
-    # Masters replicate the cluster's state to each other, on their `peer_port`.
     for target in masters:
         paths += [ProbePath(source, target, hosts[target].purpose.peer_port) for source in masters]
     # The VXLAN tunnel is tested in a ring at each site, so that each node sends once and receives once.
@@ -130,15 +121,13 @@ def blocked_port_findings(
         sources[path.target, path.port, path.address(hosts)].append(hosts[path.source])
     for (index, port, address), callers in sources.items():
         host = hosts[index]
-        # A long list is shortened, as in "a, b, c, d and 3 more".
         names = abbreviate_names([each.name for each in callers])
         problem = f"{names} cannot reach {port} at {address}, which {port.use} needs"
         is_fatal = port != VXLAN_PORT or any(_needs_tunnel(host, each) for each in callers)
         if not is_fatal:
             problem += " once nodes are on different networks"
         remedy = open_port_remedy(host.facts.firewalls, port)
-        # If the inventory's address is not one of the machine's own, the firewall is not the cause. The
-        # remedy then suggests `facts.address`, which was detected on the machine itself.
+        # If the inventory's address is not one of the machine's own, the firewall is not the cause.
         if host.facts.lacks_address(host.address):
             remedy = f"the machine has {host.facts.address} instead: correct its `address` in the inventory"
         yield index, Finding(problem, remedy, is_fatal)
@@ -155,5 +144,4 @@ def _needs_tunnel(host: ExaminedHost, other: ExaminedHost) -> bool:
         address = IPv4Address(other.address)
     except ValueError:
         return False
-    # `facts.networks` are the subnets that the host reaches without a router.
     return not any(address in network for network in host.facts.networks)

@@ -1,13 +1,7 @@
-"""The checks of `orchestra doctor` and `orchestra fleet up` that find wrong clocks.
+"""The checks that find wrong clocks.
 
-`doctor` diagnoses problems, and `fleet up` installs a cluster on hosts over SSH. Each check reads a machine's
-description (`MachineFacts`), and yields findings: a problem with its remedy, and perhaps a `fix`, a shell
-command that applies the remedy.
-
-A wrong clock is only a warning: the cluster's consensus (Raft) does not use the time of day, and Orchestra's
-certificates are valid from 1970 to 9999. A `ClockOffset`, such as `facts.clock`, says how far a machine's
-clock is ahead of the local clock, that of the computer that runs the command. It is a range, because the
-exact moment of the reading is unknown. `facts.time_settings` has the lines that `timedatectl show` prints.
+A wrong clock is only a warning: Raft does not use the time of day, and Orchestra's certificates are valid
+from 1970 to 9999. The "local" clock is that of the computer that runs the command.
 """
 
 from collections.abc import Iterator, Sequence
@@ -18,8 +12,8 @@ from orchestra.hosts.doctor.facts import ClockOffset, MachineFacts
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.printers.ages import human_duration
 
-# How far a clock may be off. The clocks of masters (control plane servers) timestamp objects and start
-# CronJobs. Those of other machines only timestamp logs.
+# How far a clock may be off. The clocks of masters timestamp objects and start CronJobs. Those of other
+# machines only timestamp logs.
 _MASTER_SKEW_SECONDS_MAX: Final = 2
 _OTHER_SKEW_SECONDS_MAX: Final = 30
 # How far a clock may be behind the modification time of /etc/passwd. A wrong time zone can explain this much.
@@ -29,7 +23,6 @@ _SET_NTP: Final = "timedatectl set-ntp true"
 
 def own_clock_findings(facts: MachineFacts, is_master: bool) -> Iterator[Finding]:
     """Yields the problems of a machine's clock that are visible without comparing it with another clock."""
-    # `system_age_seconds` is the age of /etc/passwd by the machine's clock. If negative, the clock is behind.
     if facts.system_age_seconds < -_BEHIND_FILES_SECONDS_MAX:
         behind = human_duration(-facts.system_age_seconds)
         yield _finding(facts, f"the clock is {behind} behind the date of the machine's own files")

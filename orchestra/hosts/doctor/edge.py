@@ -1,9 +1,4 @@
-"""The checks of `orchestra doctor` for the cluster's edge (incoming HTTP traffic) and for NetworkPolicies.
-
-That command diagnoses problems of a machine and of its cluster. "Routes" are the HTTP routes that Ingresses
-and the Gateway API define. A node serves them with its "proxy", an HAProxy that the node's agent (its daemon,
-like the kubelet) runs on ports 80 and 443. Each check yields findings: a problem with its remedy.
-"""
+"""The checks of `orchestra doctor` for the nodes' proxies and for NetworkPolicies."""
 
 import re
 from collections import defaultdict
@@ -24,11 +19,7 @@ _RECOVERY_REASONS: Final = {"ProxyFailed": "ProxyWorks", "ProxyPortTaken": "Prox
 
 
 def web_port_findings(facts: MachineFacts) -> Iterator[Finding]:
-    """Yields the problems that keep clients from reaching a node's proxy on ports 80 and 443.
-
-    `facts` describes this machine. `facts.firewalls` lists the netfilter chains that drop packets by default.
-    A chain's `owner` is the tool that manages it. `facts.ports` maps a port to the program listening on it.
-    """
+    """Yields the problems that keep clients from reaching a node's proxy on ports 80 and 443."""
     # Chains that iptables or ufw owns are skipped, because the agent opens the ports there itself.
     input_chains = [
         each for each in facts.firewalls if each.hook == "input" and each.owner in ("nftables", "firewalld")
@@ -38,10 +29,7 @@ def web_port_findings(facts: MachineFacts) -> Iterator[Finding]:
         program = facts.ports.get((port.protocol, port.number))
         if program and not re.match(r"haproxy\b", program):
             remedy = "stop that program, or give the agent other --proxy-ports"
-            # For example: "nginx has TCP port 80, which the proxy of routes needs".
             yield Finding(f"{program} has {port}, which {port.use} needs", remedy, is_fatal=False)
-        # A chain's `web_ports` are those of 80 and 443 that some rule in its netfilter table mentions. The
-        # chain is assumed to block the others.
         if closed := [each for each in input_chains if port.number not in each.web_ports]:
             problem = f"{closed[0].owner} has no rule for {port}, so other machines do not reach routes there"
             yield Finding(problem, open_port_remedy(closed, port), is_fatal=False)
@@ -57,12 +45,10 @@ def proxy_findings(nodes: Sequence[core.Node], events: Sequence[core.Event]) -> 
     for reason, recovery in _RECOVERY_REASONS.items():
         unresolved = {}
         for name in names:
-            # `warnings` has only the node's newest warning, or is empty if a recovery Event has followed.
             if warnings := unresolved_warnings(by_node[name, reason] + by_node[name, recovery], recovery):
                 unresolved[name] = warnings
         if unresolved:
             first, *others = unresolved
-            # Of many names only the first few are shown, as in "a, b, c, d and 3 more".
             also = f" (and {abbreviate_names(others)} too)" if others else ""
             yield Finding(
                 unresolved[first][0].message + also, "run `orchestra doctor` as root there", is_fatal=False

@@ -1,9 +1,6 @@
 """Parses the output of the shell script in `script.py` into MachineFacts, the description of one machine.
 
-`orchestra doctor` runs the script locally. `orchestra fleet`, which installs a cluster on a list of hosts,
-runs it on each host over SSH. Both evaluate the facts to find problems, and `orchestra fleet` also uses them
-to choose the installation files that suit a host. The script prints lines of the form `KEY VALUE`, and a key
-may repeat.
+The script prints lines of the form `KEY VALUE`, and a key may repeat.
 """
 
 import re
@@ -88,7 +85,7 @@ class MachineFacts:
     has_kernel_wireguard: bool = False
     # Whether /dev/net/tun exists, which wireguard-go needs.
     has_tun: bool = False
-    # Whether the machine's agent has keys for the mesh, the WireGuard network between a cluster's sites.
+    # Whether the machine's agent has keys for the mesh.
     is_in_mesh: bool = False
     # Whether the machine has a copy of a mirrored volume.
     has_mirrored_volumes: bool = False

@@ -1,11 +1,6 @@
 """Finds a machine's firewall chains that drop packets by default, and suggests commands to allow traffic.
 
-`orchestra doctor` (which diagnoses problems) and `orchestra fleet up` (which installs a cluster on several
-hosts) use it to explain why pods or other hosts cannot reach a machine. It reads the text of the rules with
-heuristics, and does not evaluate them.
-
-A RolePort is a port on which a master (control plane server) or a node listens. WEB_PORTS are the ports 80
-and 443, on which a node serves Ingresses and Gateways.
+It reads the text of the rules with heuristics, and does not evaluate them.
 """
 
 import re

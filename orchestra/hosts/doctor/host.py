@@ -1,11 +1,6 @@
 """The checks of a single machine, which `orchestra doctor` and `orchestra fleet up` share.
 
-`orchestra fleet up` installs a cluster on a "fleet", a list of hosts that it reaches over SSH.
-
-Each check is a pure function of the machine's facts (what a shell script has found out about it) and its
-purpose: the roles that it is meant to have, with their command-line flags. The role "master" runs the control
-plane, and "agent" runs the node agent, Orchestra's kubelet. A check yields findings. Each has a problem, a
-remedy, whether the problem is fatal, and optionally a shell script that `--fix` runs.
+Each check is a pure function of the machine's facts and its purpose.
 """
 
 import shlex
@@ -55,13 +50,11 @@ def host_findings(facts: MachineFacts, purpose: MachinePurpose) -> list[Finding]
     found = [
         *_port_findings(facts, purpose),
         *_data_disk_findings(facts, purpose),
-        # The problems of the clock that show without comparing it with another machine's.
         *own_clock_findings(facts, is_master=MASTER in purpose.roles),
     ]
     found += _advertised_address_findings(facts, purpose)
     if AGENT in purpose.roles:
         found += [*_architecture_findings(facts), *_cgroup_findings(facts)]
-    # Whether the machine's pods are meant to get their own IP addresses, and not use the host's network.
     if purpose.has_pod_network:
         found += [*_network_tool_findings(facts), *_firewall_findings(facts)]
     return worst_first(found)
@@ -70,8 +63,6 @@ def host_findings(facts: MachineFacts, purpose: MachinePurpose) -> list[Finding]
 def _advertised_address_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Finding]:
     # The host in the master's --advertise=HOST:PORT, or "" without that flag.
     address = purpose.flag(MASTER, "advertise").rpartition(":")[0].strip("[]")
-    # `lacks_address` is False when in doubt: for a host name, or a public address that NAT may map to the
-    # machine. `facts.address` is the machine's own IP address, as the script has detected it.
     if facts.lacks_address(address) and purpose.flag(MASTER, "follow-address").lower() != "true":
         yield Finding(
             f"the master advertises {address}, but the machine has {facts.address}",
@@ -81,7 +72,6 @@ def _advertised_address_findings(facts: MachineFacts, purpose: MachinePurpose) -
 
 
 def _architecture_findings(facts: MachineFacts) -> Iterator[Finding]:
-    # `user_arch` is the architecture of the user space, which may be 32-bit under a 64-bit kernel.
     if facts.kernel_arch in ("aarch64", "x86_64") and facts.user_arch != facts.kernel_arch:
         yield Finding(
             f"the kernel is {facts.kernel_arch} but the programs are {facts.user_arch}, "
@@ -106,8 +96,6 @@ def _cgroup_findings(facts: MachineFacts) -> Iterator[Finding]:
         problem = f"the kernel's {name} controller is off, so limits on {name} do not hold"
         if name == "memory":
             problem = "the kernel's memory controller is off, so a pod can pass its limit before it is ended"
-        # On a Raspberry Pi, `boot_file` is the path of cmdline.txt, and `boot_cmdline` is the kernel command
-        # line that this file sets for the next boot.
         if name == "memory" and facts.boot_file and _MEMORY_ON not in facts.kernel_cmdline:
             remedy = f"add `{_MEMORY_PARAMETERS}` to the first line of {facts.boot_file}, and reboot"
             if _MEMORY_ON in facts.boot_cmdline:
@@ -126,11 +114,9 @@ def _cgroup_findings(facts: MachineFacts) -> Iterator[Finding]:
 def _port_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Finding]:
     """Yields a finding for each needed port that is in use. Roles that are installed already are skipped."""
     for port in purpose.ports_to_be_bound:
-        # `facts.ports` has the name of the program that listens on each port in use, or "" if it is unknown.
         program = facts.ports.get((port.protocol, port.number))
         if program is None:
             continue
-        # `port.use` names the part of Orchestra that needs the port.
         problem = f"{program or 'something else'} has {port}, which {port.use} needs"
         if port == VXLAN_PORT:
             # This is not fatal: nodes on one network need no VXLAN, and VXLAN devices can share the port.
@@ -183,7 +169,6 @@ def _data_disk_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterato
             yield finding
         elif disk.free_bytes < _DATA_BYTES_RECOMMENDED:
             yield _low_space_finding(disk, is_fatal=False)
-    # A disk's `options` has the type of its file system as well as its mount options.
     if MASTER in disks and "tmpfs" in disks[MASTER].options:
         problem = f"{purpose.data_dir(MASTER)} is in memory, so the master loses its store at each reboot"
         yield Finding(problem, "mount a disk there", is_fatal=False)
@@ -204,8 +189,8 @@ def missing_nft_findings(facts: MachineFacts) -> Iterator[Finding]:
 def _network_tool_findings(facts: MachineFacts) -> Iterator[Finding]:
     yield from missing_nft_findings(facts)
     if facts.missing_modules:
-        # Orchestra can scale an idle workload to zero pods. It needs the modules `*_queue` (NFQUEUE) only to
-        # delay new connections to such a workload until a pod has started.
+        # The modules `*_queue` (NFQUEUE) are needed only to delay connections to a workload that is scaled to
+        # zero.
         only_queues = all(name.endswith("_queue") for name in facts.missing_modules)
         feature = "scaling to zero" if only_queues else "the pod network"
         yield Finding(
@@ -218,17 +203,14 @@ def _network_tool_findings(facts: MachineFacts) -> Iterator[Finding]:
 def _firewall_findings(facts: MachineFacts) -> Iterator[Finding]:
     """Yields a finding for each firewall tool whose rules drop pods' packets.
 
-    A node agent that detects such drops when it sets up the pod network runs without that network.
+    An agent that detects such drops when it sets up the pod network runs without that network.
     """
-    # `facts.firewalls` has the chains that drop packets by default. A chain's `owner` is the tool that
-    # manages it, and `has_pod_rule` is whether its table already has a rule for pods' traffic. Chains of
-    # iptables, Docker and ufw are ignored, because the node agent adds its own rules to them.
+    # Chains of iptables, Docker and ufw are ignored, because the agent adds its own rules to them.
     blocking_chains = [
         each for each in facts.firewalls if each.owner in ("nftables", "firewalld") and not each.has_pod_rule
     ]
     for owner in dict.fromkeys(each.owner for each in blocking_chains):
         chains = [each for each in blocking_chains if each.owner == owner]
-        # The `nft` or `firewall-cmd` commands that add rules to accept pods' packets.
         commands = "; ".join(dict.fromkeys(line for each in chains for line in accept_pods_commands(each)))
         direction = "forwarded" if any(each.hook == "forward" for each in chains) else "incoming"
         when = "" if owner == "firewalld" else " now and at each boot"

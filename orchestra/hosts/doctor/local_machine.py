@@ -1,12 +1,7 @@
 """Examines and repairs the machine that this process runs on, for `orchestra doctor` and `orchestra up`.
 
-`doctor` looks for faults, and `up` starts a cluster on this machine. This module does their I/O: it runs the
-script that collects the "facts" (a description of the machine), looks for running roles, and runs fixes.
-A `Finding` is a problem with advice for the user, and sometimes with a shell script (`fix`) that repairs it.
-
-A "role" is "master" (the control plane server) or "agent" (the node's daemon, like the kubelet). A
-MachinePurpose has the roles that the machine is checked for, with their flags. `ServiceLayout(role).config`
-is the configuration file of a role that is installed as a system service.
+This module does the checks' I/O: it runs the script that collects the facts, looks for running roles, and
+runs fixes.
 """
 
 import os
@@ -58,7 +53,6 @@ def local_facts(purpose: MachinePurpose) -> MachineFacts:
     started_at = time.time()
     # The script also runs on remote machines, where its first argument is $SSH_CONNECTION.
     ssh_connection = ""
-    # `folders` are Orchestra's installation and data directories, whose disks the script measures.
     output = _sh(FACTS_SCRIPT, ssh_connection, *purpose.folders, seconds=120)
     return parse_facts(output, started_at, time.time())
 
@@ -73,18 +67,16 @@ def rootless_findings(purpose: MachinePurpose) -> list[Finding]:
     findings = []
     # Each reason has the form "PROBLEM: REMEDY", or is empty. "ids" are the user's subordinate uids and gids.
     why_no_ids = rootless.why_no_ids()
-    # This checks what a rootless pod network needs: nft, slirp4netns and /dev/net/tun.
     why_no_network = rootless.why_no_network()
     if "install" in why_no_ids and "install" in why_no_network:
         # Both remedies are to install packages, and the command in `why_no_ids` installs all of them.
         why_no_network = ""
     for why, consequence in (
-        # This checks whether AppArmor restricts user namespaces. Without them, the agent cannot mount an
-        # image, and runs the container's command directly from the machine's file system.
+        # Without user namespaces, the agent cannot mount an image, and runs the container's command directly
+        # from the machine's file system.
         (rootless.why_no_namespaces(), "images are ignored"),
         # Without subordinate ids, a container has only one uid, and cannot switch to another.
         (why_no_ids, "images cannot change their user"),
-        # An agent with `--network host` has no pod network: its pods use the machine's addresses.
         (why_no_network if purpose.has_pod_network else "", "pods get no addresses of their own"),
     ):
         problem, _, remedy = why.partition(": ")
@@ -104,8 +96,7 @@ def route_findings(facts: MachineFacts, purpose: MachinePurpose, *, has_routes: 
         has_routes or os.path.exists(f"{purpose.data_dir(AGENT)}/kept/proxy")
     ):
         return []
-    # HAProxy serves the routes. Check that clients can reach ports 80 and 443, unless --proxy-ports moves
-    # the routes to other ports.
+    # --proxy-ports moves the routes away from ports 80 and 443.
     findings = [] if purpose.flag(AGENT, "proxy-ports") else list(web_port_findings(facts))
     try:
         find_haproxy()

@@ -1,4 +1,4 @@
-"""The checks of a node for mirrored volumes, which the kernel's DRBD replicates to a second node.
+"""The checks of a node for mirrored volumes.
 
 Most clusters have no such volumes. So `orchestra doctor` and `orchestra fleet up` run these checks only with
 --mirrored, or if they find a volume of that kind. Each finding is a warning. The agent checks the same in

@@ -1,8 +1,8 @@
 """A standalone program that tests whether hosts reach each other's ports.
 
-`orchestra fleet up`, which launches a cluster on remote hosts, sends this file to each host over SSH. So the
-file imports nothing of Orchestra, and must run on Python 3.6. It is run in three steps: "listen" on the
-target hosts, "dial" or "identify" on the source hosts, and "stop" on the targets.
+`orchestra fleet up` sends this file to each host over SSH. So the file imports nothing of Orchestra, and must
+run on Python 3.6. It is run in three steps: "listen" on the target hosts, "dial" or "identify" on the source
+hosts, and "stop" on the targets.
 
 Its arguments are the step, a token that identifies the host's listener, and the step's input as JSON. It
 prints the step's result as JSON. A UDP probe contains its target's token, and a listener ignores any other

@@ -1,9 +1,4 @@
-"""Describes what a machine is meant to run, and so which ports and folders have to be checked on it.
-
-A machine has the role "master" (control plane), the role "agent" (node), or both. `orchestra doctor`, which
-checks the local machine, derives the roles from its processes and configuration files. `orchestra fleet up`,
-which installs Orchestra on machines over SSH, takes them from the user's list of those machines.
-"""
+"""Describes what a machine is meant to run, and so which ports and folders have to be checked on it."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -29,7 +24,7 @@ class RolePort(NamedTuple):
 
 VXLAN_PORT: Final = RolePort("udp", 4789, AGENT, "the pods' VXLAN tunnel")
 WIREGUARD_PORT: Final = RolePort("udp", MESH_PORT, AGENT, "the mesh between sites")
-# The ports of a node's HAProxy, which serves Ingresses and Gateways. Messages call it "the proxy of routes".
+# The ports of a node's proxy, which messages call "the proxy of routes".
 WEB_PORTS: Final = (
     RolePort("tcp", 80, AGENT, "the proxy of routes"),
     RolePort("tcp", 443, AGENT, "the proxy of routes"),
@@ -89,7 +84,6 @@ class MachinePurpose:
         return [port for port in ports if port.role in self.roles - self.installed]
 
     def data_dir(self, role: str) -> str:
-        """Returns the data directory of a role."""
         return self.flag(role, "data-dir") or DATA_DIRS[role]
 
     @property

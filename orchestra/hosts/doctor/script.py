@@ -1,8 +1,7 @@
 """The POSIX sh script that prints a machine's facts, as lines of `KEY VALUE`. A key may repeat.
 
-`orchestra doctor`, which checks whether a machine can run Orchestra, runs it locally. `orchestra fleet`, the
-installer for remote hosts, runs it on each host over SSH. `facts.py` parses the output, and explains each
-fact. The script needs neither Python nor root, changes nothing, and omits the facts that it cannot read.
+It runs locally, or on each host of a fleet over SSH. `facts.py` parses the output, and explains each fact.
+The script needs neither Python nor root, changes nothing, and omits the facts that it cannot read.
 
 Some keys are not obvious:
 

@@ -13,11 +13,8 @@ def version_findings(
 ) -> Iterator[Finding]:
     """Yields a finding if the masters, the nodes and this command do not all have the same version.
 
-    A `Finding` is a problem and its remedy, for the report of `orchestra doctor`. Its flag `is_fatal` marks a
-    problem that keeps the cluster from working. `cli_version` is this command's version, and `masters` maps
-    the name of each master (control plane server) to its version.
+    `masters` maps the name of each master to its version.
     """
-    # The masters and nodes that run each version, by that version.
     by_version = defaultdict(list)
     for name, version in masters.items():
         by_version[version].append(f"master {name}")
@@ -26,7 +23,6 @@ def version_findings(
         if version := orchestra_version_of(node.status.nodeInfo.kubeletVersion):
             by_version[version].append(f"node {node.metadata.name}")
     if len(by_version) > 1:
-        # `abbreviate_names` shortens a long list, as in "a, b, c, d and 3 more".
         listed = "; ".join(
             f"{version} on {abbreviate_names(names)}" for version, names in sorted(by_version.items())
         )

@@ -1,9 +1,4 @@
-"""The checks of a machine that belongs to the mesh, the WireGuard network between a cluster's sites.
-
-`orchestra doctor` runs them on a machine whose agent has keys for the mesh, and `orchestra fleet up` on the
-hosts of a fleet with several sites. Each check is a pure function of the machine's facts, and yields
-findings: a problem with its remedy.
-"""
+"""The checks of a machine that belongs to the WireGuard mesh, or is a host of a fleet with several sites."""
 
 from collections.abc import Iterator
 from typing import Final

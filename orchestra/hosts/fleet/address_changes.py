@@ -1,18 +1,8 @@
 """Repairs a cluster after its masters' machines have got new IP addresses, for example from DHCP.
 
-`orchestra fleet up`, which installs a cluster on the hosts that an inventory file lists, calls it. Masters
-(the control plane) know each other by address, and node agents remember the masters' addresses. Both are
-restarted over SSH with an extra command-line flag that has the new addresses: `initial-cluster` for a master,
-and `master` for an agent. The flag is removed again afterwards.
-
-`fleet.cluster` queries the running cluster. `fleet.remotes` has a `RemoteHost` for each host in the
-inventory, and `fleet.working` has those on which no step has failed. `run_on_each` works on hosts in
-parallel. If one fails, it shows the error and continues with the others.
-
-A host runs up to two daemons, MASTER and AGENT. A daemon's *settings* are its command-line flags, which
-`configure` writes to a file on the host. A host's `installed` describes what is installed on it now, and its
-`desired_*` methods return what the inventory asks for. `has_joined` says whether a daemon has joined the
-cluster.
+Masters know each other by address, and agents remember the masters' addresses. `fleet up` restarts both with
+an extra flag that has the new addresses: `initial-cluster` for a master, and `master` for an agent. The flag
+is removed again afterwards.
 """
 
 from orchestra.base.addresses import API_PORT, PEER_PORT, host_port
@@ -30,10 +20,7 @@ async def readdress_masters(fleet: FleetOperation) -> bool:
     They restart in parallel, because a restarted master cannot become healthy until a majority of the masters
     can reach each other again.
     """
-    # `has_moved` means that the host's master advertises an address (`installed.address`) that its machine no
-    # longer has. The host's `address` is then the new one.
     moved = [each for each in fleet.working if each.has_moved]
-    # PEER_PORT carries the Raft traffic between masters.
     peers = [f"{each.name}={host_port(each.address, PEER_PORT)}" for each in _working_masters(fleet)]
 
     async def restart(remote: RemoteHost) -> None:

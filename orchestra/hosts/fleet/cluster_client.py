@@ -1,15 +1,10 @@
 """Queries and changes a cluster for `orchestra fleet`, by running `orchestra` on a master's host over SSH.
 
-The fleet commands install and manage a cluster on a list of hosts, the "inventory". They need nothing but
-SSH: no cluster credentials, and no route to the API server, which may be behind a jump host.
+So the fleet commands need nothing but SSH: no cluster credentials, and no route to the API server, which may
+be behind a jump host.
 
-A "master" runs the control plane, and is a member of the cluster's Raft group. The "leader" is the master
-that leads that group. An "agent" runs a node. A host's master and its node have the same name. The parameter
-`role` is MASTER or AGENT, whereas a ListedMaster's `role` is its role in Raft, such as "leader" or "learner".
-A ListedMaster is one row of `orchestra member list`. It is healthy if the master runs and is not a learner.
-
-Each wait passes a function `why_not` to `poll_until_ok`. It returns what is still wrong, or "" to end the
-wait. When the time is up, `poll_until_ok` raises OrchestraError with the last such text.
+A host's master and its node have the same name. The parameter `role` is MASTER or AGENT, whereas a
+ListedMaster's `role` is its role in Raft, such as "leader" or "learner".
 """
 
 import asyncio
@@ -77,8 +72,7 @@ class SshClusterClient:
 
     def master_hosts(self) -> list[RemoteHost]:
         """Returns the hosts whose master has joined the cluster, in the order in which to try them."""
-        # `installed` describes what is installed on a host. `failure` is set once a step of the current fleet
-        # command has failed there, and such hosts are tried last.
+        # Hosts on which a step of the current command has failed are tried last.
         found = [each for each in self._remotes if each.installed.has_joined(MASTER)]
         return sorted(found, key=lambda each: (each is not self._preferred, bool(each.failure)))
 
@@ -132,15 +126,12 @@ class SshClusterClient:
         """Returns the objects of a kind that `orchestra get` lists, given its further arguments."""
         items = json.loads(await self.run("get", kind.plural, *arguments, "-o", "json"))["items"]
         decoded = (from_manifest(item, strict=False) for item in items)
-        # `kind.message` is the protobuf class of the kind's objects.
         return [obj for obj, _unknown_fields in decoded if isinstance(obj, kind.message)]
 
     async def get_nodes(self) -> "dict[str, core.Node]":
-        """Returns all nodes by name."""
         return {node.metadata.name: node for node in await self.get_objects(NODE)}
 
     async def get_node(self, name: str) -> "core.Node | None":
-        """Returns the node of this name, or None if there is none."""
         return next(iter(await self.get_objects(NODE, f"--field-selector=metadata.name={name}")), None)
 
     async def get_members(self) -> dict[str, ListedMaster]:

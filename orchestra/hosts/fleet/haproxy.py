@@ -1,9 +1,7 @@
 """Installs HAProxy over SSH on nodes that have no suitable one, for `orchestra fleet up` and `fleet upgrade`.
 
-A node needs HAProxy to serve Ingresses and Gateways. A "suitable" one is version 2.4 or newer, and is built
-with OpenSSL and PCRE. The user's computer downloads it from Debian's package repository, and packs it into an
-archive (a .tar.gz file) that it caches on disk. `show_step` replaces a host's progress line on the terminal,
-and `show_note` prints a line that stays.
+A "suitable" one is version 2.4 or newer, and is built with OpenSSL and PCRE. The user's computer downloads it
+from Debian's archive, packs it, and caches it.
 """
 
 from orchestra.base.errors import OrchestraError
@@ -19,11 +17,9 @@ from orchestra.hosts.services.layout import AGENT
 async def ensure_haproxy(bundles: BundleBuilder, remote: RemoteHost, *, dry_run: bool = False) -> None:
     """Installs Debian's newest HAProxy on a node that has no suitable one.
 
-    If Orchestra has installed the node's HAProxy before, it is updated. `bundles` builds the archive, and the
-    module `releases` unpacks it on the host. A cluster works without HAProxy, so a failure is only a warning.
-    Raises: Unreachable if SSH fails.
+    If Orchestra has installed the node's HAProxy before, it is updated. A cluster works without HAProxy, so a
+    failure is only a warning. Raises: Unreachable if SSH fails.
     """
-    # Only hosts with the role AGENT are nodes.
     if AGENT not in remote.host.roles:
         return
     # The name of the HAProxy archive that Orchestra has installed on the host before, or "" if there is none.
@@ -31,14 +27,12 @@ async def ensure_haproxy(bundles: BundleBuilder, remote: RemoteHost, *, dry_run:
     installed = ""
     try:
         installed, version_outputs = await releases.find_haproxies(remote.shell)
-        # The host's own HAProxy is used if the output of its `haproxy -vv` shows that it is suitable.
-        # `why_unusable` returns "" in that case.
+        # The host's own HAProxy is used if it is suitable.
         if not installed and not all(map(why_unusable, version_outputs)):
             return
         if dry_run:
             remote.show_note("would look for a newer HAProxy" if installed else "would get HAProxy")
             return
-        # The CPU architecture of the host's programs, which may be 32-bit on a 64-bit kernel.
         architecture = remote.facts.user_arch
         # For a first installation, an older archive from this computer's cache is used if the download fails.
         archive = await bundles.program(HAPROXY, architecture, may_be_old=not installed)

@@ -2,8 +2,8 @@
 
 `orchestra compose down` keeps a project's "data objects": its PersistentVolumeClaims, whose annotations say
 which volume of the Compose file each one holds, and the ConfigMap that says where its bind mounts are. The
-Compose file alone does not determine them. So before a cluster is deleted, `read_data_objects` fetches them,
-and `kept_volumes.py` saves them with each host's volumes, and creates them in the next cluster.
+Compose file alone does not determine them. So before a cluster is deleted, `read_data_objects` fetches them.
+They are saved with each host's volumes, and created in the next cluster.
 
 The package `orchestra.compose` is imported lazily, because most commands of `orchestra fleet` do not need it.
 """

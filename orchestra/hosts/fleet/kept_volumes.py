@@ -1,12 +1,12 @@
 """Keeps a host's persistent volumes usable from one installation of Orchestra to the next.
 
 Uninstalling deletes the cluster's store, and with it the PersistentVolume objects, but keeps the volumes'
-folders. So `removal.py` has `record_kept_volumes` write a manifest of these objects next to the folders. When
-the host becomes a node again, `launch.py` has `adopt_kept_volumes` create them in the cluster. Each is
-reserved for its former claim, so a new claim with the same namespace and name gets the data. The manifest
-also has the "data objects" of the Compose projects that use the volumes (see `kept_projects.py`).
+folders. So `record_kept_volumes` writes a manifest of these objects next to the folders. When the host
+becomes a node again, `adopt_kept_volumes` creates them in the cluster. Each is reserved for its former claim,
+so a new claim with the same namespace and name gets the data. The manifest also has the "data objects" of the
+Compose projects that use the volumes (see `kept_projects.py`).
 
-A "provisioned" volume is one whose folder Orchestra has created. `remote` runs commands on the host.
+A "provisioned" volume is one whose folder Orchestra has created.
 """
 
 import json

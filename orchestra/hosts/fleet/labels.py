@@ -1,9 +1,8 @@
 """Handles the node labels that only an administrator may set, for `orchestra fleet`.
 
-That command installs a cluster on the hosts listed in an inventory file, which may give labels for each
-host's Node. As with Kubernetes' NodeRestriction, the node agent (Orchestra's kubelet) may not set restricted
-labels, such as `node-role.kubernetes.io/worker`, on its own Node. So the command leaves those out of the
-agent's flags, and patches the Node itself, with an administrator's rights.
+As with Kubernetes' NodeRestriction, an agent may not set restricted labels, such as
+`node-role.kubernetes.io/worker`, on its own Node. So the command leaves those out of the agent's flags, and
+patches the Node itself, with an administrator's rights.
 """
 
 from collections.abc import Mapping
@@ -20,7 +19,6 @@ MANAGED_LABELS_ANNOTATION: Final = "orchestra.dev/fleet-labels"
 
 def labels_of(host: InventoryHost) -> Mapping[str, str]:
     """Returns the labels that the inventory gives a host's node."""
-    # `host.agent` maps the name of each agent flag in the inventory to its value.
     labels = host.agent.get("labels")
     return cast("Mapping[str, str]", labels) if isinstance(labels, Mapping) else {}
 

@@ -1,24 +1,4 @@
-"""Implements `orchestra fleet up` and `fleet add`: checks hosts, installs Orchestra, and joins them.
-
-A "fleet" is a set of hosts that Orchestra manages over SSH, and its "inventory" lists them. A host's "roles"
-are "master" (control plane) and "agent" (node), and each role's "settings" are the flags in its configuration
-file. A "release" is one build of Orchestra, and a "bundle" has the files that a host needs to run it. A "join
-string" holds the masters' addresses and a token, with which a new master or agent joins the cluster.
-
-`fleet.remotes` has all hosts of the command, and `fleet.working` those that have not failed in it. A host's
-"findings" are the problems that its checks have found. A "restricted" label is one that an agent may not give
-its own node.
-
-For each `remote`, `host` is its entry in the inventory, `facts` describes the machine, and `installed` is
-what Orchestra has set up there so far. `name` is the name of its node and master in the cluster.
-`display_name` is its SSH address, and `address` is where the other hosts reach it. `has_moved` is true if the
-host's master advertises an address that the machine no longer has. `fleet.run_on` does some work on one host
-and returns whether it succeeded. A failure is shown, and excludes the host from the rest of the command.
-
-`fleet.cluster.master_hosts()` returns the hosts whose master is known to have joined the cluster, and
-`fleet.cluster.run` runs `orchestra` on one of them. `wait_until_in_cluster` waits until a master is a Raft
-voter, or until an agent's node is Ready.
-"""
+"""Implements `orchestra fleet up` and `fleet add`: checks hosts, installs Orchestra, and joins them."""
 
 import json
 from collections.abc import Awaitable, Callable, Collection, Sequence
@@ -58,7 +38,6 @@ class Launch:
 
     fleet: FleetOperation
     bundles: BundleBuilder
-    # Changes hosts one at a time, and checks each host's health before it goes on to the next.
     changes: RollingChanges
     # The backup from which a new cluster is restored, if there is one.
     restore: FleetRestore | None = None
@@ -72,8 +51,7 @@ class Launch:
     fix_flag: str = "--fix"
     # Whether to check the hosts for mirrored volumes, even if none of them has such a volume yet.
     wants_mirrors: bool = False
-    # `remote.restart` returns a note for the user that names the host's init system, such as systemd. These
-    # are the notes printed so far, so that none is printed twice.
+    # The notes about the hosts' init systems that have been printed, so that none is printed twice.
     _shown_init_notes: set[str] = field(default_factory=set)
     # What the checks have found out about the hosts' sites.
     _survey: Survey = field(default_factory=lambda: Survey({}))
@@ -87,7 +65,7 @@ class Launch:
         Raises: OrchestraError unless the launch can begin.
         """
         fleet = self.fleet
-        # `inspect` fills `facts` and `installed`. Skip the hosts for which it has already run.
+        # Skip the hosts that have been inspected already.
         await fleet.run_on_each(
             [each for each in fleet.remotes if not each.facts.hostname], RemoteHost.inspect
         )
@@ -239,8 +217,6 @@ class Launch:
         await fleet.run_on_each(
             [each for each in fleet.working if AGENT in _missing_roles(each)], partial(self._join, AGENT)
         )
-        # `changes.apply` restarts a host's roles with the new settings. Agents come first, then masters. The
-        # Raft leader is last, so that leadership moves only once.
         for remote in await fleet.in_restart_order(
             each for each in fleet.working if _outdated_settings(each)
         ):
@@ -309,12 +285,10 @@ class Launch:
     async def prepare(self, remote: RemoteHost) -> None:
         """Installs a release on a new host, and starts a stopped master.
 
-        It also installs HAProxy if needed, with which a node serves Ingresses and Gateways, wireguard-go,
-        and restic.
+        It also installs HAProxy, wireguard-go and restic if needed.
         """
         if not remote.installed.release or not any(map(remote.installed.has_joined, ROLES)):
             release = await copy_release(self.bundles, remote)
-            # Makes it the release that the host runs.
             await releases.switch(remote.shell, release)
             remote.installed = replace(remote.installed, release=release)
             # The host joins later, in `install`. Until then, this is its progress line.
@@ -442,7 +416,6 @@ def _outdated_settings(remote: RemoteHost) -> dict[str, Settings]:
     That is a role whose settings have changed, or any role if the host's last change was interrupted.
     """
     installed = remote.installed
-    # The host records a release to roll back to (`fallback`) only while a change is in progress.
     was_interrupted = bool(installed.fallback)
     wanted = {role: remote.desired_settings(role) for role in ROLES if installed.has_joined(role)}
     return {role: new for role, new in wanted.items() if was_interrupted or new != installed.settings[role]}

@@ -1,11 +1,7 @@
 """The state of one `orchestra fleet` command: its hosts, and which of them have failed.
 
-A "fleet" is a set of hosts that Orchestra manages over SSH. Every fleet command creates a FleetOperation, and
-runs its steps through it, so that one failing host does not abort the work on the others.
-
-An `InventoryHost` is a machine as the fleet's list of hosts describes it, and a `RemoteHost` runs commands on
-it. A RemoteHost's `name` is its node's name, and its `display_name` is its SSH target: HOST or HOST:PORT,
-without a user. Its `failure` is the text of its error, or "" if it has not failed.
+Every fleet command runs its steps through a FleetOperation, so that one failing host does not abort the work
+on the others.
 """
 
 import asyncio
@@ -33,7 +29,6 @@ class FleetOperation:
         self, hosts: Sequence[InventoryHost], ssh: SshPool, progress: FleetProgress, timeout_seconds: float
     ) -> None:
         self.remotes = [RemoteHost(host, ssh.shell(host), progress, timeout_seconds) for host in hosts]
-        # Prints a line that concerns no single host.
         self.print_line = progress.print_line
         # The cluster's API, reached through these hosts. It shares the list `self.remotes`, not a copy, so it
         # no longer uses a host that a command has removed from that list.
@@ -82,7 +77,6 @@ class FleetOperation:
                 await work(remote)
         except OrchestraError as error:
             remote.failure = str(error)
-            # Prints the error's text under the host's name, and then displays the host's state as failed.
             remote.show_note(f"error: {error}")
             remote.progress.show_failed(remote.display_name)
         return not remote.failure
@@ -90,8 +84,8 @@ class FleetOperation:
     async def in_restart_order(self, remotes: Iterable[RemoteHost]) -> list[RemoteHost]:
         """Returns those of the hosts that have not failed, in the order in which to restart them.
 
-        Hosts that run only an agent (the node daemon) come first, and then the masters (control plane
-        servers). The masters' elected leader comes last, so that leadership moves only once.
+        Hosts that run only an agent come first, and then the masters. The leader comes last, so that
+        leadership moves only once.
 
         Raises: OrchestraError.
         """

@@ -1,9 +1,6 @@
 """The decisions of `orchestra fleet` that need no I/O: hosts' roles and settings, and their restart order.
 
-A "fleet" is a set of hosts that Orchestra manages over SSH, and its "inventory" lists them. A host's "roles"
-are "master" (control plane) and "agent" (node), and each role's "settings" are the flags in its configuration
-file. A "release" is one build of Orchestra, named VERSION-HASH. A "join string" holds the masters' addresses
-and a token, with which a new master or agent joins the cluster.
+A role's "settings" are the flags in its configuration file.
 """
 
 from collections import Counter
@@ -143,7 +140,6 @@ def merge_hosts(
             host = replace(
                 host,
                 user=host.user or (users.pop() if len(users) == 1 else ""),
-                # These two fields hold the inventory's settings for each role.
                 master=_shared_settings([each.master for each in known]),
                 agent=_shared_settings([each.agent for each in known]),
             )
@@ -190,7 +186,6 @@ def settings_of(role: str, host: InventoryHost, address: str) -> Settings:
     common = {"name": host.name, "data-dir": DATA_DIRS[role]}
     if role == AGENT:
         # Without a fixed address, the agent detects its machine's address, and follows changes of it.
-        # `agent_flags` returns `host.agent`, less the node labels that a node may not set on itself.
         fixed_address = {"address": host.address} if host.address else {}
         # A master that may change its address is still reachable over loopback, also while the machine is
         # offline.
@@ -202,7 +197,6 @@ def settings_of(role: str, host: InventoryHost, address: str) -> Settings:
         **common,
         "listen": host_port(wildcard_address, API_PORT),
         "advertise": host_port(address, API_PORT),
-        # The masters replicate their data to each other on this port.
         "peer-listen": host_port(wildcard_address, PEER_PORT),
         **host.master,
     }

@@ -1,14 +1,7 @@
 """The preflight checks of `orchestra fleet up`, which examine hosts over SSH before anything is installed.
 
-`fleet up` installs a cluster on a set of hosts. This module collects each host's facts, and tests the ports
-between the hosts with real packets. Most of the evaluation is in `orchestra.hosts.doctor`, which `orchestra
-doctor` uses too. The results are "findings": a problem with its remedy. A host's "roles" are "master"
-(control plane) and "agent" (node). The "inventory" is the user's file that lists the hosts. A
-`MachinePurpose` has a host's roles and their command-line flags, which determine its ports and folders.
-
-A "path" (`ProbePath`) is one connection to test: from a `source` host to a `port` of a `target` host. That
-port is a `RolePort`, which has a protocol and a number. So is VXLAN_PORT, the UDP port of the pod network. A
-master serves the API at `api_port`, and other masters reach it at `peer_port`.
+This module collects each host's facts, and tests the ports between the hosts with real packets. Most of the
+evaluation is in `orchestra.hosts.doctor`.
 """
 
 import asyncio
@@ -115,12 +108,10 @@ async def examine_hosts(
 
 def installation_findings(host: ExaminedHost) -> Iterator[Finding]:
     """Yields the problems that keep Orchestra from being installed on a host."""
-    # The validator returns an error message, which is empty for a valid name.
     if dns_subdomain(host.name):
         remedy = "give it a `name` in the inventory, of lower-case letters, digits and hyphens"
         yield Finding(f'"{host.name}" cannot be the name of a node', remedy, is_fatal=True)
     facts = host.facts
-    # `user_arch` is the architecture of the host's programs, which may be 32-bit on a 64-bit kernel.
     if facts.python_version < OLDEST_PYTHON and not can_download_python(
         facts.user_arch, facts.libc, facts.libc_version
     ):
@@ -252,8 +243,7 @@ async def run_probe(
     has_python = facts.python_version >= _PROBE_PYTHON_MIN
     if not (has_python or is_installed):
         raise OrchestraError("the test needs Python on the host")
-    # Without a usable Python, use the one that came with Orchestra. CURRENT is the path of the installed
-    # release on the host.
+    # Without a usable Python, use the one that came with Orchestra.
     python = facts.python if has_python else f"{CURRENT}/bin/python"
     command = (python, "-IS", "-", step, token, json.dumps(step_input))
     result = await shell.run('exec "$@"', *command, stdin=inspect.getsource(probe).encode())

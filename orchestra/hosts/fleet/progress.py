@@ -1,4 +1,4 @@
-"""The progress display of the `orchestra fleet` commands, which set up many hosts at once over SSH.
+"""The progress display of the `orchestra fleet` commands.
 
 On a terminal, each host has a "live" line at the bottom, which shows its current step and is redrawn in
 place. Otherwise, each step is printed as a new line. The output of `show_note` and `print_line` is
@@ -47,7 +47,6 @@ class FleetProgress:
         self._write("".join(self._line(host, line) + "\n" for line in text.splitlines()))
 
     def print_line(self, text: str) -> None:
-        """Prints a line that is about no single host."""
         self._write(text + "\n")
 
     @contextmanager

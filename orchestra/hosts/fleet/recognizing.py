@@ -1,10 +1,8 @@
 """Pure functions that recognize a host by what is installed on it, for `orchestra fleet up`.
 
-A "fleet" is a set of hosts that Orchestra manages over SSH. The user's computer saves a list of these hosts
-(`InventoryHost`s), each with its "SSH target": the name or address that ssh connects to. But a host may since
-have got another address, or may have been installed from another computer. Its configuration files still have
-its node name and its "settings", which are the flags of its two possible "roles": master (control plane
-server) and agent (node).
+The user's computer saves a list of the fleet's hosts, each with its SSH target. But a host may since have got
+another address, or may have been installed from another computer. Its configuration files still have its node
+name and its settings.
 """
 
 from collections.abc import Sequence
@@ -44,8 +42,7 @@ def with_ssh_target(host: InventoryHost, reached_as: InventoryHost) -> Inventory
 def with_installed_settings(host: InventoryHost, installed: Installation) -> InventoryHost:
     """Returns `host` with the settings that were found in its configuration files (`installed`).
 
-    It is for a host that the user named on the command line, and that the saved list lacks. The fields
-    `master` and `agent` hold those roles' settings, and `address` is where other hosts reach this one.
+    It is for a host that the user named on the command line, and that the saved list lacks.
     """
     settings = installed.settings
     address = str(settings.get(AGENT, {}).get("address", ""))

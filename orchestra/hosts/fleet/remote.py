@@ -1,12 +1,4 @@
-"""One host during an `orchestra fleet` command: reads what is installed there, and controls its services.
-
-A "fleet" is a set of hosts that Orchestra manages over SSH, and its "inventory" lists them. A host's "roles"
-are its services, "master" (control plane) and "agent" (node), and each role's "settings" are the flags in its
-configuration file. A "release" is one build of Orchestra; a host may have several, of which one is current.
-
-On a host, ROOT is Orchestra's installation directory. CURRENT is the symbolic link in it to the current
-release, and PROGRAM is that release's `orchestra` command.
-"""
+"""One host during an `orchestra fleet` command: reads what is installed there, and controls its services."""
 
 import asyncio
 import contextlib
@@ -56,8 +48,8 @@ done"""
 _WRITE_SCRIPT: Final = """set -e; mkdir -p "${1%/*}"; umask 077; cat >"$1.new"
 [ "$(wc -c <"$1.new")" -eq "$2" ]; sync "$1.new"; mv "$1.new" "$1"
 """
-# Runs a command against the host's own master. ORCHESTRA_CONFIG is the equivalent of KUBECONFIG. It is set to
-# /dev/null because the root user's file may select another cluster.
+# Runs a command against the host's own master. ORCHESTRA_CONFIG is set to /dev/null because the root user's
+# file may select another cluster.
 _ORCHESTRA_SCRIPT: Final = f'ORCHESTRA_CONFIG=/dev/null ORCHESTRA_SERVER=127.0.0.1:{API_PORT} exec "$@"'
 # Asks the host's master which user a token belongs to. `cluster authority` prints the cluster's CA
 # certificates. The token comes on standard input, because ps would show an argument.
@@ -99,7 +91,7 @@ class RemoteHost:
     All methods raise OrchestraError.
     """
 
-    # The host's entry in the inventory. Its `target` is the name or address that ssh connects to.
+    # The host's entry in the inventory.
     host: InventoryHost
     shell: RemoteShell
     progress: FleetProgress
@@ -325,7 +317,6 @@ class RemoteHost:
 
 def _parse_settings(role: str, text: str) -> Settings:
     try:
-        # Parses the text as YAML.
         result = read_value(text.encode())
     except Unreadable as problem:
         raise OrchestraError(f"{settings_path(role)}:{problem.line}: is not valid YAML: fix it") from None

@@ -1,8 +1,5 @@
-"""Implements `orchestra fleet remove` and `fleet reset`: removes hosts from a cluster, and uninstalls them.
-
-All work is done over SSH. A host's "roles" are its services: "master" (control plane) and "agent" (node).
-`remote` is the host to remove: it runs commands there, and `remote.installed` describes what is installed on
-it. `cluster.run` runs an `orchestra` command on the host of a running master.
+"""Implements `orchestra fleet remove` and `fleet reset`: removes hosts from a cluster, and uninstalls
+them.
 """
 
 from collections.abc import Sequence
@@ -76,7 +73,6 @@ async def check_removable(cluster: SshClusterClient, remote: RemoteHost, *, forc
     masters = await cluster.get_members()
     if set(masters) == {remote.name}:
         raise OrchestraError("it is the last master: `orchestra fleet reset` ends the cluster")
-    # This raises if the host has a master and another master is down.
     await cluster.check_may_stop(remote.name)
     if remote.facts.is_in_mesh and not force:
         pair = pair_that_needs(await read_status(cluster), relay=remote.name)
@@ -142,7 +138,6 @@ async def remove(
     warning = deletion_warning(node) if node is not None and is_away else ""
     if warning:
         remote.show_note(f"warning: {warning}")
-    # If the host runs a master, take that out of the masters' Raft group.
     await cluster.remove_from_cluster(remote.name, MASTER)
     if is_away:
         remote.show_note("Orchestra stays on its disk.")
@@ -152,7 +147,6 @@ async def remove(
             )
     else:
         await uninstall(remote, delete_data=delete_data)
-    # Revoke the credentials of the host's agent.
     await cluster.remove_from_cluster(remote.name, AGENT)
     await cluster.run("delete", "node", remote.name, "--ignore-not-found")
     remote.show_step("removed")
@@ -197,11 +191,10 @@ async def uninstall(
         # The file ending in .new is left over if a write of the settings was interrupted.
         await shell.run('rm -f "$1" "$1.new"', settings_path(role))
         folders.append(folder)
-    # An unfinished restore from a backup leaves its copy of the backup in RESTORE_FOLDER.
+    # An unfinished restore leaves its copy of the backup in RESTORE_FOLDER.
     await shell.run('rm -rf "$@"', restoring.RESTORE_FOLDER, ADDRESSES_FILE)
-    # An upgrade records on the host which release to roll back to. Clear any leftover record.
+    # An interrupted upgrade may have left this record.
     await remote.set_fallback(release="")
-    # Delete all installed versions of Orchestra, and note that the host now has nothing installed.
     remote.has_releases_to_remove = True
     if not remote.host.is_local:
         await finish(remote)

@@ -1,8 +1,7 @@
 """Installs restic over SSH on the hosts of a fleet whose backups need it.
 
-If the masters have --backup-password-file, they run restic, and with --backup-volumes so do all nodes.
-`orchestra fleet up`, `fleet add` and `fleet upgrade` call this module. As with HAProxy, the user's computer
-downloads the program from Debian's package repository.
+If the masters have --backup-password-file, they run restic, and with --backup-volumes so do all nodes. As
+with HAProxy, the user's computer downloads the program from Debian's package repository.
 """
 
 from collections.abc import Iterable

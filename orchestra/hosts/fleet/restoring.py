@@ -1,14 +1,7 @@
 """Implements `orchestra fleet up --restore`, which creates a new cluster from a backup.
 
 The backup is copied over SSH to the host of the first master, whose data directory is restored from it. The
-other hosts then join as usual, and at the end the persistent volumes are restored. `launch.py` calls these
-steps.
-
-A `FleetOperation` is one run of an `orchestra fleet` command: `remotes` has all of its hosts, and `working`
-those on which no step has failed (`failure`). Its `cluster` is a client that runs `orchestra` commands over
-SSH on one of the `master_hosts()`, the hosts whose master has joined the cluster. A host's `installed.roles`
-are the services that are set up on it, MASTER (control plane) and AGENT (node). The "inventory" is the user's
-list of the hosts and their settings.
+other hosts then join as usual, and at the end the persistent volumes are restored.
 """
 
 import math
@@ -75,7 +68,6 @@ class FleetRestore:
         for source, target in ((self.file, _BACKUP_FILE), (self.keys, f"{_BACKUP_FILE}.keys")):
             await remote.shell.run(_COPY_SCRIPT, target, stdin=source, seconds=math.inf)
         remote.show_step("restoring the backup")
-        # The master's flags according to the inventory. PEER_PORT is the port for Raft between masters.
         settings = remote.desired_settings(MASTER)
         await remote.shell.run(_CLEAR_INTERRUPTED_SCRIPT, _DATA_DIR_LINK, str(settings["data-dir"]))
         initial_cluster = f"--initial-cluster={remote.name}={host_port(remote.address, PEER_PORT)}"
@@ -98,7 +90,6 @@ class FleetRestore:
             # A node that is not among the hosts is kept if its agent has connected to the restored cluster.
             if not await cluster.is_connected(name):
                 fleet.print_line(f"The backup's node {name} is not among these hosts, and is removed.")
-                # This revokes the agent's credentials.
                 await cluster.remove_from_cluster(name, AGENT)
                 await cluster.run("delete", "node", name, "--ignore-not-found")
                 # Force-delete the node's pods, so that their replacements start at once. They ran only in the

@@ -1,14 +1,4 @@
-"""Upgrades, reconfigures and reboots the hosts of a running cluster, one host at a time.
-
-The commands `orchestra fleet upgrade` and `fleet reboot` use it, as does `fleet up` when it changes the
-settings of existing hosts. A "fleet" is a set of hosts that Orchestra manages over SSH. A "release" is one
-build of Orchestra, which is installed on a host beside earlier ones. A host's "roles" are its services:
-"master" (the control plane) and "agent" (the node agent). A role's "settings" are the flags in its
-configuration file.
-
-A `RemoteHost` is one host of the fleet. Its `installed` describes the release, roles and settings that it has
-now. Its `timeout_seconds` is the time limit of each step, from --timeout.
-"""
+"""Upgrades, reconfigures and reboots the hosts of a running cluster, one host at a time."""
 
 import asyncio
 from collections.abc import Collection, Mapping, Sequence
@@ -29,8 +19,6 @@ from orchestra.hosts.services.layout import AGENT, MASTER
 async def copy_release(bundles: BundleBuilder, remote: RemoteHost) -> str:
     """Copies a release to a host, without switching to it. Returns the release's name.
 
-    `bundles` packs the release for the host's platform, which `remote.facts` describes.
-
     Raises: OrchestraError.
     """
     release = await bundles.release()
@@ -46,8 +34,6 @@ class RollingChanges:
     All methods raise OrchestraError.
     """
 
-    # The state of the running command. Its `run_on` runs a function for one host, shows any error, and
-    # returns whether the function succeeded. Its `cluster` is a client of the cluster's API.
     fleet: FleetOperation
     # How long a changed host must keep running to count as healthy.
     settle_seconds: float
@@ -67,10 +53,9 @@ class RollingChanges:
         fleet = self.fleet
         # Each upgraded host, with the release that it ran before.
         upgraded = list[tuple[RemoteHost, str]]()
-        # The order is: hosts with only a node agent, then the follower masters, then the leader.
         for remote in await fleet.in_restart_order(targets):
-            # `apply` records `fallback`, the release to roll back to, on the host during a change. If it is
-            # still set, an earlier command was interrupted, and the current release may not be healthy.
+            # If `fallback` is still set, an earlier command was interrupted, and the current release may not
+            # be healthy.
             former_release = remote.installed.fallback or remote.installed.release
             is_safe = await fleet.run_on(remote, fleet.cluster.wait_for_redundancy)
             if is_safe and await fleet.run_on(remote, partial(self.apply, release=targets[remote])):
@@ -80,7 +65,6 @@ class RollingChanges:
                 for earlier, release in reversed(upgraded):
                     await fleet.run_on(earlier, partial(self.apply, release=release))
             return
-        # Delete old releases. Each host keeps the current one, the previous one, and any that a process uses.
         await fleet.run_on_each(targets, lambda each: releases.prune(each.shell))
 
     async def apply(
@@ -127,7 +111,6 @@ class RollingChanges:
         for role in settings:
             remote.show_step(f"restarting its {role} with {release}")
             await remote.restart(role)
-            # This waits until the master is a running Raft voter, or until the agent's node is Ready.
             await self.fleet.cluster.wait_until_in_cluster(remote.name, role)
 
     async def _ready_pods(self, remote: RemoteHost) -> set[str]:
@@ -171,7 +154,6 @@ class RollingChanges:
         cluster = self.fleet.cluster
         ready_pods = await self._ready_pods(remote)
         async with cluster.drained(remote, force=self.force):
-            # Fails if this host runs a master and another master is down already.
             await cluster.check_may_stop(remote.name)
             await remote.reboot()
             for role in remote.installed.roles:

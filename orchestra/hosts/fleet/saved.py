@@ -1,14 +1,8 @@
-"""What the user's computer stores about each fleet, for the `orchestra fleet` commands.
+"""What the user's computer stores about each fleet.
 
-A "fleet" is a set of hosts that Orchestra manages over SSH. Its "inventory", the list of its hosts, is saved
-in `fleets/NAME.yaml` beside the client configuration, so that later commands need not name the hosts. The
-client configuration also gets a context of that name, as in a kubeconfig, with the addresses of the masters
-(control plane servers), the cluster's CA certificates ("authorities") and an administrator's token.
-
-A `FleetOperation` is one run of a fleet command. `FleetOperation.cluster.run(...)` runs `orchestra ...` over
-SSH on a master's host, and returns the output. `FleetOperation.remotes` has a `RemoteHost` for each host:
-`host` is its entry in the inventory, and `installed` describes Orchestra's installation there. A host's SSH
-"target" is the name or address at which SSH reaches it.
+The inventory is saved in `fleets/NAME.yaml` beside the client configuration, so that later commands need not
+name the hosts. The client configuration also gets a context of that name, with the addresses of the masters,
+the cluster's CA certificates ("authorities") and an administrator's token.
 """
 
 import getpass
@@ -57,7 +51,6 @@ class SavedFleet:
     def __init__(self, name: str, given: Inventory, *, from_arguments: bool) -> None:
         self._folder = fleets_folder()
         self.name = name or given.name or self._current_name()
-        # `dns_subdomain` returns an error message, or None for a valid name.
         if problem := dns_subdomain(self.name):
             raise UsageError(f'the fleet\'s name "{self.name}" is not valid: {problem}')
         self._path = self._folder / f"{self.name}.yaml"
@@ -104,8 +97,7 @@ class SavedFleet:
         for each in remotes:
             each.show_step("checking")
         await fleet.inspect()
-        # `remotes` and `self.hosts` are in the same order. If entry 0 is saved with the node name "a", but
-        # "a" now answers at the address of entry 2, then `moved` is {2: 0}.
+        # `remotes` and `self.hosts` are in the same order.
         moved = find_moved_hosts(
             [host.name for host in self.hosts], [each.installed.name for each in remotes]
         )
@@ -122,7 +114,6 @@ class SavedFleet:
                 )
                 # Keep the saved settings, unless an inventory file gives settings for the new address.
                 if self._from_arguments or not is_new:
-                    # The saved entry, with the SSH target at which the host answers now.
                     remote.host = with_ssh_target(self.hosts[moved[index]], reached_as=remote.host)
             elif index in moved.values():
                 fleet.remotes.remove(remote)
@@ -148,7 +139,6 @@ class SavedFleet:
         trusted = load_config().contexts.get(self.name, Context()).authorities.decode()
         for remote in remotes:
             if MASTER in remote.installed.roles:
-                # `orchestra cluster authority` prints the cluster's CA certificates as PEM.
                 result = await remote.run_orchestra("cluster", "authority", check=False)
                 if (
                     trusted
@@ -178,7 +168,6 @@ class SavedFleet:
         """Saves the inventory. Without hosts, it forgets the fleet and its context."""
         if hosts:
             self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            # This writes the file atomically. `SystemDisk` is the real file system.
             replace_file(
                 SystemDisk(), self._path, inventory_text(Inventory(self.name, tuple(hosts))).encode()
             )
@@ -202,10 +191,8 @@ class SavedFleet:
             user = _new_admin_name()
             # The command prints a client configuration for the new user.
             printed = await cluster.run("user", "create", user, "--groups=system:masters")
-            # `read_value` parses YAML.
             token = read_value(printed.encode())["contexts"][user]["token"]
             context = Context(server="", namespace=context.namespace, token=token)
-        # The members are the masters, and `address` is each one's API address.
         addresses = {name: each.address for name, each in (await cluster.get_members()).items()}
         local_name = next((each.name for each in fleet.remotes if each.host.is_local), "")
         if any(each.facts.is_in_mesh or each.place.site for each in fleet.remotes):

@@ -1,9 +1,8 @@
 """Carries out `orchestra install`: installs or repairs this machine's master and agent.
 
 Every step starts from what it finds, so running the command again finishes an interrupted installation,
-starts what has stopped, and keeps the settings. A "release" is one build of Orchestra. `Launch` has the steps
-of `orchestra fleet up`, which need a master among the hosts. A machine that is only a node takes the steps in
-`joining.py` instead.
+starts what has stopped, and keeps the settings. `Launch` has the steps of `orchestra fleet up`, which need a
+master among the hosts. A machine that is only a node takes the steps in `joining.py` instead.
 """
 
 import asyncio
@@ -160,7 +159,7 @@ class Installer:
         """Switches the machine to the running Orchestra, and back if it is not healthy then."""
         machine = self._machine
         installed = machine.installed
-        # `fallback` is set if an earlier upgrade was interrupted. It names the release from before that.
+        # `fallback` is set if an earlier upgrade was interrupted.
         if installed.release == await self._launch.bundles.release() and not installed.fallback:
             return
         release = await copy_release(self._launch.bundles, machine)

@@ -1,9 +1,7 @@
 """Joins this machine to an existing cluster, for `orchestra install --join`.
 
-A "join string" is the output of `orchestra token create`: a token for either masters or agents, the public
-key of the cluster's certificate authority (its "pin"), and the masters' addresses. The machine has no
-administrator's credentials. So it checks a master through that master itself, and a node with the node's own
-certificate. All functions raise OrchestraError.
+The machine has no administrator's credentials. So it checks a master through that master itself, and a node
+with the node's own certificate. All functions raise OrchestraError.
 """
 
 import shutil

@@ -1,7 +1,6 @@
 """Opens this machine as the only host of a fleet, for `orchestra install` and `orchestra uninstall`.
 
-A `FleetOperation` is one run of a command on a list of hosts. Its `RemoteHost` runs shell scripts on a host,
-here in a subprocess instead of over SSH. A "release" is one build of Orchestra in /opt/orchestra.
+Its `RemoteHost` runs shell scripts in a subprocess instead of over SSH.
 """
 
 import errno
@@ -51,7 +50,6 @@ def _locked() -> Iterator[None]:
 async def open_machine(progress: FleetProgress, timeout_seconds: float) -> AsyncIterator[FleetOperation]:
     """Yields an operation whose only host is this machine, already inspected. Raises: OrchestraError."""
     hostname = os.uname().nodename.split(".")[0].lower()
-    # `dns_subdomain` returns an error message for an invalid name.
     host = InventoryHost("localhost" if dns_subdomain(hostname) else hostname, is_local=True)
     with _locked():
         async with SshPool() as pool:

@@ -1,8 +1,6 @@
 """The decisions of `orchestra install` that need no I/O: the machine's name, roles and settings.
 
-The "roles" are "master" (control plane) and "agent" (node), and a role's "settings" are the flags in its
-configuration file. An `Installation` is what the machine has now, and an `InventoryHost` is what it is to
-have.
+An `Installation` is what the machine has now, and an `InventoryHost` is what it is to have.
 """
 
 from collections.abc import Iterable, Mapping
@@ -63,7 +61,6 @@ def desired_host(
         raise OrchestraError(
             f"this machine is installed as {installed.name}: to rename it, run `orchestra uninstall` first"
         )
-    # `dns_subdomain` returns an error message for an invalid name.
     if dns_subdomain(name):
         raise UsageError(
             f'"{name}" cannot be the name of a node: give --name with lower-case letters, digits and hyphens'

@@ -1,8 +1,8 @@
 """Reserves loopback addresses and ports for a cluster that runs on one machine, as in `orchestra up`.
 
 Several such clusters may run at once. So each reserves an "address block", 127.77.N.0/24, in which every
-master (control plane server: m1, m2, ...) and every node agent (Orchestra's kubelet) has its own address.
-The masters' Kubernetes APIs normally listen on 127.0.0.1 instead (see `api_addresses`).
+master and every agent has its own address. The masters' Kubernetes APIs normally listen on 127.0.0.1 instead
+(see `api_addresses`).
 """
 
 import json

@@ -1,13 +1,10 @@
 """Runs a whole cluster on this machine: starts, restarts and stops a process for each master and agent.
 
-The processes are `orchestra master` (the control plane), named m1, m2, ..., and `orchestra agent` (one for
-each node), named n1, n2, .... A "member" is any of these processes, or the masters' load balancer.
+The masters are named m1, m2, ..., and the agents n1, n2, .... A "member" is any of these processes, or the
+masters' load balancer.
 
-To imitate separate machines, each master and agent gets its own loopback address. The addresses come from an
-`AddressBlock`, a /24 in 127.77.0.0/16. Its attribute `lock` is a socket that keeps other clusters from taking
-the same block. By default, however, the masters serve the Kubernetes API on 127.0.0.1, each on its own port.
-
-`orchestra up`, the benchmarks and the tests use this module.
+To imitate separate machines, each master and agent gets its own loopback address from an `AddressBlock`. By
+default, however, the masters serve the Kubernetes API on 127.0.0.1, each on its own port.
 """
 
 import asyncio
@@ -176,7 +173,6 @@ class LocalCluster:
         if self._balanced and count > 1:
             addresses = list(self.servers.values())
             front_address = balancer_address(self._block, addresses)
-            # --cluster-address is the address that the masters put into kubeconfigs.
             self._master_flags = [*self._master_flags, f"--cluster-address={front_address}"]
             log_path = self.data_dir / "balancer.log"
             self.balancer = LocalProcess(
@@ -329,7 +325,6 @@ class LocalCluster:
 
     async def _watch(self, member: LocalProcess) -> None:
         """Reports each exit of a process, and restarts it with a backoff, until the cluster stops."""
-        # `restart_ms` has the first and the longest delay before a restart. None would turn restarts off.
         low, high = member.restart_ms or (1, 1)
         backoff = Backoff(low, high)
         # The number of consecutive runs that have ended with an error soon after their start.
@@ -357,7 +352,7 @@ class LocalCluster:
                 self._misconfigured_agent = member.name
                 self.failed.set()
                 return
-            # `spawn` sets this asyncio.Event again, so that other tasks can wait for the restart.
+            # `spawn` sets the event again, so that other tasks can wait for the restart.
             member.started.clear()
             if not await self._restart(member, backoff):
                 return
@@ -418,10 +413,8 @@ class LocalCluster:
     def _processes_of(self, member: LocalProcess) -> list[int]:
         """Returns the ids of a member's process and of its descendants.
 
-        An agent starts containers through a helper process, its "spawner". When not run as root, the spawner
-        forks and its first process exits, so it is no descendant of the agent. Nor is it one of a restarted
-        agent. `spawners` searches /proc for it by the node's "tag": a random number from the file
-        `files.tag`, with which the spawner is marked.
+        When not run as root, the spawner forks and its first process exits, so it is no descendant of the
+        agent. Nor is it one of a restarted agent. So it is found in /proc by the node's tag.
         """
         from orchestra_agent.runtime.launcher import SpawnerFiles
         from orchestra_agent.runtime.spawner.linux.process_tags import spawners
@@ -452,7 +445,6 @@ class LocalCluster:
             os.close(self._lock)
             self._lock = -1
         if self._given_dir is None and self.data_dir != Path():
-            # If the directory is left in place, the result is a message that says so.
             message = await asyncio.to_thread(remove_temporary, self.data_dir, self._keeps_volumes)
             if message:
                 self._report(message)

@@ -1,9 +1,7 @@
-"""Downloads HAProxy for `orchestra up`, which runs a cluster on this machine, if the machine has none.
+"""Downloads HAProxy for `orchestra up`, if the machine has none.
 
-Nodes need HAProxy to serve "routes", the HTTP rules of Ingresses and Gateways. So it is downloaded only when
-the cluster gets its first route. It comes from Debian's archive, and is unpacked into the user's cache. The
-agents (the node daemons) keep looking for HAProxy, and find it there without a restart. `find_haproxy` is
-that search, and raises NoHAProxy if neither the system nor the cache has one that runs.
+It is downloaded only when the cluster gets its first route. It comes from Debian's archive, and is unpacked
+into the user's cache. The agents keep looking for HAProxy, and find it there without a restart.
 """
 
 import asyncio
@@ -109,10 +107,9 @@ class HAProxyProvider:
 
         folder = Path(download_folder())
         try:
-            # `workspace.new_path()` returns an unused path in a temporary folder.
             with open_workspace(self._say) as workspace:
-                # `packed` describes a .tar.gz file. Its `name` is the folder to unpack it into, and contains
-                # a hash of the content. So if that folder exists, this version is already unpacked.
+                # `packed.name` contains a hash of the content. So if a folder of that name exists, this
+                # version is already unpacked.
                 packed = await newest_program(
                     HAPROXY, cpu_architecture(), workspace, self._archive or DebianArchive()
                 )
@@ -125,7 +122,6 @@ class HAProxyProvider:
                     folder.chmod(0o755)
                 link = workspace.new_path()
                 link.symlink_to(packed.name)
-                # BUNDLE_LINK is the symbolic link through which the agents find the current version.
                 link.replace(folder / BUNDLE_LINK)
                 for old in folder.glob(f"{HAPROXY.link}-*"):
                     if old.name != packed.name and not _is_in_use(old.name):

@@ -1,9 +1,8 @@
 """Makes the web applications of `orchestra up` reachable at http://NAME.localhost, and reports their URLs.
 
-`up` runs a cluster on this machine. For each Service that seems to serve HTTP, this module creates an Ingress
-with a host name under `localhost`. It then sends a request to the host of each Ingress, also of those that
-the user has created, to report whether it works. A "route" is one host and path of an Ingress, with its
-backend Service.
+For each Service that seems to serve HTTP, this module creates an Ingress with a host name under `localhost`.
+It then sends a request to the host of each Ingress, also of those that the user has created, to report
+whether it works.
 """
 
 import asyncio
@@ -32,7 +31,7 @@ if TYPE_CHECKING:
 
 # Browsers resolve NAME.localhost to this address, at which the local cluster serves its Ingresses.
 _LOOPBACK: Final = "127.0.0.1"
-# How long to wait for a download of HAProxy, which serves the Ingresses, and for a route to answer.
+# How long to wait for a download of HAProxy, and for a route to answer.
 _DOWNLOAD_SECONDS = 60.0
 _ANSWER_SECONDS = 10.0
 # At most this many hosts are tested and shown.
@@ -54,7 +53,6 @@ def local_ingresses(
         meta = service.metadata
         in_default = meta.namespace == "default"
         host = f"{meta.name}.localhost" if in_default else f"{meta.name}.{meta.namespace}.localhost"
-        # `web_ports` ranks the ports by name, number and appProtocol, and returns all with the best rank.
         likeliest_http_ports = web_ports([port for port in service.spec.ports if _may_speak_http(port)])
         has_route = any(
             route.host == host or (namespace, route.service) == (meta.namespace, meta.name)
@@ -64,12 +62,10 @@ def local_ingresses(
             ingress = networking.Ingress()
             ingress.metadata.namespace = meta.namespace
             ingress.metadata.name = f"{meta.name}.localhost"
-            # These labels mark the Ingress as created by `orchestra up`, which `is_made_by_up` checks.
             ingress.metadata.labels.update(UP_LABELS)
             ingress.metadata.ownerReferences.add(
                 apiVersion="v1", kind="Service", name=meta.name, uid=meta.uid
             )
-            # This is the IngressClass of Orchestra's built-in ingress controller, which runs HAProxy.
             ingress.spec.ingressClassName = OWN_CLASS
             add_route(ingress, host, path="/", service=meta.name, port=likeliest_http_ports[0].port)
             yield ingress
@@ -126,7 +122,6 @@ class LocalhostIngresses:
         existing = (await self._client.list(INGRESS, namespace="")).items
         for ingress in local_ingresses(services, existing):
             try:
-                # `apply` returns the stored object, and whether it was created, changed or left as it was.
                 created.append((await self._client.apply(ingress))[0])
             except ApiError as error:
                 self._say(f"warning: cannot make the ingress {ingress.metadata.name}: {error}")
@@ -143,7 +138,6 @@ class LocalhostIngresses:
         routes = shown_routes(each for each in ingresses if class_of(each) in served_classes)
         try:
             async with asyncio.timeout(_DOWNLOAD_SECONDS):
-                # `provide` downloads HAProxy if it is missing, and returns whether the machine has it then.
                 if not routes or not await self._haproxy.provide():
                     return []
         except TimeoutError:
@@ -164,8 +158,6 @@ class LocalhostIngresses:
             # Use HTTPS only if HTTP redirects to it. The route's certificate may never be issued, because a
             # public CA usually cannot validate a host name that is served on a developer's machine.
             http_route = route._replace(has_tls=False)
-            # This retries until the route answers, fails permanently, or times out. `outcome.status` is the
-            # last HTTP status, and `outcome.why_not` is the reason for a failure, or "".
             outcome = await wait_for_route(self._client, ingress, http_route, _ANSWER_SECONDS, _LOOPBACK)
             if route.has_tls and not outcome.why_not and outcome.status in (301, 302, 307, 308):
                 outcome = await wait_for_route(self._client, ingress, route, _ANSWER_SECONDS / 2, _LOOPBACK)
@@ -181,5 +173,4 @@ class LocalhostIngresses:
         if outcome.why_not:
             return f"warning: {route.host} does not answer: {outcome.why_not}"
         when = "" if is_in_domain(route.host, "localhost") else f"  (once that name points to {_LOOPBACK})"
-        # `outcome.port` is the HTTP or HTTPS port from the Ingress's status, to which the request went.
         return f"{route.service or ingress.metadata.name} in a browser:  {route.url(outcome.port)}{when}"

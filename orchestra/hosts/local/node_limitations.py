@@ -1,12 +1,9 @@
 """The warnings of `orchestra up` about features that its nodes cannot provide on this machine.
 
-`up` runs a cluster locally, often without root. Its nodes may then lack container isolation, a pod network or
-resource limits, which they report in their conditions and labels. This module turns those into warnings that
-explain the consequences for applications.
+Without root, nodes may lack container isolation, a pod network or resource limits, which they report in their
+conditions and labels. This module turns those into warnings that explain the consequences for applications.
 
-An "agent" is a node's kubelet. "Ids" are the user's subordinate uids and gids (/etc/subuid), without which a
-rootless container can run as only one user. A "pushed folder" is an image that `orchestra push` has built
-from a source folder.
+"Ids" are the user's subordinate uids and gids, without which a rootless container can run as only one user.
 """
 
 import contextlib
@@ -33,9 +30,8 @@ _CONSEQUENCES: Final = {
         "Images are ignored except for pushed folders, volumes are not mounted, and pods see all files of "
         "this user"
     ),
-    # The condition POD_NETWORK is True if pods get addresses of their own. Where that is impossible, all pods
-    # run as if they had `hostNetwork: true`. Orchestra then sets $PORT to the port that a container should
-    # use for its first containerPort.
+    # Without a pod network, all pods run as if they had `hostNetwork: true`. Orchestra then sets $PORT to the
+    # port that a container should use for its first containerPort.
     POD_NETWORK: "Cluster IPs and DNS do not work, and a program has to listen on $PORT or on a free port",
     "LimitsEnforced": "",
 }
@@ -114,8 +110,7 @@ async def find_node_limitations(client: "Client", data_dir: Path | None = None) 
         await watch_objects_until(
             client, NODE, namespace="", enough=have_tried, seconds=_NETWORK_SETUP_SECONDS
         )
-    # Each function checks this machine, and returns the problem that it finds, or "". Without user
-    # namespaces, subordinate ids cannot be used either.
+    # Without user namespaces, subordinate ids cannot be used either.
     why_no_ids = rootless.why_no_ids() or rootless.why_no_namespaces()
     return limitation_warnings((await client.list(NODE)).items, why_no_ids)
 

@@ -1,8 +1,4 @@
-"""One child process of a cluster that runs on this machine: a master, an agent, or the load balancer.
-
-`orchestra up` runs such a cluster. A master is a control plane server, an agent is a node's daemon, and the
-load balancer spreads API connections over several masters.
-"""
+"""One child process of a cluster that runs on this machine: a master, an agent, or the load balancer."""
 
 import asyncio
 import os
@@ -89,8 +85,8 @@ class LocalProcess:
 
     async def spawn(self) -> None:
         """Starts the process. If this parent dies, even by SIGKILL, `stdin` closes and the child exits."""
-        # Orchestra reads flags from environment variables too: ORCHESTRA_AGENT_NAME sets an agent's --name.
-        # Remove those, so that any that the user has set for another cluster do not affect this child.
+        # Remove the environment variables that set flags, so that any that the user has set for another
+        # cluster do not affect this child.
         prefixes = tuple(FLAG_VARIABLE_PREFIXES.values())
         environment = {name: text for name, text in os.environ.items() if not name.startswith(prefixes)}
         read_end, write_end = os.pipe()

@@ -1,9 +1,4 @@
-"""Waits until the nodes of a local cluster are Ready, and until they answer on a Service's NodePorts.
-
-A local cluster runs all its masters and nodes as processes on this machine. `orchestra up`, the tests and the
-benchmarks call these functions. `cluster.agents` maps the name of each node to the process of its agent,
-which is Orchestra's kubelet.
-"""
+"""Waits until the nodes of a local cluster are Ready, and until they answer on a Service's NodePorts."""
 
 import asyncio
 import contextlib
@@ -35,8 +30,6 @@ async def wait_for_nodes(client: "Client", cluster: LocalCluster, show: Show) ->
     """
     show("waiting for the master" if len(cluster.masters) == 1 else "waiting for the masters")
     try:
-        # `cluster.failed` is set when so many masters have failed to start that the others cannot form a Raft
-        # quorum.
         await first_of(wait_for_ready_nodes(client, cluster.agents, show), cluster.failed.wait())
         if cluster.failed.is_set():
             raise cluster.start_error()
@@ -51,12 +44,10 @@ async def wait_for_ready_nodes(client: "Client", names: Collection[str], show: S
     """Waits until the nodes with these names are Ready. Raises: TimeoutError after READY_SECONDS."""
 
     def ready(nodes: "Mapping[str, core.Node]") -> bool:
-        # `is_ready` reads the Ready condition, of a node as well as of a pod.
         count = sum(is_ready(node) for node in nodes.values() if node.metadata.name in names)
         show(f"{count} of {len(names)} nodes are Ready")
         return count >= len(names)
 
-    # Nodes have no namespace, hence the "".
     await watch_objects_until(client, NODE, "", ready, READY_SECONDS)
 
 

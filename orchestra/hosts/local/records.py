@@ -2,8 +2,7 @@
 
 Each `up` process, in the foreground or detached, writes a `ClusterRecord` into the user's state directory
 when it has started its masters and agents, and removes it when they have stopped. A record whose process is
-gone was left by a kill or a reboot. `orchestra down`, `orchestra status` and a second `orchestra up -d` read
-the records.
+gone was left by a kill or a reboot.
 
 The state directory also holds the default data directory, in which a detached cluster keeps its objects and
 volumes.
@@ -64,7 +63,6 @@ class ClusterRecord(NamedTuple):
         return is_alive(self.process)
 
     def address(self, agent: str) -> str:
-        """Returns the node address of the agent with this name."""
         return self.agents[agent]
 
     def listens_at(self, server: str) -> bool:

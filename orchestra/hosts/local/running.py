@@ -29,7 +29,7 @@ async def keep_running(
     `bring_up` deploys the manifests. `maintain` is the work of `up` while the cluster runs: for example,
     `up --watch` redeploys when source files change. This function also returns if `maintain` does.
 
-    Raises: the error of a step; OrchestraError if too few masters (control plane processes) are left running.
+    Raises: the error of a step; OrchestraError if too few masters are left running.
     """
     bringing_up = asyncio.ensure_future(bring_up())
     await first_of(stop.wait(), asyncio.shield(bringing_up))
@@ -39,8 +39,6 @@ async def keep_running(
         return
     bringing_up.result()
     await first_of(stop.wait(), cluster.failed.wait(), *([maintain()] if maintain else []))
-    # `failed` is set when so many masters have repeatedly failed to start that no majority is left. With an
-    # external store, it is set only when no master is left.
     if cluster.failed.is_set():
         raise cluster.start_error()
 
@@ -61,7 +59,6 @@ async def deploy(
     """
     services = []
     for obj in objects:
-        # The outcome is "created", "configured" or "unchanged".
         applied, outcome = await client.apply(obj)
         say(f"{kind_of(applied).singular}/{applied.metadata.name} {outcome}")
         if kind_of(applied) is SERVICE:

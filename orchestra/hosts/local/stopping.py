@@ -1,7 +1,6 @@
 """Stops a cluster that another `orchestra up` process runs, cleans up after a killed one, and deletes data.
 
-`orchestra down` calls these functions. `orchestra up -d` calls `clean_up` before it starts a cluster again.
-All functions block. A "member" is the process of a master or an agent.
+All functions block.
 """
 
 import asyncio

@@ -23,7 +23,6 @@ def remove_temporary(data_dir: Path, keeps_volumes: bool) -> str:
 
     Returns a message for the user if the directory stays, and otherwise "".
     """
-    # `why_no_ids` returns why the user cannot have a user namespace with subordinate ids, or "".
     has_subordinate_ids = os.geteuid() != 0 and not rootless.why_no_ids()
     if has_subordinate_ids:
         # This takes a separate process, because a process cannot leave a user namespace again.

@@ -1,11 +1,8 @@
 """Implements `orchestra up --watch FOLDER`, a development loop on a cluster that runs on this machine.
 
-Whenever a file in the folder is saved, it builds a container image of the program in the folder, pushes that
-to the image registry that is built into Orchestra, and updates a Deployment. It prints the pod's state and
-output, and the program's URL.
-
-An `ImageTree` is a built image: its manifest with the config and the layers. A "version" of the program is
-the result of one build.
+Whenever a file in the folder is saved, it builds an image of the program in the folder, pushes that to the
+registry, and updates a Deployment. It prints the pod's state and output, and the program's URL. A "version"
+of the program is the result of one build.
 """
 
 import asyncio
@@ -40,8 +37,8 @@ if TYPE_CHECKING:
 
 # Changes are collected until there has been none for this long, because an editor saves in several steps.
 _QUIET_MS: Final = 50
-# `unready_reason` says in words why a pod is not ready. This matches the texts that are normal while a pod
-# starts, such as "waits for the scheduler" and "is not started yet". They are not printed.
+# Matches the texts of `unready_reason` that are normal while a pod starts, such as "waits for the scheduler"
+# and "is not started yet". They are not printed.
 _STARTING: Final = re.compile(r"ContainerCreating($|: pulling)|(scheduler|is not ready|yet)$")
 _NAMESPACE: Final = "default"
 
@@ -118,7 +115,6 @@ class WatchedFolder:
         ports = [{"name": "http", "port": 80, "targetPort": "http"}]
         spec = {"type": "NodePort", "selector": {"app": self._name}, "ports": ports}
         service = await self._apply("v1", "Service", spec)
-        # `agents` has one node agent (Orchestra's kubelet) for each node, by the node's name.
         first_node = next(iter(self._cluster.agents))
         host = self._cluster.address(first_node)
         self._address = f"http://{host}:{service.spec.ports[0].nodePort}"
@@ -147,7 +143,6 @@ class WatchedFolder:
             await self._is_ready.wait()
             self._is_ready.clear()
             try:
-                # Creates the Ingress and tests it over HTTP. Each line has a URL that works, or a warning.
                 lines = await ingresses.report_urls(await ingresses.create_for([service]))
             except OrchestraError as error:
                 lines = [f"warning: cannot give {self._name} a name under localhost: {error}"]
@@ -190,9 +185,7 @@ class WatchedFolder:
 
     async def _run_version(self, shipper: Shipper, recipe: Recipe) -> None:
         """Builds the folder's image, and deploys it unless it equals the one that runs."""
-        # A workspace is the scratch folder and the cache of a build.
         with open_workspace(self._say) as workspace:
-            # The check finds the cluster's nodes that cannot run the image. `build.warnings` reports them.
             build = await build_and_check(recipe, workspace)
             pinned_image = f"{self._name}@{build.image.descriptor.digest}"
             if pinned_image == self._image:
@@ -226,7 +219,6 @@ class WatchedFolder:
     async def _apply(self, version: str, kind: str, spec: Mapping[str, Any]) -> Any:
         metadata = {"name": self._name, "namespace": _NAMESPACE}
         text = json.dumps({"apiVersion": version, "kind": kind, "metadata": metadata, "spec": spec})
-        # `source` is the name under which errors in the manifest are reported.
         loaded = load_documents(text.encode(), source="--watch")
         if loaded.problems:
             raise UsageError(str(loaded.problems[0]))

@@ -1,7 +1,5 @@
 """Runs a master or an agent as a system service: started at boot, and restarted when it exits or hangs.
 
-A master is a control plane server, and an agent is a node's daemon, like the kubelet.
-
 This package implements `orchestra service`. It has nothing to do with Kubernetes' Services. Start at
 `service.py`, which has the interface. `systemd.py` implements it for systemd. On machines without systemd,
 `supervised.py` has cron or OpenRC start Orchestra's own supervisor process (`supervisor.py`).

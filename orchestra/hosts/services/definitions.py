@@ -1,13 +1,11 @@
 """Generates the file that defines a system service: a systemd unit, an OpenRC init script or a cron file.
 
-`orchestra service install ROLE` writes one of them, where the role is "master" (the control plane server) or
-"agent" (the node daemon, like the kubelet). Without systemd, `orchestra service supervise` runs the role's
-process as its child, and restarts it when it exits or hangs. The OpenRC script runs that command directly.
-The cron file runs `orchestra service start` at boot, which in turn starts `orchestra service supervise`.
+Without systemd, `orchestra service supervise` runs the role's process as its child, and restarts it when it
+exits or hangs. The OpenRC script runs that command directly. The cron file runs `orchestra service start` at
+boot, which in turn starts `orchestra service supervise`.
 
-In this module, `program` is the absolute path of the `orchestra` executable that the service runs. A `layout`
-has the service's `role`, its `name` (such as orchestra-agent), and the path of the YAML file with its flags
-(`config`). The service's command line is `PROGRAM ROLE --config CONFIG`.
+In this module, `program` is the absolute path of the `orchestra` executable that the service runs. The
+service's command line is `PROGRAM ROLE --config CONFIG`.
 """
 
 import re

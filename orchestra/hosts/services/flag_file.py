@@ -1,9 +1,8 @@
-"""A helper program that converts the YAML configuration file of a master or a node agent to JSON.
+"""A helper program that converts the YAML configuration file of a master or an agent to JSON.
 
-Such a file has one `FLAG: VALUE` entry for each command-line flag. A master (a control plane server) or an
-agent runs this module with `python -m`, so that it need not keep the YAML parser in its own memory. The
-program reads the file from standard input, and prints `{"entries": [[LINE, FLAG, VALUE], ...]}` or
-`{"line": N, "error": MESSAGE}`.
+Such a file has one `FLAG: VALUE` entry for each command-line flag. A master or an agent runs this module with
+`python -m`, so that it need not keep the YAML parser in its own memory. The program reads the file from
+standard input, and prints `{"entries": [[LINE, FLAG, VALUE], ...]}` or `{"line": N, "error": MESSAGE}`.
 
 Unlike in a manifest, every scalar stays the string that was written, and the caller converts it to its flag's
 type. So the label `version: 1.10` keeps its zero.
@@ -28,7 +27,6 @@ def parse_entries(text: str | bytes) -> list[tuple[int, str, object]]:
     Raises: Unreadable if the text is malformed. The error has the line number, but never quotes the text,
     because the file may contain secrets.
     """
-    # `compose` returns PyYAML's tree of nodes, in which NULL is the tag of a null value.
     root = compose(text.encode() if isinstance(text, str) else text)
     if root is None or root.tag == NULL:
         return []

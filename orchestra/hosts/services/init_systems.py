@@ -1,7 +1,6 @@
 """Detects the machine's init system, so that `orchestra service` can manage a master or an agent with it.
 
-A master is the control-plane process, and an agent is the node daemon, like the kubelet. Where neither
-systemd nor OpenRC runs, Orchestra's own supervisor process takes their place.
+Where neither systemd nor OpenRC runs, Orchestra's own supervisor process takes their place.
 """
 
 from orchestra.hosts.services.layout import ServiceLayout
@@ -13,8 +12,7 @@ from orchestra.hosts.services.systemd import SystemdService
 def detect_service(layout: ServiceLayout) -> SystemService:
     """Returns the service implementation for the init system that has booted the machine.
 
-    An init system that is merely installed does not count. `layout` has the service's paths, and its `root`
-    is "/" except in tests.
+    An init system that is merely installed does not count.
     """
     # Source: sd_booted(3), openrc(8).
     if (layout.root / "run/systemd/system").is_dir():

@@ -1,7 +1,4 @@
-"""Tells whether this machine runs a master or an agent as a system service.
-
-The commands for local clusters (`up`, `down` and `status`) use it to keep clear of an installed cluster.
-"""
+"""Tells whether this machine runs a master or an agent as a system service."""
 
 import os
 from pathlib import Path

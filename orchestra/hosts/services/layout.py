@@ -1,9 +1,7 @@
-"""The paths, time limits and environment of a master or a node agent that runs as a system service.
+"""The paths, time limits and environment of a master or an agent that runs as a system service.
 
-A "role" is one of the two programs: "master" (the control plane) or "agent" (which runs on each node).
-Three commands share these definitions: `orchestra service` manages this machine's services, `orchestra fleet`
-installs a cluster over SSH, and `orchestra doctor` checks a machine. The paths must never change, because one
-release of Orchestra manages the services that another release has installed.
+A "role" is one of these two programs. The paths must never change, because one release of Orchestra manages
+the services that another release has installed.
 """
 
 from pathlib import Path

@@ -1,8 +1,7 @@
-"""The log of Orchestra's services on a machine without systemd's journal.
+"""The log of a master or an agent on a machine without systemd's journal.
 
-A service is a master (a control plane server) or an agent (the node daemon). It runs as a child of
-Orchestra's own supervisor process (`supervisor.py`), which appends the child's output to the log. `orchestra
-service logs` reads the log. The log is rotated by size, and one older file is kept.
+Orchestra's own supervisor appends its child's output to the log. The log is rotated by size, and one older
+file is kept.
 """
 
 import contextlib
@@ -19,7 +18,6 @@ _ROTATE_BYTES = 8 << 20
 class ServiceLog:
     """Appends to the log. It opens the file for each write, so that a user may move or delete the file.
 
-    `layout` has the paths of the service's files: `log` is the current log, and `old_log` the rotated one.
     `file_bytes` is the size at which the log is rotated.
     """
 

@@ -1,9 +1,6 @@
 """The interface through which `orchestra service` manages Orchestra's daemons under any init system.
 
-A "service" here is a system service, not a Kubernetes Service. Its "role" is "master" (the control plane) or
-"agent" (the node agent, like the kubelet). Its `ServiceLayout` has the role and the paths of its files. It is
-"ready" once the daemon has said so through sd_notify. The implementations are in `systemd.py` and, for
-machines where cron or OpenRC starts the service at boot, in `supervised.py`. They share the helpers here.
+A service is "ready" once the daemon has said so through sd_notify.
 """
 
 import os

@@ -1,8 +1,7 @@
 """The state file of Orchestra's own service supervisor, and functions that signal the processes named in it.
 
-On a machine without systemd, a supervisor process (`supervisor.py`) runs a control plane server or a node
-agent as its child, and writes this file. `orchestra service` reads it to report the status, and to stop both
-processes.
+The supervisor writes this file. `orchestra service` reads it to report the status, and to stop the supervisor
+and its child.
 
 Processes are named by an "identity" (see `process_identity`) and not by a pid, since pids are reused.
 

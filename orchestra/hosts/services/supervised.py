@@ -1,14 +1,9 @@
-"""Implements `orchestra service`, which keeps a master or a node agent running, on machines without systemd.
+"""Implements `orchestra service` on machines without systemd.
 
-There, Orchestra's own supervisor process (`supervisor.py`) runs the master or agent as its child, and cron or
-OpenRC starts that supervisor at boot. The classes here run in the command line's process. They learn about
-the supervisor and its child from the supervisor's state file, and control both with signals. The state's
-fields `supervisor` and `child` identify these processes by pid and start time, and are "" for a process that
-does not run. The "definition file" is the cron file or the init script.
-
-The child reports through sd_notify, as it would to systemd: the state has its readiness (`is_ready`) and its
-last STATUS text (`status`). `exits` counts how often a child has exited or failed to start. A `ServiceLayout`
-has the service's `role`, "master" or "agent", and the paths of its files, including the sd_notify `socket`.
+There, Orchestra's own supervisor process runs the master or agent as its child, and cron or OpenRC starts
+that supervisor at boot. The classes here run in the command line's process. They learn about the supervisor
+and its child from the supervisor's state file, and control both with signals. The "definition file" is the
+cron file or the init script.
 """
 
 import fcntl
@@ -79,9 +74,8 @@ class SupervisedService(SystemService):
         self._wait_ready(exits, seconds)
 
     def _wait_ready(self, exits_before: int, seconds: float) -> None:
-        """Waits until the child is ready, and fails if the state's `exits` first rises above `exits_before`.
-
-        The base class's `_start_error` builds an error that includes the last lines of the service's log.
+        """Waits until the child is ready, and fails if the state's `exits` first rises above
+        `exits_before`.
         """
 
         def is_ready() -> bool:

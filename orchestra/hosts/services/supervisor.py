@@ -1,13 +1,8 @@
 """The supervisor process, which keeps a master or an agent running on a machine without systemd.
 
-A master is a server of the control plane, and an agent is the daemon that runs a node's pods. The supervisor
-runs one of them as its only child, writes the child's output to a log file, and restarts the child when it
-exits or hangs. Like systemd, it learns of readiness and liveness through sd_notify(3). It signals only the
-child itself, so that pods keep running. `supervised.py` starts it, and reads its state file.
-
-A `ServiceLayout` has the child's `role` ("master" or "agent"), and the paths of the state file, the sd_notify
-socket and the log. They lie below `root`, which is "/" except in tests. The state file identifies the
-supervisor and the child by their `process_identity`, a string that stays unique even if a pid is reused.
+It runs the master or agent as its only child, writes the child's output to a log file, and restarts the child
+when it exits or hangs. Like systemd, it learns of readiness and liveness through sd_notify(3). It signals
+only the child itself, so that pods keep running.
 
 The supervisor imports all its code at the start, so that an upgrade cannot change it while it runs. To stay
 small, it uses no asyncio and no third-party library.
@@ -145,7 +140,6 @@ class ServiceSupervisor:
                 stdin=subprocess.DEVNULL,
                 stdout=self._child_output,
                 stderr=self._child_output,
-                # SERVICE_ENVIRONMENT is a fixed PATH and LANG, the same no matter who starts the service.
                 env=SERVICE_ENVIRONMENT | notify_variables,
                 start_new_session=True,
             )
@@ -273,7 +267,6 @@ def main(role: str, root: str, program: str, mode: str, *seconds: str) -> None:
     """
     layout = ServiceLayout(role, Path(root))
     timeouts = ChildTimeouts(*map(float, seconds))
-    # `former.supervisor` and `former.child` are "" unless that process is still running.
     former = load_state(layout.state)
     if former.supervisor:
         sys.exit(f"error: the {role} has a supervisor already: see orchestra service status {role}")

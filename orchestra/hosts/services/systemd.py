@@ -1,7 +1,4 @@
-"""Implements `orchestra service` on machines with systemd.
-
-The service is a systemd unit that runs either a control plane server ("master") or a node agent.
-"""
+"""Implements `orchestra service` on machines with systemd."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -22,14 +19,12 @@ _PROPERTIES = "ActiveState,SubState,MainPID,StatusText,Result,NRestarts"
 def status_of(unit: Mapping[str, str]) -> ServiceStatus:
     """Returns the status of a unit, given the properties that `systemctl show` prints.
 
-    A ServiceStatus has the process id, which is 0 unless the service is ready, and a text for the user.
     Source: org.freedesktop.systemd1(5).
     """
     state = unit["ActiveState"]
     restarts = int(unit.get("NRestarts", 0))
     if state in ("active", "reloading"):
         restarts_remark = f"restarts: {restarts}" if restarts else ""
-        # The text is, for example, "running as process 42, <StatusText>, restarts: 3".
         return running_status(int(unit["MainPID"]), unit["StatusText"], restarts_remark)
     if "auto-restart" in unit["SubState"]:
         return ServiceStatus(0, f"about to start again: it has ended ({unit['Result']})")
@@ -37,12 +32,7 @@ def status_of(unit: Mapping[str, str]) -> ServiceStatus:
 
 
 class SystemdService(SystemService):
-    """A service that systemd runs, controlled through systemctl and journalctl.
-
-    The base class documents the public methods. It also provides `layout`, whose `role` is "master" or
-    "agent" and whose `unit` is the path of the unit file, and `_start_error(problem)`, which returns an
-    exception with that text and the last lines of the service's log.
-    """
+    """A service that systemd runs, controlled through systemctl and journalctl."""
 
     @property
     def definition_path(self) -> Path:

@@ -1,15 +1,4 @@
-"""Reads and writes images as files: OCI layouts, in folders or archives, and the output of `docker save`.
-
-The command line imports and exports images with it. After docker, podman or buildah has built a Dockerfile,
-it also reads the archive in which that tool has saved the image.
-
-An `ImageTree` is a manifest with its blobs (the config, then the layers), or an index with its images. Its
-`data` is the bytes of that manifest or index. `all_images()` lists the trees nested in it, and lastly itself.
-`image_of` makes a tree from a config and layers, and `index_of` from images. A `BuildWorkspace` provides the
-scratch folder for unpacked files.
-
-`member(obj, key, type)` returns a JSON object's value after checking its type. `members` does so for a list.
-"""
+"""Reads and writes images as files: OCI layouts, in folders or archives, and the output of `docker save`."""
 
 import asyncio
 import gzip
@@ -179,7 +168,6 @@ async def _read_layout(files: dict[str, Path]) -> list[NamedImage]:
         if _blob_name(wanted) not in files:
             return None
         data = _document(files, _blob_name(wanted))
-        # `digest_of` uses the same hash algorithm as the digest `like`.
         if digest_of(data, like=wanted.digest) != wanted.digest:
             raise FormatError(f"a manifest does not match its digest {wanted.digest}")
         return data
@@ -192,8 +180,6 @@ async def _read_layout(files: dict[str, Path]) -> list[NamedImage]:
         # Some tools put a whole reference into this annotation, and others only a tag.
         ref = each.annotations.get(_REF, "")
         name = each.annotations.get(_NAME) or (ref if ":" in ref or "/" in ref else "")
-        # `load_tree` follows the descriptor to everything that it refers to. It leaves out incomplete
-        # images, and returns None if no image is complete.
         image = await load_tree(each, manifest=read_manifest, blob=lambda blob: files.get(_blob_name(blob)))
         if image is None:
             raise FormatError(f"it lacks parts of {name or each.digest!r:.300}")

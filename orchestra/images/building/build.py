@@ -1,22 +1,15 @@
 """Builds an image from a folder, a wheel or a program, for the kinds of nodes that a cluster has.
 
-`orchestra push` calls this, and uploads the image. So does `orchestra up`, which runs a local cluster, for a
-folder that it watches for changes. A folder with a Dockerfile goes to an external builder (`dockerfiles.py`).
-Any other source is packed into /app without a container engine, and its Python requirements are installed
-into /app/.packages.
+A folder with a Dockerfile goes to an external builder (`dockerfiles.py`). Any other source is packed into
+/app without a container engine, and its Python requirements are installed into /app/.packages.
 
 Without a base image, a container sees the node's own file system with the image's files on top of it, so the
-image depends on the node's Python and C library. Its label orchestra.dev/base (`labels.BASE`) is then "node"
-(`labels.NODE`). A "kind of node" (`NodeTarget`) is a platform, a Python version and a C library. Its `python`
-is "" if it is unknown or does not matter, and NO_PYTHON for a node without Python. One image, a "variant", is
-built for each kind. Unless one image runs on any node, the variants are joined in an OCI index. Each entry of
-the index names a kind of node, and a node pulls the entry that matches it.
+image depends on the node's Python and C library. Its label orchestra.dev/base is then "node". One image, a
+"variant", is built for each "kind of node" (`NodeTarget`). Unless one image runs on any node, the variants
+are joined in an OCI index. Each entry of the index names a kind of node, and a node pulls the entry that
+matches it.
 
-An `ImageTree` is a manifest with its `blobs` (the config, then the layers), or an index with its `images`.
-Its `with_target` sets the kind of node in its index entry. `settings` is the field `config` of an image's
-config, which has Env, Cmd, Labels and so on. `member`, `members` and `string_map` read a value from a JSON
-object, and check its type. A `workspace` has the build's scratch folder and cache, and its `report` shows a
-line to the user.
+`settings` is the field `config` of an image's config, which has Env, Cmd, Labels and so on.
 """
 
 import asyncio
@@ -72,7 +65,7 @@ class Recipe(NamedTuple):
     # The version of Python on the nodes, such as "3.12".
     python: str = ""
     base: ImageTree | None = None
-    # Whether `base` comes from the built-in registry of the masters (the control plane servers).
+    # Whether `base` comes from the masters' registry.
     base_is_from_masters: bool = False
     # The program that builds the folder's Dockerfile: "" for any, or NO_BUILDER to ignore that file.
     builder: str = ""
@@ -166,7 +159,6 @@ async def build_and_check(recipe: Recipe, workspace: BuildWorkspace) -> BuildRep
     if not python and variants[0].binds_python:
         flags.append("--python")
     if flags and not cluster.nodes:
-        # `why_none` is a clause such as "the cluster has no nodes yet".
         workspace.report(f"{cluster.why_none}, so this machine stands in for them: see {' and '.join(flags)}")
     targets = list(dict.fromkeys(each.built_for for each in variants)) if is_index else []
     return BuildReport(image, variants[0].command, targets, warnings=warnings)
@@ -190,7 +182,6 @@ async def _build_dockerfile(file: Path, recipe: Recipe, workspace: BuildWorkspac
     cluster = await recipe.find_cluster()
     if not cluster.nodes and not recipe.platforms:
         workspace.report(f"{cluster.why_none}, so this machine stands in for them: see --platform")
-    # These are the platforms that the user has named, or else the nodes', or else this machine's.
     platforms = platforms_for(cluster.nodes, recipe.platforms)
     job = DockerfileBuild(file, builder, workspace)
     images = [await job.image_for(each) for each in platforms]
@@ -309,7 +300,6 @@ async def _build_variant(
     if contents.requirements:
         install_target = target._replace(python=target.python or packages.LOCAL_PYTHON)
         folder = await packages.install(contents.requirements, install_target, workspace)
-        # `compiled` describes the installed packages that contain native code, and what that code needs.
         compiled = packages.compiled_packages(folder, install_target)
         if _uses_node_files(settings):
             built_for = install_target._replace(libc=compiled.libc)

@@ -1,11 +1,6 @@
 """Builds a folder's Dockerfile with docker, podman or buildah, and reads the resulting image.
 
-`build.py` calls this for `orchestra push`, and `cli/compose/builds.py` for Compose projects.
 Each platform is built separately, because Docker's classic image store cannot hold a multi-platform image.
-
-The result is an `ImageTree`: an OCI manifest with its blobs, or an index of such manifests.
-`NodeTarget(platform)` stands for any node with that operating system and architecture. The `BuildWorkspace`
-provides paths for temporary files (`new_path`), and prints messages to the user (`report`).
 """
 
 import asyncio
@@ -197,7 +192,6 @@ class DockerfileBuild:
         # Copy only when necessary, because a Docker installed from Ubuntu's Snap store is sandboxed and
         # cannot read our temporary files. A plain file is UTF-8, with LF line ends and no byte order mark.
         if ignore_needs_copy or not is_plain(file):
-            # `lines_of` decodes UTF-8, UTF-16 or UTF-32, and `write_lines` writes plain UTF-8.
             file = write_lines(self._workspace.new_path() / file.name, lines_of(file))
         if not ignore or (is_docker and file == self._dockerfile):
             return [f"--file={file}"]
@@ -214,9 +208,7 @@ class DockerfileBuild:
         # So an image with the wrong architecture is built once more, without the cache.
         for extra_options in ((), ("--no-cache",)):
             image = await self._build(platform, extra_options)
-            # `member` reads a key of a JSON object, and checks the type of its value.
             if (architecture := member(await image.config(), "architecture", str)) == platform.architecture:
-                # This records the platform in the image's OCI descriptor.
                 return image.with_target(NodeTarget(platform))
         raise BuildError(
             f"{self._builder.name} has built {self._dockerfile} for {architecture!r:.50}, not {platform}"

@@ -1,7 +1,6 @@
 """Parses and matches the patterns of a .dockerignore, which resemble git's but follow other rules.
 
-`folders.py` uses it to choose the files of an image. `dockerfiles.py` passes the patterns to a "builder":
-docker, podman or buildah. An "exception" begins with `!`, and keeps paths that an earlier pattern ignores.
+An "exception" begins with `!`, and keeps paths that an earlier pattern ignores.
 
 Source: Docker's manual, "Build context"; Go's filepath.Match; the behaviour of moby/patternmatcher.
 """

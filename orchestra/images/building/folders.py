@@ -1,8 +1,7 @@
 """Chooses the files of a folder that go into an image, for `orchestra push`.
 
-That command can build an image directly from a folder, without a Dockerfile, and upload it. Files are left
-out according to .dockerignore and the other files in `_DOCKER_IGNORES`. Unless there is a .dockerignore,
-.gitignore files apply too.
+Files are left out according to .dockerignore and the other files in `_DOCKER_IGNORES`. Unless there is a
+.dockerignore, .gitignore files apply too.
 """
 
 import os
@@ -83,7 +82,7 @@ def entries_of(
             if not ignored and (is_folder or each.is_symlink() or each.is_file()):
                 found.append(FileEntry(f"{target}/{path}", each.path, each.stat(follow_symlinks=False)))
             # A folder that Docker's ignore files exclude is still visited if a path in it could be included
-            # again. `looks_inside` is whether an ignore file has a pattern that can do so, like `!build/app`.
+            # again.
             if is_folder and not verdict and all(docker.looks_inside for docker in ignoring):
                 waiting.append((f"{path}/", rules, verdict))
             elif is_folder and any(other.startswith(f"{path}/") for other in wanted):

@@ -1,12 +1,4 @@
-"""Represents an image while it is built or copied: its manifests, and where to get each of its blobs.
-
-An `ImageTree` is either one manifest or an index of further trees. Builds and archives produce it, and
-`transfers.py` uploads it to a registry.
-
-Orchestra can build an image without a base image, which then runs with the node's own Python and C library.
-A `NodeTarget` is a platform, a Python version and a C library. It describes either what a node has, or what
-an image requires.
-"""
+"""Represents an image while it is built or copied: its manifests, and where to get each of its blobs."""
 
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -88,8 +80,7 @@ class ImageTree(NamedTuple):
         if not self.images:
             return self
         index = Index(media_type="", manifests=tuple(each.descriptor for each in self.images))
-        # `node.kernel` is the platform of the node's kernel, which may be amd64 although the node's programs
-        # are 386. `choose` also skips the images that need a Python or a C library that the node lacks.
+        # The platform of the node's kernel may be amd64 although the node's programs are 386.
         entry = index.choose(platform=node.kernel, node=node)
         return next(each for each in self.images if each.descriptor == entry).image_for_node(node)
 
@@ -116,7 +107,6 @@ def descriptor_of(media_type: str, data: bytes) -> Descriptor:
 def image_of(config: bytes, layers: Sequence[Blob]) -> ImageTree:
     """Returns the image made of a config and its layers, which are given lowest first."""
     config_blob = Blob(descriptor_of(media_types.OCI_CONFIG, config), config)
-    # `document` returns a descriptor in its JSON form.
     parts = {
         "config": config_blob.descriptor.document(),
         "layers": [each.descriptor.document() for each in layers],

@@ -1,12 +1,8 @@
-"""Packs files into reproducible image layers, for the image builder in `build.py`.
+"""Packs files into reproducible image layers.
 
 A layer depends only on the names of its files, their contents, and whether they are executable. The digests
 of each layer are cached by the files' status (their stat results), so an unchanged layer is neither packed
 nor uploaded again.
-
-A `FileEntry` is a file, link or folder: its `name` in the image, its `source` path on this machine, and its
-`status`. A `Blob` pairs an OCI descriptor with the path of the packed layer, or with a function that packs
-the layer on demand. `workspace.new_path()` returns an unused path in the build's temporary folder.
 """
 
 import asyncio
@@ -40,8 +36,6 @@ _CACHE_ENTRY: Final = re.compile(rb"(sha256:[0-9a-f]{64}) (\d+) (sha256:[0-9a-f]
 
 
 class BuiltLayer(NamedTuple):
-    """A layer of an image."""
-
     blob: Blob
     # The digest of the uncompressed archive.
     diff_id: str

@@ -1,14 +1,5 @@
-"""Decides which kinds of nodes `orchestra push` builds an image for, and warns of nodes that cannot run it.
-
-`orchestra push` builds a container image, and uploads it to the cluster. A kind of node (`NodeTarget`) is a
-platform with the versions of Python and of the C library, such as "3.11" and "glibc-2.36". These matter
-because Orchestra, unlike Kubernetes, can run an image that has only an application and no base image. Its
-container sees the node's file system, and uses the Python and the C library that are installed there.
-
-A `NodeTarget` can also describe what an image needs. `target.satisfies(needed)` is true if the node has the
-needed architecture and version of Python, and the needed or a newer version of the C library.
-
-An `ImageTree` is an OCI manifest with its blobs, or an OCI index with its `images`.
+"""Decides which kinds of nodes `orchestra push` builds an image for, and warns of nodes that cannot run
+it.
 """
 
 from collections import defaultdict
@@ -64,7 +55,6 @@ def names_of(nodes: Iterable[TargetNode]) -> str:
 
 def build_platform_for(platform: Platform) -> Platform:
     """Returns the platform to build for, given a node's. Hardly any base image or wheel exists for arm/v8."""
-    # ARM_ON_64_BITS is arm/v8: 32-bit programs on a 64-bit kernel.
     return platform._replace(variant="v7") if platform == ARM_ON_64_BITS else platform
 
 
@@ -136,7 +126,6 @@ async def _incompatibility(image: ImageTree, node: TargetNode, undeclared_needs:
     """Returns "" if a node can run an image. Otherwise returns the node's properties that prevent it."""
     target = node.target
     try:
-        # The image of the index that this node would run. It is an error if there is none.
         chosen = image.image_for_node(target)
     except FormatError:
         # If the images need a certain C library or Python version, report the node's versions too.
@@ -153,13 +142,10 @@ async def _incompatibility(image: ImageTree, node: TargetNode, undeclared_needs:
     except FormatError:
         # The registry also stores artifacts that are not container images, and are not meant to run.
         return ""
-    # `member` reads a field of a JSON object, and checks its type.
     architecture = platform_of(member(config, "architecture", str)).architecture
-    # `kernel` is the platform of the node's kernel, which may be 64-bit although its programs are 32-bit.
     runnable_architectures = [each.architecture for each in target.kernel.compatible_platforms()]
     if architecture not in ("", "unknown", *runnable_architectures):
         return str(target.platform)
-    # Orchestra labels an image that has no base image with orchestra.dev/base=node.
     has_base = string_map(member(config, "config", dict), "Labels").get(labels.BASE) != labels.NODE
     if has_base and not node.has_namespaces:
         return "no namespaces, which an image with a base needs"

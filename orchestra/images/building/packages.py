@@ -1,9 +1,6 @@
-"""Installs a program's Python dependencies with pip into a cached folder, which `build.py` packs as a layer.
+"""Installs a program's Python dependencies with pip into a cached folder, to be packed as a layer.
 
-The packages are installed for a `NodeTarget`: the platform, Python version and C library of a kind of node,
-which may differ from this machine's. Its `libc` is, say, "glibc-2.31", and its `libc_name` is then "glibc". A
-`BuildWorkspace` has the scratch folder and the cache of one image build: `new_path` returns an unused scratch
-path, and `report` shows a message to the user.
+The packages are installed for a `NodeTarget`, which may differ from this machine.
 """
 
 import os
@@ -68,7 +65,7 @@ async def install(source: Path, target: NodeTarget, workspace: BuildWorkspace) -
         # The wheel's path, size and timestamps. `fingerprint` accepts a file only as an entry of a layer.
         inputs = fingerprint([executable_entry(name="", source=source)])
     else:
-        # The requirements file and the local files that it names. `start` is the folder in which pip runs.
+        # The requirements file and the local files that it names.
         inputs = list(inputs_of(source, start=source.parent, seen=set()))
     settings = sorted(each for each in os.environ.items() if each[0].startswith("PIP_"))
     options, markers = _options_for(target)
@@ -78,11 +75,8 @@ async def install(source: Path, target: NodeTarget, workspace: BuildWorkspace) -
     workspace.report(f"pip installs {source.name} for {target}")
     install_folder = workspace.new_path()
     install_folder.mkdir()
-    # `for_pip` returns the requirements file, or a UTF-8 copy if it has another encoding.
     requirements = [str(source), "--find-links=."] if is_wheel else ["-r", str(for_pip(source, workspace))]
     arguments = ["install", "--no-compile", f"--target={install_folder}", *options, *requirements]
-    # `run_pip` returns "" on success, and otherwise the end of pip's output. If pip is not installed, the
-    # error message names `needed_by` as the file that requires it.
     failure = await run_pip(*arguments, needed_by=str(source), cwd=source.parent, markers=markers)
     if options and "No matching distribution" in failure:
         # Some packages are published only as source. A wheel that is built here often fits the target too.

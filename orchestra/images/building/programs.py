@@ -1,7 +1,7 @@
-"""Inspects the program that the command `orchestra push` packs into a container image.
+"""Inspects the program that `orchestra push` packs into an image.
 
 It finds the command that starts a folder's program, the platform and the C library of a binary, and scripts
-that were saved in a form that fails on Linux. `build.py` calls it.
+that were saved in a form that fails on Linux.
 """
 
 import codecs

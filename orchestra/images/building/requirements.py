@@ -1,10 +1,8 @@
-"""Reads pip's requirements files for `packages.py`, which installs Python packages into a container image.
+"""Reads pip's requirements files.
 
 It finds the local files that they refer to, such as wheels, so that a change of one invalidates the cached
-installation. `fingerprint` takes a list of `FileEntry`s, which hold the paths and `stat` results of files,
-and returns a value that changes whenever one of the files does.
-
-This module also re-encodes files that pip would misread, such as those that PowerShell has saved in UTF-16.
+installation. It also re-encodes files that pip would misread, such as those that PowerShell has saved in
+UTF-16.
 """
 
 import os
@@ -53,11 +51,11 @@ def inputs_of(file: Path, start: Path, seen: set[Path]) -> Iterator[object]:
         if option in _INCLUDE_OPTIONS and os.path.isfile(path):
             yield from inputs_of(path, start, seen)
         elif option in _FIND_LINKS_OPTIONS and os.path.isdir(path):
-            # This lists all files, even ignored ones. `target`, their folder in an image, is not needed here.
+            # This lists all files, even ignored ones.
             found_there = entries_of(path, target="", ignores=False)
             yield fingerprint([each for each in found_there if each.name.endswith((".whl", ".gz", ".zip"))])
         elif os.path.isfile(path):
-            # `executable_entry` makes a FileEntry, and marks it as executable, which does not matter here.
+            # It does not matter here that the entry is marked as executable.
             yield fingerprint([executable_entry(name="", source=path)])
 
 

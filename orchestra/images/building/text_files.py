@@ -40,8 +40,7 @@ def lines_of(file: Path) -> list[str]:
     if data.startswith(codecs.BOM_UTF16_LE) and data.endswith(b"\n"):
         raise mixed_error
     try:
-        # Null bytes indicate UTF-16 or UTF-32. `decode_text` also removes byte order marks, turns all line
-        # ends into "\n", and raises Unreadable for invalid bytes.
+        # Null bytes indicate UTF-16 or UTF-32.
         text = decode_text(data if b"\0" in data else _COMMENT.sub(_replace_invalid_bytes, data))
     except Unreadable as error:
         raise (

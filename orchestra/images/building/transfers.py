@@ -1,8 +1,4 @@
-"""Uploads an image to a registry, and looks one up in a registry. The `orchestra` CLI uses this module.
-
-An `ImageTree` is either an OCI manifest with its blobs (config and layers), or an index with one further tree
-for each image that it lists. Its `data` is the bytes of that manifest or index.
-"""
+"""Uploads an image to a registry, and looks one up in a registry."""
 
 import asyncio
 from collections.abc import Sequence
@@ -55,7 +51,6 @@ async def send(image: ImageTree, registry: RegistryClient, name: Reference) -> U
     async def upload() -> None:
         for blob in waiting:
             if await lacks(blob.descriptor.digest):
-                # `get` returns the blob's bytes or file, which it first builds or downloads if necessary.
                 await registry.put_blob(name.repository, blob.descriptor.digest, await blob.get())
                 sizes.append(blob.descriptor.size)
 
@@ -65,7 +60,6 @@ async def send(image: ImageTree, registry: RegistryClient, name: Reference) -> U
                 group.create_task(upload())
     except ExceptionGroup as errors:
         raise errors.exceptions[0] from None
-    # These are all manifests and indexes of the tree, each after those that it refers to.
     for each in image.all_images():
         version = name.tag if each is image and name.tag else each.descriptor.digest
         await registry.put_manifest(name.repository, version, each.data, each.descriptor.media_type)
@@ -102,8 +96,8 @@ async def find(
                 errors.append(error)
         if errors and not (may_lack and chosen):
             raise errors[0]
-        # Keep all manifests of a chosen platform. Orchestra can build images that contain no Python and use
-        # the one installed on the node, and an index may have one such image for each Python version.
+        # Keep all manifests of a chosen platform: an index may have one image for each Python version of the
+        # nodes.
         kept = {each.digest for each in root.parsed.manifests if each.platform in chosen}
         unwanted = {each.digest for each in root.parsed.manifests} - kept
 
@@ -128,7 +122,6 @@ async def find(
         return path
 
     top = Descriptor(root.parsed.media_type, root.digest, len(root.data))
-    # `load_tree` follows the references from `top`. It leaves out an image if `manifest` returns None for it.
     if (image := await load_tree(top, manifest, lambda blob: partial(download, blob))) is None:
         raise BuildError(f"the index of {repository} lists no image")
     return image

@@ -1,11 +1,7 @@
 """A client for the requests of the OCI distribution specification, with failover between servers.
 
-Node agents pull images with it, and the command line pushes them. A registry may have several equivalent
-endpoints: Orchestra's built-in registry has one on each master (control plane server), and those are marked
-`in_cluster`. An endpoint `has_fallback` if another server can be tried when it fails: another master, or the
-next source that the caller tries after a mirror. A `RegistrySession` handles HTTP with one endpoint.
-
-A "scope" is the access for which a request needs a bearer token, such as `repository:web:pull`.
+A registry may have several equivalent endpoints: the built-in registry has one on each master, and those are
+marked `in_cluster`.
 """
 
 import asyncio
@@ -80,7 +76,6 @@ class RegistryClient:
                 replace(each, headers=(*each.headers, HAS_OTHER_MASTERS), has_fallback=True)
                 for each in endpoints
             ]
-        # `is_last` means that no other server can be tried, so the session itself retries after a 5xx status.
         self._sessions = [RegistrySession(each, is_last=not each.has_fallback) for each in endpoints]
 
     async def __aenter__(self) -> Self:
@@ -103,7 +98,6 @@ class RegistryClient:
 
         data, content_type = await self._with_failover(get)
         parsed = parse_manifest(data, content_type)
-        # `like` makes `digest_of` use the hash algorithm of that digest.
         if is_digest(version) and digest_of(data, like=version) != version:
             raise FormatError(f"the manifest does not match its digest {version}")
         return FetchedManifest(version if is_digest(version) else digest_of(data), data, parsed)
@@ -126,8 +120,8 @@ class RegistryClient:
     ) -> tuple[str, Manifest]:
         """Returns the digest of a version, which may be that of an index, and the manifest for a platform.
 
-        `orchestra push` can build an image that has no Python of its own, and runs with the one installed on
-        the node. Such an image is chosen only if it fits the Python and C library that `node` describes.
+        An image that runs with the node's Python is chosen only if it fits the Python and C library that
+        `node` describes.
         """
         digest, _, found = await self.manifest(repository, version)
         for _depth in range(_INDEX_DEPTH_MAX):
@@ -215,21 +209,18 @@ class RegistryClient:
         async def upload(session: RegistrySession) -> None:
             scope = _push_scope(repository)
             start = session.url(f"{repository}/blobs/uploads/")
-            # `is_last` is as in `__init__`: server errors are retried only if there is no other server.
             retries = Retries(is_last=not session.endpoint.has_fallback)
             while True:
                 async with session.request("POST", start, scope) as response:
                     location = location_of(response)
                 url = URL(f"{location}{'&' if location.query_string else '?'}digest={digest}", encoded=True)
                 try:
-                    # `repeats=False` keeps the session from retrying after a server error.
                     async with session.request("PUT", url, scope, _OCTETS, contents, repeats=False):
                         return
                 except RegistryError as error:
                     # A server error ends the upload at the server, so the next attempt begins a new upload.
                     if error.status < 500:
                         raise
-                    # `pause_s` returns None if the status is not one to retry, or no attempts are left.
                     pause_s = retries.pause_s(error.status)
                     if not pause_s:
                         raise
@@ -283,7 +274,6 @@ class RegistryClient:
                 )
                 async with session.request("GET", url, scope) as response:
                     body = await read_up_to(response, MANIFEST_BYTES_MAX + 1)
-                    # `members` returns the JSON list under `key`, after checking that its items are strings.
                     names += members(load_object(body, f"the list of {key}", MANIFEST_BYTES_MAX), key, str)
                     if "next" not in response.links:
                         return names

@@ -1,9 +1,4 @@
-"""Describes how to reach one server of an image registry, and with which credentials.
-
-`registries.py` creates the endpoints of external registries and their mirrors. Orchestra also has a registry
-built into its masters (the control plane servers), whose endpoint the function `master_endpoint` creates.
-`session.py` connects to the endpoints.
-"""
+"""Describes how to reach one server of an image registry, and with which credentials."""
 
 import base64
 from collections.abc import Callable, Iterable

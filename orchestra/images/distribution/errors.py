@@ -26,8 +26,6 @@ def error_text_of(body: bytes) -> str:
     """Returns the messages in the body of an error response, as one short line that is safe to print."""
     try:
         document = load_object(body, what="the answer", bytes_max=len(body))
-        # `member` returns a field of a JSON object, and `members` a field that is a list. They raise
-        # FormatError if the value, or an item of the list, does not have the given type.
         errors = members(document, "errors", dict)
         text = "; ".join(member(each, "message", str) or member(each, "code", str) for each in errors)
     except FormatError:

@@ -41,7 +41,7 @@ async def saved_logins(host: str, repository: str, warn: Callable[[str], None]) 
         logins = user_logins(host, repository)
         if name := user_credential_helper(host):
             login = await _query_helper(name, host)
-            # A Login is a tuple of strings, which are all empty if the helper has no credentials.
+            # All fields are empty if the helper has no credentials.
             if any(login):
                 logins = [login, *logins]
     except FormatError as error:
@@ -90,12 +90,10 @@ async def _query_helper(name: str, host: str) -> Login:
         return Login()
     if code:
         # The protocol has helpers print errors to stdout. If stdout is empty, or is JSON and so may contain
-        # the secret, stderr is reported instead. `error_text_of` reduces the text to one short line.
+        # the secret, stderr is reported instead.
         message = error_text_of(output.printed[2] if not answer or answer.startswith(b"{") else answer)
         raise FormatError(f"{program} has failed for {host}: {message or f'exit code {code}'}")
     try:
-        # `load_object` parses a JSON object, and uses `what` in its error messages. `member` reads one key,
-        # and checks the value's type.
         fields = load_object(answer, what="its answer", bytes_max=_OUTPUT_BYTES_MAX)
         # Docker, like any Go program, matches JSON keys regardless of case.
         fields = {key.lower(): value for key, value in fields.items()}
@@ -120,5 +118,4 @@ async def _run(path: str, registry: str) -> tuple[int | None, _Output]:
         return process.get_returncode(), output
     finally:
         process.close()
-        # This waits for the exit even if the task is cancelled again.
         await run_to_completion(output.exited.wait())

@@ -1,8 +1,4 @@
-"""Finds a registry's credentials in Docker's config.json, which is also the format of pull secrets.
-
-`member` reads a value from a JSON object and checks its type. A missing key gives the type's empty value.
-`string_map` does the same for a value that maps strings to strings.
-"""
+"""Finds a registry's credentials in Docker's config.json, which is also the format of pull secrets."""
 
 import base64
 import os
@@ -37,7 +33,6 @@ def login_of(entry: Mapping[str, Any]) -> Login:
             username, password = base64.b64decode(encoded + "==").decode().split(":", 1)
         except ValueError:
             raise FormatError("'auth' has to be USER:PASSWORD in base64") from None
-    # The identity token is an OAuth 2 refresh token. The registry token is a bearer token for the registry.
     identity = member(entry, "identitytoken", str) or member(entry, "identity_token", str)
     return Login(username, password, identity, member(entry, "registrytoken", str))
 
@@ -58,7 +53,6 @@ def logins_in(config: bytes, host: str, repository: str) -> list[Login]:
     entries = member(document, "auths", dict) or document
     keys = [key for key in entries if _matches(key, canonical_host(host), repository)]
     logins = (login_of(member(entries, key, dict)) for key in sorted(keys, key=_split, reverse=True))
-    # A Login is a tuple of strings. Those whose strings are all empty are dropped.
     return [login for login in logins if any(login)][:_LOGINS_MAX]
 
 

@@ -1,12 +1,4 @@
-"""Reads registries.yaml, which configures registry mirrors, credentials and TLS in the format of k3s.
-
-Nodes and the command line use it to find the servers from which an image can be pulled.
-
-`member(section, key, type)` returns a value after checking its type, or the type's empty value if the key is
-missing. `members` does the same for a list, and `string_map` for a map of strings. Docker Hub is called
-docker.io in image names (DOCKER_HUB), but its API is at registry-1.docker.io (DOCKER_HUB_SERVER).
-`canonical_host` converts a host to lower case, and each of Docker Hub's names to DOCKER_HUB.
-"""
+"""Reads registries.yaml, which configures registry mirrors, credentials and TLS in the format of k3s."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -86,8 +78,6 @@ class Registries:
             for number, (url, mirror_host) in enumerate(zip(mirror.urls, hosts, strict=True), 1):
                 mirrored_registry = "" if mirror_host == host else host
                 endpoint = self._endpoint(url, mirror_host, mirrored_registry)
-                # With `has_fallback`, the client tries the next source after a server error, instead of
-                # retrying this one.
                 endpoint = replace(endpoint, has_fallback=asks_registry or number < len(hosts))
                 yield ImageSource(mirror_host, _rewritten(reference.repository, mirror), [endpoint])
             if asks_registry:
@@ -107,14 +97,13 @@ class Registries:
         except (OSError, ValueError) as error:
             raise FormatError(f"configs: {host}: tls: {error}") from None
         tls = Tls(authorities, certificate, key)
-        # Requests to a mirror carry `namespace` as the query parameter `ns`, as containerd's do.
+        # Requests to a mirror name the mirrored registry in the query parameter `ns`, as containerd's do.
         return RegistryEndpoint(url, config.login, tls, config.verifies_tls, namespace=mirrored_registry)
 
 
 def load_registries(path: Path) -> Registries:
     """Reads a registries.yaml. A missing file counts as empty. Raises: FormatError."""
     try:
-        # `read_settings` parses YAML into dicts, lists and strings, and raises Unreadable if that fails.
         return Registries(read_settings(path.read_bytes()), path)
     except FileNotFoundError:
         return Registries(None, path)
@@ -150,7 +139,7 @@ def _section(value: object, *known: str) -> Mapping[str, Any]:
 def _boolean(section: Mapping[str, Any], key: str) -> bool:
     """Returns a boolean setting, or False if it is missing."""
     word = section.get(key)
-    # `read_settings` leaves scalars as strings. `plain_value` converts them, for example "true" to True.
+    # `read_settings` leaves scalars as strings.
     return member({key: plain_value(word) if isinstance(word, str) else word}, key, bool)
 
 
@@ -193,7 +182,6 @@ def _config(entry: object) -> _Config:
     login = login_of(_section(section.get("auth"), "username", "password", "auth", "identity_token"))
     tls = _section(section.get("tls"), *_TLS_FILES, "insecure_skip_verify")
     files = tuple(member(tls, name, str) for name in _TLS_FILES)
-    # A Login is a tuple of strings, which are empty if they are not set.
     has_credentials = any(login)
     return _Config(login if has_credentials else None, files, not _boolean(tls, "insecure_skip_verify"))
 

@@ -1,13 +1,7 @@
 """The HTTP layer of the client for container image registries: TLS, proxies, retries, redirects and logins.
 
-`client.py` builds the requests of the OCI distribution protocol on it. A scope is the access that a request
-needs, in the syntax of the registry token protocol, such as "repository:library/nginx:pull".
-
-An endpoint is one server of a registry, and its `url` is the root of the API, such as https://ghcr.io/v2. If
-it is a mirror, its `namespace` is the registry that it stands in for. Its `socket` is the path of a Unix
-socket to use instead of the URL's host. `redirects` says whether its redirects are followed, and `verifies`
-whether TLS certificates are verified. An endpoint that is `in_cluster` is served by the cluster itself, such
-as the registry that is built into the masters (the control plane servers).
+A scope is the access that a request needs, in the syntax of the registry token protocol, such as
+"repository:library/nginx:pull".
 """
 
 import asyncio
@@ -67,7 +61,6 @@ class RegistrySession:
         self._logging_in = asyncio.Lock()
 
     async def close(self) -> None:
-        """Closes the session's connections."""
         for http in self._http.values():
             await http.close()
 
@@ -126,8 +119,6 @@ class RegistrySession:
             try:
                 response = await self._send(method, url, {**headers, **login_header}, body)
             except aiohttp.ClientConnectionError as error:
-                # `pause_s` takes an HTTP status, and returns the seconds to wait, or None for no retry.
-                # HUNG_UP is passed instead of a status if the server has closed the connection.
                 pause_s = retries.pause_s(HUNG_UP) if _has_hung_up(error) else None
                 if pause_s is None:
                     raise
@@ -245,7 +236,6 @@ class RegistrySession:
         if not (challenge := tokens.bearer_challenge(response.headers.getall("WWW-Authenticate", []))):
             return login.basic() if login.username or login.password else ""
         realm = URL(challenge["realm"])
-        # `login` is a tuple of strings, so `any` tells whether it has any credentials.
         if any(login) and (response.url.scheme, realm.scheme) == ("https", "http"):
             raise RegistryError(f"{self.name} asks for credentials over plain HTTP, at {realm}", 401)
         with as_registry_errors(f"the token server {realm.host}"):

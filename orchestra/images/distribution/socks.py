@@ -1,4 +1,4 @@
-"""Connects to image registries through a SOCKS 5 proxy. `session.py` loads it only if such a proxy is set.
+"""Connects to image registries through a SOCKS 5 proxy. It is imported only if such a proxy is set.
 
 Host names are always resolved by the proxy, whether its URL begins with socks5:// or socks5h://. Go's HTTP
 client, which containerd uses, does the same.
@@ -50,6 +50,5 @@ def as_registry_errors(proxy: URL, server: URL) -> Iterator[None]:
     except aiohttp.ClientOSError as error:
         if not isinstance(error.__cause__, ssl.SSLError):
             raise
-        # `cause_of` explains the TLS error in words. This process is the TLS client.
         tls_message = cause_of(error.__cause__, server_side=False)
         raise RegistryError(f"{cannot_connect}: {tls_message}") from error

@@ -1,4 +1,4 @@
-"""Parses a registry's authentication challenge, and builds the requests for a token. `session.py` sends them.
+"""Parses a registry's authentication challenge, and builds the requests for a token.
 
 Sources: https://distribution.github.io/distribution/spec/auth/token/ and …/spec/auth/oauth/.
 """
@@ -51,11 +51,8 @@ def token_requests(challenge: Mapping[str, str], scope: str, login: Login) -> li
     scopes = sorted({scope, *challenge.get("scope", "").split()})
     service = {"service": challenge["service"]} if "service" in challenge else {}
     url = realm.extend_query(service).extend_query(scope=scopes)
-    # All fields of an anonymous login are empty.
     if not any(login):
         return [TokenRequest("GET", url, {})]
-    # An `identity_token`, as in Docker's config.json, is an OAuth 2 refresh token. `basic` returns the value
-    # of the header for HTTP Basic authentication.
     basic = Login(login.username, login.password or login.identity_token).basic()
     get = TokenRequest("GET", url, {"Authorization": basic})
     if login.identity_token:
@@ -75,7 +72,6 @@ def token_in(data: bytes) -> str:
     Raises: FormatError. The caller adds the server's name, to which "its" in the message refers.
     """
     answer = load_object(data, what="its answer", bytes_max=RESPONSE_BYTES_MAX)
-    # `member` returns "" for a missing key, and raises FormatError for a value of another type.
     if not (token := member(answer, "access_token", str) or member(answer, "token", str)):
         raise FormatError("its answer has no token")
     return token

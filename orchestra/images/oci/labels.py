@@ -1,7 +1,5 @@
 """The labels and annotations by which `orchestra push` tells nodes how to run an image, and their values.
 
-That command builds a container image from the user's files, and uploads it to a registry.
-
 By default a pushed image has no base image: its files are laid over the node's own file system, and it uses
 the node's Python and C library. So nodes publish the versions that they have, and images name what they need.
 """

@@ -1,9 +1,7 @@
 """Parses image manifests and indexes, of the OCI image specification and of Docker's schema 2.
 
-It also chooses the image of an index that a node should run. `orchestra push` can build an image without a
-base image, whose containers use the Python and the C library that are installed on the node. The choice then
-depends on these as well as on the platform. A `NodeTarget` holds a platform, a Python version and a C
-library: either those that a node has, or those that an image needs.
+It also chooses the image of an index that a node should run. For an image without a base image, the choice
+depends on the node's Python and C library as well as on the platform.
 """
 
 from collections.abc import Mapping
@@ -52,8 +50,6 @@ class Descriptor(NamedTuple):
         """The platform, Python and C library that the image needs; None if it names no platform."""
         if self.platform is None:
             return None
-        # `normalized` gives the canonical spelling: arm64/v8 becomes arm64, for example. `from_labels` reads
-        # the Python version and the C library from the annotations.
         return NodeTarget.from_labels(self.platform.normalized(), self.annotations)
 
 
@@ -85,7 +81,6 @@ class Index(NamedTuple):
 
         Raises: FormatError.
         """
-        # The platforms whose programs run on this one, the best first: amd64 also runs 386, for example.
         for wanted in (*platform.compatible_platforms(), None):
             for each in self.manifests:
                 is_known = each.media_type in media_types.MANIFESTS + media_types.INDEXES
@@ -118,8 +113,6 @@ def parse_manifest(data: bytes, content_type: str = "") -> Manifest | Index:
 
 
 def _parse(document: dict[str, Any], content_type: str) -> Manifest | Index:
-    # `member` reads a field of a JSON object, checks its type, and gives an empty value if it is missing.
-    # `members` does so for a list, and `string_map` for a map of strings.
     if member(document, "schemaVersion", int) != 2:
         raise FormatError("its schemaVersion is not 2: push the image again with a current tool")
     is_index = "manifests" in document

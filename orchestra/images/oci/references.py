@@ -18,8 +18,8 @@ _TAG: Final = re.compile(r"\w[\w.-]{0,127}", re.ASCII)
 class Reference(NamedTuple):
     """A parsed image reference. It has a tag, a digest or both."""
 
-    # The registry, or "" if the reference names none. Such an image is looked up first in Orchestra's own
-    # registry, which is built into the masters (the control plane servers), and then on Docker Hub.
+    # The registry, or "" if the reference names none. Such an image is looked up first in the masters'
+    # registry, and then on Docker Hub.
     host: str
     repository: str
     tag: str = ""

@@ -1,9 +1,9 @@
 """Describes the platform, the Python and the C library that a node has, or that an image needs.
 
-The command `orchestra push` builds and uploads an image. Unlike in Kubernetes, such an image may contain only
-an application and no base image. Its container then sees the node's file system, and uses the Python and the
-C library that are installed there. Builds use `NodeTarget` to decide which images to make, and nodes use it
-to choose an image from an OCI image index.
+Unlike in Kubernetes, an image of `orchestra push` may contain only an application and no base image. Its
+container then sees the node's file system, and uses the Python and the C library that are installed there.
+Builds use `NodeTarget` to decide which images to make, and nodes use it to choose an image from an OCI image
+index.
 """
 
 import re

@@ -1,4 +1,4 @@
-"""The OCI image registry that is built into the masters (control plane servers).
+"""The OCI image registry that is built into the masters.
 
 It is served on their API port below /v2. This package uses "piece" as the common word for blobs and
 manifests. A piece's content is a file on each master's disk (`disk.py`, `pieces.py`), and its metadata is a

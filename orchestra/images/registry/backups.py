@@ -1,13 +1,7 @@
 """Copies the built-in registry's files between a backup and the data directory of a stopped master.
 
-The `orchestra snapshot` commands use this. A master is a control plane server, and the registry's files are
-in the subfolder FOLDER of its data directory. Each file is a "piece": a blob or manifest of a container
-image.
-
-A backup has two parts. The first is a snapshot of the cluster's key-value store. Its keys under PREFIX hold
-an `ImageRecord` for each blob, manifest and tag, whose `digest` names a piece (for a tag, its manifest). The
-second part is a ZIP archive, the `Annex`, whose entries are called "items". It has one item for each piece,
-named BACKUP_ITEM_PREFIX plus the digest.
+A backup's snapshot of the store has the `ImageRecord`s. The backup's annex has one item for each piece, named
+BACKUP_ITEM_PREFIX plus the digest.
 """
 
 from collections.abc import Iterator
@@ -50,8 +44,6 @@ def restore_pieces(annex: Annex, data_dir: Path) -> None:
     for item in annex.items(BACKUP_ITEM_PREFIX):
         # An item has a `problem` if its piece could not be read when the backup was taken.
         if not item.problem:
-            # A draft is a temporary file. `commit` checks its digest, and stores it as the piece. `discard`
-            # deletes it only if it was not committed.
             draft = disk.draft()
             try:
                 for chunk in annex.chunks(item.name):

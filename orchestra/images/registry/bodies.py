@@ -1,7 +1,6 @@
-"""Streams HTTP bodies between connections and files, for the handlers of Orchestra's OCI image registry.
+"""Streams HTTP bodies between connections and files, for the registry's handlers.
 
-The registry is part of Orchestra's control plane. A transfer holds about one chunk in memory, and is aborted
-after a minute without progress. `disk.run` runs a blocking call in a thread.
+A transfer holds about one chunk in memory, and is aborted after a minute without progress.
 """
 
 import asyncio
@@ -69,7 +68,6 @@ async def send(
         return HttpResponse(status, headers)
     with await disk.open(digest) as file:
         try:
-            # The response is streamed through `request`: `begin` sends its status and headers.
             await request.begin(status, [*headers, API_VERSION])
             for at in range(start, stop, _DOWNLOAD_CHUNK_BYTES):
                 chunk = await disk.run(os.pread, file.fileno(), min(_DOWNLOAD_CHUNK_BYTES, stop - at), at)

@@ -1,12 +1,6 @@
-"""The garbage collector of Orchestra's built-in image registry. `service.py` runs it periodically.
+"""The garbage collector of the built-in image registry.
 
-The registry runs on every master (control plane server). A piece is a blob or a manifest: a file on each
-master's disk, with a record in the cluster's etcd-like store. The collector deletes the records of unused
-pieces, and in a later round the files that have no record.
-
-Tags have records too. The keys of all records begin with PREFIX. `key_of(kind, repository, name)` returns a
-record's key or, with fewer arguments, a prefix of keys. `kind` is TAGS, MANIFESTS or BLOBS. `record.put()`
-writes nothing: it returns a `Put` operation for a transaction.
+It deletes the records of unused pieces, and in a later round the files that have no record.
 
 Three rules keep it from deleting a piece that a push relies on:
 
@@ -37,8 +31,8 @@ from orchestra.store.image_records import (
 from orchestra.store.mvcc.model import DeleteRange, Op, Put
 
 UNUSED_SECONDS: Final = 24 * 3600
-# How long a file without a record is kept. REPLICATION_SECONDS_MAX is the longest time between the arrival of
-# a file and the writing of its record.
+# How long a file without a record is kept. It exceeds the longest time between the arrival of a file and the
+# writing of its record.
 _UNRECORDED_SECONDS: Final = 2 * REPLICATION_SECONDS_MAX
 _DIGEST: Final = re.compile(rb"sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}")
 # The resources whose objects can pin an image by its digest.
@@ -69,7 +63,7 @@ def plan(records: Iterable[ImageRecord], used: Container[bytes], now: int) -> li
 async def collect(records: ImageRecords, pieces: ReplicatedPieces, now: int) -> None:
     """Runs one round of garbage collection. Every master does this.
 
-    `pieces` reads the files, and `pieces.disk` is this master's copy of them. Raises: ApiError, OSError.
+    Raises: ApiError, OSError.
     """
     revision = await records.revision()
     found = {
@@ -78,7 +72,6 @@ async def collect(records: ImageRecords, pieces: ReplicatedPieces, now: int) -> 
         if not kv.key.startswith(key_of(TAGS))
     }
     recorded_digests = {each.digest for each in found.values()}
-    # `disk.run` calls `sweep` in a thread, which deletes the files that have no record and are old enough.
     await pieces.disk.run(pieces.disk.sweep, recorded_digests, now - _UNRECORDED_SECONDS)
     if not found:
         return

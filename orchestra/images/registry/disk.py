@@ -1,7 +1,7 @@
 """The files of the built-in image registry on this master's disk.
 
-A piece is a blob or a manifest, stored in a file that is named by its digest. It is first written as a
-`PartialFile` (a draft), and renamed once its digest has been verified.
+A piece is stored in a file that is named by its digest. It is first written as a `PartialFile` (a draft), and
+renamed once its digest has been verified.
 
 Unless the cluster uses an external etcd, the store is usually on the same disk.
 

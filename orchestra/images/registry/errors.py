@@ -1,4 +1,4 @@
-"""The errors of the container image registry that is built into Orchestra's control plane.
+"""The errors of the built-in image registry.
 
 Source: OCI distribution specification, "Error Codes".
 """

@@ -1,8 +1,7 @@
-"""Copies the blobs and manifests ("pieces") of the built-in image registry between masters.
+"""Copies the pieces of the built-in image registry between masters.
 
-The masters are the control plane servers. This module is the HTTP client for their endpoint /v2/_pieces/, and
-`pieces.py` uses it. That path cannot collide with a repository, whose name cannot begin with an underscore. A
-"session" makes the requests to one master's address.
+This module is the HTTP client for their endpoint /v2/_pieces/. That path cannot collide with a repository,
+whose name cannot begin with an underscore.
 """
 
 import asyncio
@@ -95,8 +94,6 @@ class PeerTransfer:
         disk = self._disk
         async with aclosing(self._others()) as others:
             async for session in others:
-                # `disk.run` calls a function in a thread. `disk.draft` creates a temporary file, and
-                # `disk.commit` checks its digest and renames it, after which `discard` does nothing.
                 draft = await disk.run(disk.draft)
                 url = session.url(f"_pieces/{digest}")
                 try:

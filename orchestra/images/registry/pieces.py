@@ -1,9 +1,7 @@
-"""Replicates the built-in image registry's contents between the disks of the masters (control plane servers).
+"""Replicates the built-in image registry's contents between the disks of the masters.
 
-A piece is a blob or a manifest. A push is acknowledged once a majority of masters has the piece
-(`replicate`). The other masters fetch it in the background, or when a client asks for it (`ensure_local`).
-`peers.py` does the transfers. A piece's record is its metadata in the cluster's key-value store.
-`disk.run` runs a blocking call in a thread.
+A push is acknowledged once a majority of masters has the piece (`replicate`). The other masters fetch it in
+the background, or when a client asks for it (`ensure_local`).
 """
 
 import asyncio
@@ -40,7 +38,6 @@ class ReplicatedPieces:
 
     def __init__(self, disk: RegistryDisk, masters: RegistryMasters, keys: MasterKeys) -> None:
         self.disk = disk
-        # This master's name. `keys` has its credentials, including the TLS settings to call other masters.
         self.master = keys.name
         self._masters = masters
         self._keys = keys
@@ -87,7 +84,6 @@ class ReplicatedPieces:
         for _ in range(2):
             await self.ensure_local(record)
             data = await self.disk.run(path.read_bytes)
-            # `digest_of` hashes the data with the algorithm of the digest that it is given.
             if await self.disk.run(digest_of, data, record.digest) == record.digest:
                 return data
             await self.disk.run(path.unlink, True)  # missing_ok=True

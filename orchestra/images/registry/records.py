@@ -1,12 +1,6 @@
-"""Reads and writes the metadata of the built-in image registry in the cluster's key-value store.
+"""Reads and writes the metadata of the built-in image registry in the store.
 
-The masters (the control-plane processes) serve that registry. Each blob, manifest and tag of a repository has
-one `ImageRecord`, whose `kind` is BLOBS, MANIFESTS or TAGS. The contents are files (see `disk.py`). A
-record's `size` is that of the content itself, and a manifest's `total` also includes everything that it
-refers to. `record.put()` writes nothing itself: it returns a `Put` operation for a transaction.
-
-The registry's garbage collector removes the blobs and manifests that nothing refers to. It first marks them,
-by setting `unused_since` to the current time, and removes them if they are still unused a day later.
+Each blob, manifest and tag of a repository has one `ImageRecord`, whose `kind` is BLOBS, MANIFESTS or TAGS.
 
 Writes are optimistic transactions that are retried after a conflict. Every removal of a blob or manifest also
 writes the key REMOVALS_KEY. A transaction can thus require that this key was not written since a revision, to
@@ -67,7 +61,6 @@ class ImageRecords:
     """
 
     def __init__(self, store: Store, encryption_keys: MasterKeys) -> None:
-        # GuardedStore puts a deadline on each call.
         self.store = GuardedStore(store)
         # The garbage collector also uses `scan` to find the images that workloads use, and those objects may
         # be encrypted at rest.

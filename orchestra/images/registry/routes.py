@@ -1,18 +1,6 @@
-"""The HTTP handlers of Orchestra's built-in image registry (OCI distribution specification 1.1).
+"""The HTTP handlers of the built-in image registry (OCI distribution specification 1.1).
 
-Every master (control plane server) serves the registry. `server.py` creates a `RegistryRequest` for each HTTP
-request, checks that the caller has the request's `rights`, and then calls `answer`.
-
-A "piece" is the file of one blob or manifest on a master's disk. `storage.pieces` reads these files, and
-copies them between masters through the path /v2/_pieces/, which is not in the specification. A "draft" is the
-temporary file of an upload: `disk.draft` creates one, and `disk.commit` verifies its digest and stores it
-durably. `disk.run` calls a blocking function in a thread. `uploads.use` locks an upload session and yields
-its draft, and `uploads.end` closes the session.
-
-An `ImageRecord`, stored in the cluster's key-value store, describes one tag, manifest or blob: its kind,
-repository, name (a tag or a digest), digest, size and time of push. `key_of` returns a record's key or, with
-fewer arguments, a prefix of keys. The context variable CALLER has the authenticated caller, and `image_right`
-is the RBAC permission for a repository.
+Masters copy pieces from each other through the path /v2/_pieces/, which is not in the specification.
 """
 
 import re
@@ -68,7 +56,6 @@ class RegistryRequest:
         self._verb, self._handler = route
         self.rights = [image_right(self._verb, self._repository)] if self._verb else []
         if section == "_pieces":
-            # The permission for the calls that masters make to each other.
             self.rights = [CONNECT_PEER]
 
     async def answer(self) -> HttpResponse | None:
@@ -94,7 +81,6 @@ class RegistryRequest:
         If not, the callers treat the blob as missing. A pushing client then uploads it, which restores it.
         """
         try:
-            # Fetches the file from another master, unless this one has it.
             await self._pieces.ensure_local(record)
         except Unavailable:
             return False
@@ -122,8 +108,7 @@ class RegistryRequest:
         if is_repository(source) and is_digest(digest) and await CALLER.get().may(image_right("get", source)):
             found = await self._records.find(key_of(BLOBS, source, digest))
             if found is not None and await self._is_available(found):
-                # For each (key, Descriptor) in `required_records`, `add` checks that a record with that key
-                # and size exists. So it fails if the blob has been deleted from `source` meanwhile.
+                # `add` fails if the blob has been deleted from `source` meanwhile.
                 source_blob = Descriptor(media_type="", digest=digest, size=found.size)
                 required_records = [(found.key, source_blob)]
                 await self._records.add(found._replace(repository=self._repository), required_records)
@@ -236,7 +221,7 @@ class RegistryRequest:
         )
         await disk.run(disk.write, data, digest)
         await self._pieces.replicate(record)
-        # The records of the blobs or manifests that this manifest refers to. `add` fails if one is missing.
+        # `add` fails if a blob or manifest that this manifest refers to is missing.
         required_records = parts_of(self._repository, parsed)
         await self._records.add(record, required_records, tag)
         return self._created("manifests", digest, *([("oci-subject", subject)] if subject else []))

@@ -1,8 +1,6 @@
-"""The HTTP front end of the image registry that the masters (the control plane servers) run.
+"""The registry's HTTP front end: passes each request through the gate, and runs its handler.
 
-`service.py` loads this module with the first request. `RegistryServer` passes each request to the master's
-access control (the `gate`), runs its handler from `routes.py`, and turns errors into the JSON format of the
-OCI distribution specification.
+Errors are turned into the JSON format of the OCI distribution specification.
 """
 
 import errno
@@ -71,7 +69,6 @@ class RegistryServer:
         """Returns the response to a request, or None if the handler has already streamed the response."""
         try:
             self._refuse_browsers(request)
-            # Why this master cannot serve now, or "" if it can.
             problem = self._unavailable_reason()
             # A client sends this header if it can retry with another master. For any other client, this
             # master attempts the request despite the problem.
@@ -79,8 +76,6 @@ class RegistryServer:
             if problem and request.header(header_name):
                 raise Unavailable(problem)
             registry_request = RegistryRequest(self._storage, request)
-            # Before `_answer` runs, the gate authenticates the caller, and checks that it has the RBAC
-            # permissions that the request needs (`rights`).
             reply = await WebContext(request).run_guarded(
                 self._gate,
                 access_rule=lambda _: registry_request.rights,
@@ -98,7 +93,6 @@ class RegistryServer:
             # The error came in the middle of a streamed response, so it cannot be reported.
             request.abort()
             return None
-        # Every response has the header Docker-Distribution-API-Version.
         return reply._replace(headers=(*reply.headers, API_VERSION))
 
     async def _answer(self, registry_request: RegistryRequest, context: Context) -> HttpResponse | None:
@@ -118,7 +112,6 @@ class RegistryServer:
         except OSError as error:
             log.warning("cannot use the disk for images", why=error)
             status = 507 if error.errno == errno.ENOSPC else 500
-            # `pieces` is this master's store of image data, and `master` is this master's name.
             master_name = self._storage.pieces.master
             raise RegistryApiError(
                 status, "UNKNOWN", f"the disk of master {master_name}: {error.strerror}"
@@ -136,9 +129,7 @@ class RegistryServer:
         """
         if is_from_browser(request):
             raise Forbidden("the registry takes no requests from web browsers")
-        # This is false in a cluster that lets every caller do everything, even without credentials.
         has_access_control = self._gate.keys.is_secure
-        # `request.origin` describes the client's connection, and is not the header Origin.
         if request.origin.has_tls or not has_access_control:
             return
         try:
@@ -148,7 +139,6 @@ class RegistryServer:
             _ = address.port
         except ValueError:
             raise BadRequest("the header Host is not HOST:PORT") from None
-        # `ip_problem` returns a message if the host is not an IP address.
         if host not in self._hosts and ip_problem(host):
             raise Forbidden("without TLS, call this master by its IP address or as localhost")
 

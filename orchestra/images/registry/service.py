@@ -1,8 +1,8 @@
-"""The image registry that is built into each master (control plane server). `master/run.py` starts it.
+"""The image registry that is built into each master.
 
 It answers the HTTP requests below /v2, and runs two background tasks. Each blob and manifest ("piece") has a
-record with its metadata in the replicated key-value store, while its content is a file on the masters' disks.
-One task fetches from other masters each piece that is missing on this disk. The other collects garbage.
+record with its metadata in the store, while its content is a file on the masters' disks. One task fetches
+from other masters each piece that is missing on this disk. The other collects garbage.
 """
 
 import asyncio
@@ -40,12 +40,9 @@ _RETRY_BACKOFF_MS: Final = (200, 60_000)
 class RegistryService:
     """Holds the parts of a master's registry together, and runs its replication and garbage collection.
 
-    gate: authenticates and authorizes requests. `gate.keys` has the keys that decrypt stored objects, and the
-        TLS settings for calling other masters.
-    masters: provides the addresses of all masters.
-    hosts: this master's DNS names. To prevent DNS rebinding, the Host header of a plain HTTP request must be
-        one of them, an IP address, `localhost` or the machine's host name.
-    unavailable_reason: returns why the master cannot serve now, or "".
+    `hosts` has this master's DNS names. To prevent DNS rebinding, the Host header of a plain HTTP request
+    must be one of them, an IP address, `localhost` or the machine's host name. `unavailable_reason` returns
+    why the master cannot serve now, or "".
     """
 
     def __init__(
@@ -86,12 +83,11 @@ class RegistryService:
         await self.pieces.close()
 
     async def replicate(self) -> None:
-        """Watches the records, whose keys start with PREFIX, and fetches every missing piece.
+        """Watches the records, and fetches every missing piece.
 
         After a failure it checks all records again.
         """
         backoff = Backoff(*_RETRY_BACKOFF_MS)
-        # `records.store` adds a timeout to each call. `unguarded` is the same store without timeouts.
         store = self.records.store.unguarded
         while True:
             try:
@@ -129,7 +125,6 @@ class RegistryService:
 
     async def clean_up(self) -> None:
         """Periodically ends idle uploads, and runs the garbage collector."""
-        # A "draft" is a partial file, such as that of an unfinished upload.
         await asyncio.to_thread(self.disk.drop_old_drafts)
         while True:
             await asyncio.sleep(_CLEANUP_SECONDS)

@@ -1,8 +1,6 @@
-"""Tracks the unfinished blob uploads of the built-in container image registry, for `routes.py`'s handlers.
+"""Tracks the registry's unfinished blob uploads.
 
-Each master (control plane server) serves the registry. An upload is known only to the master that began it,
-and is lost when that master stops. Its "draft" is a `PartialFile`: a temporary file with the data so far.
-`RegistryDisk` manages the registry's files on this master, and its `run` calls a function in a thread.
+An upload is known only to the master that began it, and is lost when that master stops.
 """
 
 import contextlib
@@ -25,7 +23,6 @@ class _Upload:
     draft: PartialFile
     # The end of its last request, by time.monotonic().
     used_at: float
-    # Whether a request is using the upload right now.
     is_busy: bool = False
 
 
@@ -40,7 +37,6 @@ class Uploads:
         """Opens an upload, and returns its id. Raises: TooManyRequests, OSError."""
         if len(self._open) >= UPLOADS_MAX:
             raise TooManyRequests(f"{UPLOADS_MAX} uploads are open: try again in some minutes")
-        # The method `draft` creates the empty file.
         draft = await self._disk.run(self._disk.draft)
         self._open[draft.path.name] = _Upload(repository, draft, time.monotonic())
         return draft.path.name

@@ -66,15 +66,11 @@ class Contents(NamedTuple):
 
 def contents_of(file: Path) -> Contents:
     """Describes a backup file whose checksums the caller has verified. Raises: StorageError."""
-    # This loads the snapshot into a key-value store in memory.
     store = store_in_backup(file)
     with closing(Annex(SystemDisk(), file)) as annex:
-        # An item's `problem` is why its data could not be saved, and is empty if it was saved.
         image_items = annex.items(BACKUP_ITEM_PREFIX)
         saved_volumes = volumes_in(annex)
         key_items = annex.items(KEYS_ITEM)
-    # The store has one record for each blob, manifest and tag in the image registry. The record of a tag has
-    # the `kind` TAGS, and the `digest` of the tag's manifest.
     records = image_records_in(store)
     problem_by_item = {each.name: each.problem for each in image_items if each.problem}
     held = {each.name for each in image_items} - problem_by_item.keys()
@@ -129,7 +125,6 @@ def _custom_objects(store: KvStateMachine) -> dict[str, int]:
     # The bundled kinds need no CustomResourceDefinition. They are listed only if they have objects.
     bundled = (definition.kind for definition in bundled_definitions())
     counts = {kind.resource: count for kind in bundled if (count := keys_under(kind.prefix).count)}
-    # A kind's `prefix` is the beginning of the store keys of all its objects.
     for kv in keys_under(CUSTOM_RESOURCE_DEFINITION.prefix).kvs:
         name = kv.key.decode(errors="replace").rpartition("/")[2]
         plural, _, group = name.partition(".")

@@ -1,8 +1,6 @@
 """The destinations where backups are kept: a folder on this machine, or a folder in an S3-compatible store.
 
-Both scheduled backups of the cluster's state and manual ones (`orchestra snapshot`) use them. Although the
-methods are coroutines, they block on file I/O, so a master (control plane server) calls them only in a child
-process, `worker.py`.
+Although the methods are coroutines, they block on file I/O, so a master calls them only in a child process.
 """
 
 import contextlib
@@ -73,7 +71,6 @@ class LocalFolder:
         return self._path / name
 
     async def sizes(self) -> dict[str, int]:
-        """Returns the size of each file in the folder, by name."""
         found = {}
         for path in self._path.iterdir():
             # Another process may delete the file after it was listed.
@@ -96,7 +93,6 @@ class LocalFolder:
         await in_thread(self._store, name, [content])
 
     def _store(self, name: str, chunks: Iterable[bytes]) -> None:
-        # `SystemDisk` wraps the operating system's file calls. Its `sync` methods flush to the disk.
         disk = SystemDisk()
         target = self._path / name
         # The name of a cluster's folder of restic repositories also begins with orchestra-ID-, so `put`
@@ -129,15 +125,12 @@ class LocalFolder:
                     os.rmdir(folder)
 
     async def folders(self, folder: str) -> list[str]:
-        """Returns the names of a folder's subfolders."""
         try:
             return sorted(path.name for path in (self._path / folder).iterdir() if path.is_dir())
         except FileNotFoundError:
             return []
 
     async def sizes_below(self, folder: str) -> dict[str, int]:
-        """Returns the size of each file at any depth in a folder."""
-
         def fail_unless_missing(error: OSError) -> None:
             # An incomplete list would look like lost files to restic.
             if not isinstance(error, FileNotFoundError):
@@ -152,14 +145,12 @@ class LocalFolder:
         return found
 
     async def size(self, name: str) -> int | None:
-        """Returns the size of a file, or None."""
         try:
             return (self._path / name).stat().st_size
         except FileNotFoundError:
             return None
 
     async def read(self, name: str, offset: int = 0, length: int = 0) -> bytes | None:
-        """Returns a part of a file, or None."""
         return await in_thread(self._read, name, offset, length)
 
     def _read(self, name: str, offset: int, length: int) -> bytes | None:

@@ -1,9 +1,9 @@
 """Runs the last steps of a scheduled backup in a child process: storing it, and restoring it as a test.
 
 The trial restore loads all of the cluster's objects into memory, and the backup folder may be on a network
-mount that hangs. Neither may affect the master (the control plane server), hence the child process.
-`scheduled.py` calls `run_in_child`. The child runs `worker.py`, which reads the pickled job from stdin and
-writes its activities and then the outcome to stdout, each pickled and preceded by its length.
+mount that hangs. Neither may affect the master, hence the child process. The child runs `worker.py`, which
+reads the pickled job from stdin and writes its activities and then the outcome to stdout, each pickled and
+preceded by its length.
 """
 
 import asyncio
@@ -64,12 +64,10 @@ class BackupJob:
 
     # The new backup file. The child may also write temporary files into its parent directory.
     file: Path
-    # When the backup in `file` was taken, which cluster it is of, and its size.
     backup: Backup
     # The Unix time, in seconds, for which the backup was scheduled. If an interrupted attempt has already
     # stored a backup for this time, the child verifies that one, and does not store `file`.
     due: int
-    # Where backups are kept: a local folder, or a folder in an S3 bucket.
     location: Location
     # How many backups to keep. 0 keeps all.
     keep: int
@@ -107,7 +105,6 @@ class BackupOutcome:
     missing: int = 0
     # Whether the cluster's keys are in their restic repository.
     has_keys: bool = False
-    # The bytes that were transferred for the restic repositories.
     traffic: Traffic = field(default_factory=Traffic)
     ledger: Ledger = field(default_factory=Ledger, compare=False)
     # False after a survey, and after a retry that has saved nothing.

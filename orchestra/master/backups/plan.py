@@ -1,8 +1,7 @@
 """Pure functions that decide when a scheduled backup is due, and which restic snapshots are deleted.
 
-`scheduled.py` and `worker.py` call them. A series is the set of backups of one cluster; several clusters may
-share a folder. A backup is "good" once it has been read back and restored as a test. Times are whole seconds
-since the epoch.
+A series is the set of backups of one cluster; several clusters may share a folder. A backup is "good" once it
+has been read back and restored as a test. Times are whole seconds since the epoch.
 """
 
 import re
@@ -13,7 +12,7 @@ from datetime import UTC, datetime
 from orchestra.objects.schedules import Schedule
 
 SUFFIX = ".snapshot"
-# How far the clocks of two masters (the control plane servers, which take the backups) may differ.
+# How far the clocks of two masters may differ.
 SKEW_SECONDS = 600
 _NAME = re.compile(r"orchestra-([0-9a-f]{12})-([0-9]{8}T[0-9]{6}Z)\.snapshot")
 
@@ -60,7 +59,6 @@ def due_time(schedule: Schedule, last: int, now: int) -> int | None:
         # `last` is in the future, so a clock was wrong, perhaps by years. Return a time in the recent past,
         # so that a backup is due now.
         return now - SKEW_SECONDS
-    # This is the last scheduled time after `last` and up to `now`, or None.
     return schedule.latest(last, now)
 
 

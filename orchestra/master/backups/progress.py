@@ -50,8 +50,8 @@ class BackupProgress:
     # The Unix time and the size in bytes of the last successful backup, or 0 before the first.
     taken: int = 0
     size: int = 0
-    # A number that changes whenever the cluster's encryption or signing keys do: its value at that backup, or
-    # 0. If it differs at the next backup, an Event tells the user to save the keys, which a restore needs.
+    # The version of the cluster's encryption and signing keys at that backup, or 0. If it differs at the next
+    # backup, an Event tells the user to save the keys, which a restore needs.
     keyring_version: int = 0
 
 

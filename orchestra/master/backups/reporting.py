@@ -1,6 +1,6 @@
 """Answers questions about backups on the leader, and passes on requests for one.
 
-The schedule may run in another process of the master, so the two communicate only through the store.
+This module and the schedule communicate only through the store.
 """
 
 from dataclasses import dataclass

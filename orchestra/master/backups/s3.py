@@ -51,22 +51,19 @@ class _Listing(NamedTuple):
 
 
 class Bucket:
-    """A folder in an S3 bucket. It implements the protocol BackupDestination of `destinations.py`."""
+    """A BackupDestination that is a folder in an S3 bucket."""
 
     def __init__(self, client: S3Client, address: BucketAddress) -> None:
         self._client = client
         self._address = address
 
     async def sizes(self) -> dict[str, int]:
-        """Returns the size of each object in the folder, by name."""
         return (await self._list("", delimiter="/")).sizes
 
     async def folders(self, folder: str) -> list[str]:
-        """Returns the names of a folder's subfolders."""
         return (await self._list(f"{folder}/", delimiter="/")).folders
 
     async def sizes_below(self, folder: str) -> dict[str, int]:
-        """Returns the size of each object at any depth in a folder."""
         return (await self._list(f"{folder}/")).sizes
 
     async def _list(self, folder: str, **query: str) -> _Listing:
@@ -85,12 +82,10 @@ class Bucket:
         raise OrchestraError(f"{self._address}: has too many objects: give backups a folder of their own")
 
     async def size(self, name: str) -> int | None:
-        """Returns the size of an object, or None."""
         async with self._request("read", "HEAD", name, may_be_missing=True) as response:
             return None if response.status == HTTPStatus.NOT_FOUND else response.content_length
 
     async def read(self, name: str, offset: int = 0, length: int = 0) -> bytes | None:
-        """Returns a part of an object, or None."""
         last = offset + length - 1 if length else ""
         headers = {"Range": f"bytes={offset}-{last}"} if offset or length else {}
         async with self._request("read", "GET", name, may_be_missing=True, headers=headers) as response:
@@ -151,7 +146,6 @@ class Bucket:
                     file.write(chunk)
 
     async def delete(self, name: str) -> None:
-        """Deletes an object."""
         async with self._request("delete", "DELETE", name):
             pass
 

@@ -64,9 +64,7 @@ _ACTIVITY_SECONDS = 3
 class ScheduledBackups:
     """Takes the scheduled backups of one master. One instance serves all its terms of leadership.
 
-    `member` is the master's member of the Raft group. `keys.keyring` holds the cluster's private and secret
-    keys, which a restore needs in addition to the backup. `own_address` returns the address at which this
-    machine reaches the master's API.
+    `own_address` returns the address at which this machine reaches the master's API.
     """
 
     def __init__(

@@ -1,7 +1,4 @@
-"""The settings of scheduled backups: when they are taken, where they go, and how many are kept.
-
-`cli/daemons/backup_flags.py` creates them from the command line of a master (a control plane server).
-"""
+"""The settings of scheduled backups: when they are taken, where they go, and how many are kept."""
 
 import re
 from dataclasses import dataclass
@@ -45,7 +42,6 @@ def looks_like_address(path: str) -> bool:
 class BackupSettings:
     """The schedule, the location and the retention of backups."""
 
-    # A parsed cron schedule.
     schedule: "Schedule"
     location: Location
     # How many backups are kept. 0 keeps all.

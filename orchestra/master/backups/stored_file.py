@@ -106,7 +106,6 @@ def checked_summary(file: Path) -> Summary:
 
 
 def encode_summary(summary: Summary) -> bytes:
-    """Returns the content of the summary's item."""
     info, contents = summary
     counts = {"images": contents.images, "volumes": contents.volumes}
     return json.dumps(

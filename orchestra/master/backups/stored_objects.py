@@ -1,6 +1,6 @@
 """Reads API objects from a backup's copy of the store, to restore single claims or a namespace.
 
-`orchestra snapshot restore-volumes` and `restore-namespace` call this module. It does no I/O.
+It does no I/O.
 """
 
 import json

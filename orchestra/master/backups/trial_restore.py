@@ -1,8 +1,6 @@
 """Proves that a backup works: restores it as `orchestra snapshot restore` does, and starts a store on it.
 
-`worker.py` calls this for each scheduled backup. It runs in a child process of the master, because the
-restore blocks the event loop. The store is Orchestra's own implementation of etcd's data model, and a
-`Member` is one server of its Raft cluster.
+The restore blocks the event loop, so it runs in a child process of the master.
 """
 
 from pathlib import Path
@@ -27,21 +25,16 @@ async def restore_on_trial(file: Path, key_file: Path, data_dir: Path) -> list[s
     `key_file` has the keys that encrypt Secrets. Returns the objects that do not decrypt, as
     secrets/NAMESPACE/NAME. Raises: OrchestraError.
     """
-    # This writes the data directory of a new Raft cluster whose only member is named "trial". `SystemDisk` is
-    # the real file system.
     info = restore_backup(SystemDisk(), file, data_dir, single_member("trial"))
     entry_count = info.keys
-    # `store_in_backup` reads the backup's entries into memory.
-    # `restored_keys` loads the key file, and raises if it lacks the encryption keys that the backup needs. It
-    # returns None if the cluster has no authentication, since such a cluster encrypts nothing.
+    # `restored_keys` raises if the key file lacks a key that the backup needs. It returns None for a cluster
+    # without authentication, which encrypts nothing.
     master_keys = restored_keys(store_in_backup(file), key_file) or MasterKeys()
     member = await Member.open(data_dir, "trial")
     try:
         # Count at the backup's revision, because entries with a TTL begin to expire once the store runs. The
         # range from "\0" to "\0" means all entries, as in etcd.
         everything = await member.store.range(Range(b"\0", b"\0", revision=info.revision, count_only=True))
-        # `trust` has the cluster's security settings, including which resources besides Secrets are encrypted
-        # at rest. `prefixes` returns the store key prefixes of Secrets and of those resources.
         encrypted = [
             await member.store.range(Range(each, prefix_end(each))) for each in prefixes(master_keys.trust)
         ]
@@ -51,7 +44,6 @@ async def restore_on_trial(file: Path, key_file: Path, data_dir: Path) -> list[s
         raise OrchestraError(f"the restored store has {everything.count} keys of {entry_count}")
     keyring = master_keys.keyring
     undecryptable = (kv.key for each in encrypted for kv in each.kvs if not _can_decrypt(kv, keyring))
-    # REGISTRY is "/registry/", the prefix of all objects' store keys.
     return [key.removeprefix(REGISTRY.encode()).decode(errors="replace") for key in undecryptable]
 
 

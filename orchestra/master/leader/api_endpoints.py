@@ -1,7 +1,6 @@
-"""Finds the IP addresses of the masters (API servers), for the endpoints of the Service `kubernetes`.
+"""Finds the masters' IP addresses, for the endpoints of the Service `kubernetes`.
 
-The controller of that Service calls a `MasterEndpoints` periodically. A master may advertise a host name or
-listen on a wildcard, but an endpoint needs an IP address.
+A master may advertise a host name or listen on a wildcard, but an endpoint needs an IP address.
 """
 
 import asyncio
@@ -27,9 +26,9 @@ _CACHE_SECONDS: Final = 30.0
 class MasterEndpoints:
     """A callable that returns the IP address and the API port of each running master.
 
-    `backend` provides the addresses of the running masters. `own_address` returns this master's HOST:PORT,
-    where HOST is empty if it listens on all addresses. `is_advertised` is true if the user has set that
-    address with --advertise. `losable_host` is that address's IP if the machine may lose it, or else "".
+    `own_address` returns this master's HOST:PORT, where HOST is empty if it listens on all addresses.
+    `is_advertised` is true if the user has set that address with --advertise. `losable_host` is that
+    address's IP if the machine may lose it, or else "".
     """
 
     def __init__(
@@ -42,7 +41,6 @@ class MasterEndpoints:
         losable_host: str = "",
     ) -> None:
         self._backend = backend
-        # Knows the cluster's pod and Service ranges, and this machine's addresses outside of them.
         self._network = network
         self._own_address = own_address
         self._losable_host = losable_host
@@ -86,7 +84,6 @@ class MasterEndpoints:
         if host and host == self._losable_host and host not in self._network.own_addresses():
             # The machine is offline. Only its own pods can reach the API, and they do so over loopback.
             return LOCAL_API_HOST
-        # `ip_problem` returns why a text is not an IP address, or None if it is one.
         is_ip_address = not ip_problem(host)
         if is_ip_address:
             return host
@@ -103,7 +100,6 @@ class MasterEndpoints:
                 log.warning("cannot resolve a master's name for the service kubernetes", host=host, why=error)
                 return ""
             # Loopback addresses come last, because Debian gives a machine's own name the address 127.0.1.1.
-            # Element 4 of an answer is the socket address, which begins with the IP address.
             found = sorted(
                 {str(each[4][0]) for each in answers}, key=lambda ip: (ip_address(ip).is_loopback, ip)
             )

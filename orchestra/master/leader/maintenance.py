@@ -40,8 +40,8 @@ def reboots_controller(
     def send_reboot(node: str, reboot: Reboot) -> None:
         """Tells a node's agent to reboot. `reboot` is parsed from the Node annotation that tracks it."""
         session = plane.hub.session(node)
-        # A session is `synced` once the agent has applied its initial snapshot of the cluster's state. Until
-        # then nothing is sent, which is harmless because the reboot controller repeats the request.
+        # Nothing is sent until the session is synced. That is harmless, because the reboot controller repeats
+        # the request.
         if session is not None and session.synced:
             # The agent ignores a request whose `id` it has already accepted, or whose `boot_id` is not the
             # kernel's current boot ID. So a repeated request causes no second reboot.

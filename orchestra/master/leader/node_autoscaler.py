@@ -1,7 +1,4 @@
-"""Creates the node autoscaler, which adds and removes machines by running an external program.
-
-`maintenance.py` loads this module only if the master (the control plane server) has the flag --node-provider.
-"""
+"""Creates the node autoscaler, which adds and removes machines by running an external program."""
 
 from functools import partial
 
@@ -18,11 +15,7 @@ _ROLE_LABELS = ("node-role.kubernetes.io/control-plane", "node-role.kubernetes.i
 def create_node_autoscaler(
     backend: StoreBackend, settings: NodeAutoscalerSettings, plane: ControlPlane
 ) -> NodeAutoscaler:
-    """Returns a new node autoscaler. It is called each time this master is elected to run the controllers.
-
-    `backend` is the cluster's store, which knows the names and API addresses of all masters. `plane` holds
-    this master's controllers and its scheduler.
-    """
+    """Returns a new node autoscaler, for one term of leadership."""
 
     def is_master(node: core.Node) -> bool:
         """Returns whether a master runs on the node's machine, which then must not be removed."""
@@ -35,10 +28,6 @@ def create_node_autoscaler(
         )
 
     run = partial(run_program, settings.command, timeout_seconds=settings.timeout_seconds)
-    # `shapes` are the types of machine that the program can create. `idle_seconds` is how long a node has to
-    # be unneeded before it is drained.
     provider = Provider(run, settings.shapes, settings.idle_seconds, settings.timeout_seconds)
-    # Orchestra provisions volumes on the nodes' own disks, so the scheduler tracks their free space.
     disk_space_tracker = plane.scheduler.space
-    # `context` has what all controllers share, such as the object store and the informers.
     return NodeAutoscaler(plane.controllers.context, disk_space_tracker, provider, is_master)

@@ -1,14 +1,11 @@
 """Keeps the dashboard's history across an orderly restart of a master. See docs/concepts/history.md.
 
-The history is in memory, in the process that runs the control plane. That process writes it to the data
-directory when it stops, and reads it in the background after its next start. A running master never
-writes it.
+The history is in memory. A master writes it to the data directory when it stops, and reads it in the
+background after its next start. A running master never writes it.
 
 Every master does so, since any of them may lead after all have stopped. A master that finds a running leader
 adds the leader's history to its own. The file stays until it expires or is replaced, so after a crash the
 master still has the history up to its last orderly stop.
-
-`assembly.py` creates the `SavedHistory`, and `control/insight/history/history_file.py` has the file's format.
 """
 
 import asyncio
@@ -40,7 +37,7 @@ log = get_logger("insight")
 _FILE_NAME: Final = "history"
 # After this time, the series that are not written yet are left out.
 _WRITE_SECONDS: Final = 0.5
-# After this time, the stop goes on without the file. A child process has 3 s for its whole stop.
+# After this time, the stop goes on without the file.
 _GIVE_UP_SECONDS: Final = 1.5
 _RETRY_SECONDS: Final = 0.2
 

@@ -1,8 +1,7 @@
-"""Decides how a master (a control plane server) with an empty data directory becomes a Raft member.
+"""Decides how a master with an empty data directory becomes a Raft member.
 
 It founds a cluster alone, founds one together with the other masters of --initial-cluster, or joins a running
-cluster (--join). `embedded_backend.py` calls `prepare_bootstrap` before it opens the store. Hello is the RPC
-with which a master asks another master for its cluster id and members (see `hello.py`).
+cluster (--join).
 """
 
 import asyncio
@@ -38,8 +37,7 @@ HELLO_SECONDS = 1.0
 async def prepare_bootstrap(settings: MasterSettings, keys: MasterKeys) -> Bootstrap | None:
     """Returns the ids and the initial members for a new data directory, or None if the directory is not new.
 
-    The ids are those of the cluster and of this member. `keys` has the master's cryptographic keys, and its
-    `dial_tls` gives the TLS settings for calls to other masters.
+    The ids are those of the cluster and of this member.
 
     Raises: OrchestraError when the master must not start with an empty disk, or could not join.
     """
@@ -57,7 +55,6 @@ async def prepare_bootstrap(settings: MasterSettings, keys: MasterKeys) -> Boots
         if len(members) > 1:
             await _confirm_is_new(settings, planned, keys)
         return planned
-    # `peer_advertise` is the address at which other masters reach this one for Raft.
     return bootstrap.single_member(
         settings.name, (settings.peer_advertise,) if settings.peer_advertise else ()
     )
@@ -67,7 +64,6 @@ def has_run(data_dir: Path) -> bool:
     """Returns whether a member has run on a data directory before. Blocks. Raises: OrchestraError."""
     disk = SystemDisk()
     try:
-        # The identity file records the ids of the member and of its cluster.
         return data_dir.is_dir() and load_identity(disk, data_dir) is not None
     except OSError as error:
         raise _unusable(data_dir, error) from error
@@ -134,12 +130,11 @@ def _check_hello(
     settings: MasterSettings, planned: Bootstrap, address: str, answer: pb.HelloResponse
 ) -> None:
     """Raises OrchestraError if another master's answer shows that this master must not start as new."""
-    # `answer.cluster` is the other master's cluster id. It is empty if that master is new too.
+    # The cluster id is empty if the other master is new too.
     if not answer.cluster:
         return
     name = settings.name
     advice = "start it with --join and the API address of another master in place of --initial-cluster"
-    # `answer.configuration` is that master's Raft configuration. Its `context` is the serialized member list.
     members = pb.Membership.FromString(answer.configuration.context).members
     own_entry = next((member for member in members if member.name == name), None)
     # `started` means that the member has run at least once, and so may have voted.

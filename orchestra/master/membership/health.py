@@ -1,8 +1,7 @@
 """Checks the health of the masters in the Raft group, for `orchestra member list` and for Events.
 
-Each master (control plane server) is one member of the group, and the Raft leader runs the checks. A follower
-is "active" if it has recently responded to the leader and its disk accepts writes. Otherwise it is "silent",
-and the leader calls Hello, the RPC that asks a master for its identity and its state, to find out why.
+The leader runs the checks. A follower is "active" if it has recently responded to the leader and its disk
+accepts writes. Otherwise it is "silent", and the leader calls Hello to find out why.
 """
 
 import asyncio
@@ -47,7 +46,6 @@ class MemberHealth:
         silent, or "lagging": it responds, but has a slow disk or is far behind the leader's log.
         """
         own = self._member.disk_condition()
-        # `active_member_ids` returns the ids of the leader and its active followers, or None on a follower.
         active = self._member.active_member_ids() or ()
         # A member may have come back since the last check.
         silent = {id_: condition for id_, condition in self._diagnoses.items() if id_ not in active}
@@ -68,7 +66,6 @@ class MemberHealth:
     async def _check(self) -> None:
         member = self._member
         active = member.active_member_ids()
-        # `started` is false for a member that has been added to the group but has never run.
         silent = [
             info
             for info in member.membership()

@@ -1,8 +1,7 @@
 """Answers Hello, the RPC with which another master asks for this master's cluster id and Raft members.
 
-Each master (control-plane server) is a member of the store's Raft group. A master calls Hello at its first
-start (`bootstrap.py`), when it suspects that it was removed from the group (`own_member.py`), and when it is
-the Raft leader and a member does not respond (`health.py`).
+A master calls Hello at its first start, when it suspects that it was removed from the group, and when it
+leads and a member does not respond.
 """
 
 from orchestra.base.errors import Unavailable
@@ -17,7 +16,6 @@ class HelloResponder:
     def __init__(self, *, is_new: bool) -> None:
         """Starts without a member. `is_new` says that this master has never run on its data directory."""
         self._is_new = is_new
-        # This master's running member of the Raft group, or None until the store is open.
         self.member: Member | None = None
 
     def hello(self) -> pb.HelloResponse:
@@ -41,11 +39,8 @@ def _answer(member: Member) -> pb.HelloResponse:
     leader's response does not list it. An uncommitted list may omit a member whose removal never takes
     effect. Any other member reports the newest list in its log, committed or not.
     """
-    # The state of the Raft algorithm. `raft.node` is this member's id, and `raft.commit` is its commit index.
     raft = member.core
     is_leader = raft.leader == raft.node
-    # The problem of this member's disk, or None. It has a code such as DiskFull (`reason`), and a sentence
-    # for users (`problem`).
     condition = member.disk_condition()
     return pb.HelloResponse(
         reason=condition.reason if condition else "",

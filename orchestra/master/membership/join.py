@@ -1,13 +1,7 @@
-"""Adds a new master (control-plane server) to a running cluster, for `orchestra master --join`.
+"""Adds a new master to a running cluster, for `orchestra master --join`.
 
-`bootstrap.prepare_bootstrap` imports this module only for that flag, because importing Orchestra's API client
-takes time. The new master fetches the cluster's private keys (the "keyring"), and adds itself as a Raft
-learner. Later, a task in `own_member.py` asks the cluster to promote it to a voter.
-
-`settings.join` has the API addresses of running masters. `settings.peer_advertise` is the address at which
-the other Raft members will reach this one. `MasterKeys` holds this master's copy of the keyring, its own key
-pair, and the TLS certificate with which it also authenticates to other masters (`server_tls`, which is None
-in a cluster without TLS).
+The new master fetches the cluster's keyring, and adds itself as a Raft learner. `OwnMember.promote` later
+makes it a voter. This module is imported only for `--join`, because importing the API client takes time.
 """
 
 import asyncio
@@ -95,9 +89,8 @@ def _name_taken(settings: MasterSettings) -> OrchestraError:
 async def _fetch_keys(settings: MasterSettings, keys: MasterKeys) -> None:
     """Fetches the keyring and saves it.
 
-    It authenticates with the join string, a line that `orchestra token create` prints and the user passes to
-    the new master. It contains a token, and the public key of the cluster's certificate authority (`pin`),
-    with which the other masters' certificates are verified.
+    It authenticates with the join string's token, and verifies the other masters' certificates with its
+    `pin`.
 
     Without a join string it sends no credentials, which a master accepts only from a process on its own
     machine that runs as root or as the master's Unix user.
@@ -110,7 +103,6 @@ async def _fetch_keys(settings: MasterSettings, keys: MasterKeys) -> None:
     )
     async with Client(",".join(settings.join), retry_seconds=JOIN_SECONDS, credentials=credentials) as client:
         try:
-            # The response has the keyring, and `adopt` puts it into `keys`.
             keys.adopt(
                 await _warn_if_slow(
                     client, client.join_master(settings.name, keys.public_key, timeout=JOIN_SECONDS)
@@ -186,7 +178,6 @@ def _configuration(answer: api.MembersResponse) -> Configuration:
             member.name,
             tuple(member.peer_addresses),
             api_address=member.api_address,
-            # A master can also serve etcd's API, at this address.
             etcd_address=member.etcd_address,
             started=member.started,
             is_learner=member.learner,

@@ -1,13 +1,4 @@
-"""Maintains this master's own entry in the member list of the Raft group.
-
-A master is a control plane server. `embedded_backend.py`, which starts its built-in store, runs three tasks
-from here: `publish` updates the master's addresses, `promote` turns it from a learner into a voter after a
-join, and `watch_removal` notices that it has been removed.
-
-`ask_hello` calls the RPC Hello, which asks a master for its identity and its list of members. A master that
-is not in the cluster with the id `cluster` answers with an error. A *peer address* is where the other masters
-reach a member's Raft port.
-"""
+"""Maintains this master's own entry in the member list of the Raft group."""
 
 import asyncio
 from dataclasses import replace
@@ -33,11 +24,7 @@ CHECK_REMOVED_BACKOFF_MS = (500, 5_000)
 
 
 class OwnMember:
-    """The tasks that maintain this master's membership.
-
-    `member` is this master's running replica of the store. Its `member_id` is a string of hexadecimal digits;
-    `hex_id` converts the numeric ids of the member list and of Hello to that form.
-    """
+    """The tasks that maintain this master's membership."""
 
     def __init__(self, settings: MasterSettings, member: Member, ask_hello: AskHello) -> None:
         self._settings = settings
@@ -54,7 +41,7 @@ class OwnMember:
 
         They are its peer address, that of its API, and that of its etcd-compatible API ("" if it has none).
         """
-        # The master's own peer address, according to its settings. It is "" if Raft listens on no port.
+        # This is "" if Raft listens on no port.
         peer = self._settings.peer_advertise
         backoff = Backoff(*PUBLISH_BACKOFF_MS)
         last_logged_error = ""
@@ -80,7 +67,6 @@ class OwnMember:
         This happens if DHCP has given this machine an address that another master had before. That master
         publishes its own new address when it starts.
         """
-        # The result has, for each address that was asked, the answer or an ApiError.
         answer = (await self._ask_hello([peer], cluster=self._member.cluster_id))[peer]
         if isinstance(answer, ApiError) or hex_id(answer.member) != self._member.member_id:
             return
@@ -113,7 +99,6 @@ class OwnMember:
 
         Raises: MemberRemoved.
         """
-        # `election.leader` is the master that leads the Raft group, or None if this member knows of none.
         election = self._member.election
         backoff = Backoff(*CHECK_REMOVED_BACKOFF_MS)
         checks = 0
@@ -146,8 +131,7 @@ class OwnMember:
             [address for addresses in others for address in addresses], cluster=member.cluster_id
         )
         for answer in answers.values():
-            # Only the leader's own answer counts. `answer.member` is the id of the master that answers, and
-            # `answer.leader` that of the leader that it knows, or 0. `configuration` is its list of members.
+            # Only the leader's own answer counts.
             if isinstance(answer, ApiError) or not answer.leader or answer.leader != answer.member:
                 continue
             if own not in configuration_from_wire(answer.configuration).all_members:

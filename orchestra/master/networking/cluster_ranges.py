@@ -1,12 +1,10 @@
 """Loads or creates the cluster's address ranges when a master starts, and follows their changes.
 
-A master is a control plane server. Orchestra stores the ranges for pods, Services and load balancers, and the
-DNS domain, in the ServiceCIDR named `kubernetes`. The range for load balancers is called the "pool", and is
-in the annotation POOL. `MasterKeys` manages the master's TLS certificate, which depends on the ranges.
+The ranges for pods, Services and load balancers (the "pool"), and the DNS domain, are stored in the
+ServiceCIDR named `kubernetes`. The master's TLS certificate depends on the ranges.
 
 The master also reserves the pod and Service ranges on its machine, so that other clusters there choose
-different ones. A reservation is an abstract Unix socket whose name has the range and identifies the cluster.
-Each call of `Reservations.hold` replaces this master's earlier reservations with the given ones.
+different ones.
 """
 
 import asyncio
@@ -62,8 +60,7 @@ class MasterNetwork:
     """
 
     def __init__(self, objects: ObjectStore, settings: MasterSettings, keys: MasterKeys) -> None:
-        # `guarded` returns the store for Orchestra's own writes, and adds the preconditions `guards` to each.
-        # None are needed here, because any master may store the ranges, not only the leader.
+        # No guards are needed, because any master may store the ranges, not only the leader.
         self._objects = objects.guarded(guards=())
         self._settings = settings
         self._keys = keys
@@ -81,10 +78,7 @@ class MasterNetwork:
         self._reservations.close()
 
     def own_addresses(self) -> list[str]:
-        """Returns the machine's addresses, except virtual IPs and those in the cluster's own ranges.
-
-        A virtual IP is a floating address, which is assigned to one ready master at a time.
-        """
+        """Returns the machine's addresses, except virtual IPs and those in the cluster's own ranges."""
         cluster_blocks = (*self.ranges.pods, *self.ranges.services, *pool_networks(self.ranges.pool))
         permanent = (each for each in machine_addresses() if each not in self._settings.virtual_ips)
         return [each for each in permanent if not any(ip_address(each) in block for block in cluster_blocks)]
@@ -100,7 +94,6 @@ class MasterNetwork:
             await self._initialize()
 
     async def _initialize(self) -> None:
-        # The ranges that this master's command-line flags ask for.
         requested = self._settings.ranges
         try:
             service_cidr = await self._objects.get(SERVICE_CIDR, "", KUBERNETES)
@@ -149,7 +142,6 @@ class MasterNetwork:
         addresses = machine_addresses()
         # The host at which other machines reach this master. The port is a placeholder.
         host = host_of(self._settings.api_address(port=0)).strip("[]")
-        # `ip_problem` returns an error message unless the host is an IP address.
         if not ip_problem(host):
             addresses.insert(0, host)
             routes.append(machine_networks.KernelRoute(ip_network(host), "the master's address"))
@@ -158,14 +150,12 @@ class MasterNetwork:
         ip_versions = [4]
         if addresses and ":" in addresses[0]:
             ip_versions = list(dict.fromkeys(ip_address(each).version for each in addresses))
-        # This lock lets only one master on the machine choose ranges at a time.
         async with machine_networks.range_choice_lock():
             others = [
                 block
                 for block, cluster in machine_networks.reserved_ranges()
                 if cluster != self._provisional_name
             ]
-            # `notes` are messages for the log about the choice.
             ranges, notes = range_choice.choose(self._settings.ranges, ip_versions, routes, others)
             self._reservations.hold(self._provisional_name, (*ranges.pods, *ranges.services))
         # A cluster of release 0.3.0 has Nodes but no stored ranges, and its agents cannot encrypt.

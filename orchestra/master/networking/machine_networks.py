@@ -1,7 +1,6 @@
 """Finds the address ranges that are in use on this machine: its routes, and the ranges of other clusters.
 
-`cluster_ranges.py` uses this to choose pod and Service ranges that collide with neither. Several clusters can
-run on one machine, so each master (control plane server) publishes its cluster's ranges as `Reservations`.
+Several clusters can run on one machine, so each master publishes its cluster's ranges as `Reservations`.
 """
 
 import asyncio
@@ -41,7 +40,7 @@ class KernelRoute(NamedTuple):
 
     @property
     def is_agent_route(self) -> bool:
-        """Whether Orchestra's node daemon (the agent) has created the route's device, for a pod network."""
+        """Whether the agent has created the route's device, for a pod network."""
         return self.device.startswith("orch")
 
 
@@ -108,7 +107,6 @@ class Reservations:
 def reserved_ranges() -> set[tuple[Network, str]]:
     """Returns the ranges that masters on this machine have reserved, each with the name of its cluster."""
     found = re.findall(rf" @{_SOCKET},([0-9a-f.:/]+),(\w+),", "".join(proc_net_lines("unix")))
-    # `cidr_problem` returns None for a valid CIDR block.
     return {(ip_network(text, strict=False), cluster) for text, cluster in found if not cidr_problem(text)}
 
 

@@ -1,9 +1,8 @@
 """Chooses the pod and Service address ranges of a new cluster, and checks flags against a running cluster.
 
-These functions do no I/O; `cluster_ranges.py` calls them. The flags are those of the master (the control
-plane server). A range that no flag sets is the first candidate that overlaps none of the machine's networks.
-If no flag sets the pod range, it also gets a growth limit: the wider range into which Orchestra may expand it
-when there are no subnets left for new nodes.
+These functions do no I/O. A range that no flag sets is the first candidate that overlaps none of the
+machine's networks. If no flag sets the pod range, it also gets a growth limit: the wider range into which
+Orchestra may expand it when there are no subnets left for new nodes.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -54,10 +53,8 @@ def choose(
 ) -> tuple[ClusterRanges, list[str]]:
     """Returns the ranges of a new cluster, and a log message for each default range that had to be avoided.
 
-    `requested` has the ranges from the flags. Its `pool` is the text of --load-balancer-pool, the addresses
-    for LoadBalancer Services, and its `domain` is the DNS domain (by default cluster.local). `versions` are
-    the IP versions to use if no flag names a range. `routes` is this machine's routing table, and `reserved`
-    are the ranges of other clusters on this machine.
+    `requested` has the ranges from the flags. `versions` are the IP versions to use if no flag names a range.
+    `routes` is this machine's routing table, and `reserved` are the ranges of other clusters on this machine.
 
     Raises: OrchestraError.
     """
@@ -74,8 +71,8 @@ def choose(
     used |= dict.fromkeys(own, "another range of this cluster")
     versions = [int(each.version) for each in requested.pods or requested.services] or versions
     notes: list[str] = []
-    # The networks that the growth limit of a pod range must avoid. "Agent routes" are left out: they lead
-    # to Orchestra's own pods, through a network interface that the node agent (the kubelet) has created.
+    # The networks that the growth limit of a pod range must avoid. Agent routes are left out, because they
+    # lead to Orchestra's own pods.
     obstacles = [*(route.network for route in routes if not route.is_agent_route), *own]
     pods = requested.pods or tuple(
         _first_free_range(_PODS, each, used, notes, obstacles) for each in versions

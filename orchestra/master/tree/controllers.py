@@ -79,8 +79,8 @@ def _permanent(group: ControllerGroup) -> None:
     # It is 0 except during a burst of pod changes, as in a large rollout.
     burst_cooldown_ns = context.bursts.cooldown_ns
     group.add(
-        # A lost node (one whose agent has disconnected) needs two consecutive writes, for its condition
-        # and its taints, and hundreds of nodes may be lost at once.
+        # A lost node needs two consecutive writes, for its condition and its taints, and hundreds of nodes
+        # may be lost at once.
         Controller("node-lifecycle", group.nodes, 4 * workers),
         Controller("taint-eviction", group.nodes.evictions, workers),
         Controller(

@@ -1,7 +1,6 @@
 """Parses the annotations that put an Ingress or an HTTPRoute behind the cluster's sign-in.
 
-`objects/ingress/sign_in.py` and the planner of Gateway API routes call `read_sign_in`. They must not serve a
-route for which it raises an error.
+A route for which `read_sign_in` raises an error must not be served.
 """
 
 from collections.abc import Mapping

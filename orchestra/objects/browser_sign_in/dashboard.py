@@ -2,7 +2,7 @@
 
 `orchestra dashboard publish` creates this Ingress, and a Service of the same name that is an alias of the
 Service `kubernetes`. The ingress controller recognizes the Ingress by its name and its annotation, and routes
-it to /dashboard/ on the masters' API port (see `objects/ingress/sign_in.py`).
+it to /dashboard/ on the masters' API port.
 """
 
 import re

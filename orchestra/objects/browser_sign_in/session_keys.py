@@ -1,9 +1,8 @@
 """Describes the Secret whose keys sign and encrypt the data of browsers' sessions.
 
-The leader keeps this Secret while the dashboard is published and the cluster has a sign-in provider (see
-`control/edge/ingress/session_keys.py`). So its existence also tells the masters and the controllers of routes
-that browsers can sign in. When it is deleted, the leader makes new keys, which ends the sessions of all
-protected applications.
+The leader keeps this Secret while the dashboard is published and the cluster has a sign-in provider. So its
+existence also tells the masters and the controllers of routes that browsers can sign in. When it is deleted,
+the leader makes new keys, which ends the sessions of all protected applications.
 """
 
 from typing import Final, NamedTuple

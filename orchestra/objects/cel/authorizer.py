@@ -1,8 +1,7 @@
 """The types and values behind the CEL variable `authorizer`, which admission expressions can use.
 
 An expression such as `authorizer.group('apps').resource('deployments').check('get')` builds an AccessCheck
-step by step. The code that evaluates the expression supplies the `decide` callback, which authorizes it. The
-CEL methods themselves are in `library/authorization.py`.
+step by step. The code that evaluates the expression supplies the `decide` callback, which authorizes it.
 """
 
 from collections.abc import Callable
@@ -12,8 +11,7 @@ from typing import Final
 from orchestra.objects.cel.types import object_type
 from orchestra.objects.cel.values import Opaque
 
-# These CEL types have no fields, so an expression can only call their methods. `Opaque` is the Python base
-# class for values of such types. A subclass sets `type_name` to the name of its CEL type.
+# These CEL types have no fields, so an expression can only call their methods.
 AUTHORIZER: Final = object_type("kubernetes.authorization.Authorizer", {})
 PATH_CHECK: Final = object_type("kubernetes.authorization.PathCheck", {})
 GROUP_CHECK: Final = object_type("kubernetes.authorization.GroupCheck", {})

@@ -3,9 +3,6 @@
 There are two measures. "Cost" is counted exactly as Kubernetes counts it. Some operations have little or no
 cost although they take time or memory, such as comparing two large objects. Those are also counted as "work",
 which is Orchestra's own measure and has its own limit.
-
-Callers pass a CostBudget to `Program.evaluate`, which creates an EvalRun for the one evaluation. If that
-evaluation uses up the CostBudget, `Program.evaluate` raises the exception OutOfBudget.
 """
 
 from typing import TYPE_CHECKING, Any, Final
@@ -39,15 +36,14 @@ class CostBudget:
         self.cost_left = cost
         self.work_left = cost * WORK_PER_COST
         # A cache of compiled regular expressions, by their text, so that the budget pays only once for
-        # compiling each. `library/strings.py` fills it, and limits its size.
+        # compiling each.
         self.patterns: dict[str, Pattern] = {}
 
 
 class EvalLimitReached(Exception):
     """Aborts an evaluation that has no cost or work left. It never gets past `Program.evaluate`.
 
-    It is not an EvalError (an ordinary CEL error, such as a division by zero), because `||` and `&&` ignore
-    those if the other operand decides the result.
+    It is not an EvalError, because `||` and `&&` ignore those if the other operand decides the result.
     """
 
 
@@ -57,7 +53,7 @@ class EvalRun:
     __slots__ = ("cost_left", "patterns", "slots", "work_left")
 
     def __init__(self, slots: list[Any], cost: int, work: int, patterns: "dict[str, Pattern]") -> None:
-        # The values of the variables. `compiler/planner.py` assigns each variable its index.
+        # The values of the variables, at the indexes that the planner has assigned.
         self.slots = slots
         self.cost_left = cost
         self.work_left = work

@@ -1,11 +1,7 @@
 """The entry point of CEL: an Environment compiles an expression to a Program, which can then be evaluated.
 
-An evaluation has two limits. "Cost" is counted as in Kubernetes. "Work" is Orchestra's own count for
-operations that are slow despite a low cost, such as comparing two large objects. One evaluation may cost
-CALL_COST_MAX, and do WORK_PER_COST times as much work; beyond that it raises CostLimitExceeded. A
-`CostBudget` also limits the total of several evaluations, and raises OutOfBudget. See `budget.py`.
-
-An `EvalRun` is the state of one evaluation. It keeps the variables' values in a list of "slots".
+One evaluation may cost CALL_COST_MAX, and do WORK_PER_COST times as much work; beyond that it raises
+CostLimitExceeded. A `CostBudget` also limits the total of several evaluations, and raises OutOfBudget.
 """
 
 from collections.abc import Callable, Mapping
@@ -42,9 +38,10 @@ class Program:
     def evaluate(self, values: Mapping[str, Any], budget: CostBudget | None = None) -> Any:
         """Returns the value of the expression. Booleans, strings, numbers and null are Python's own types.
 
-        values: plain JSON for each of `variables`. It is interpreted by the variable's type, and not changed.
-            For a variable of CEL's optional type, pass `Optional(json)`, or NONE for `optional.none()`.
-        budget: the cost is deducted from it, even if the evaluation fails.
+        `values` has plain JSON for each of `variables`. It is interpreted by the variable's type, and not
+        changed. For a variable of CEL's optional type, pass `Optional(json)`, or NONE for `optional.none()`.
+        The cost is deducted from `budget`, even if the evaluation fails.
+
         Raises: EvalError, or its subclasses CostLimitExceeded and OutOfBudget.
         """
         budget = budget or CostBudget()
@@ -53,7 +50,6 @@ class Program:
         slots = [
             _read_variable(of_type, values.get(name, ABSENT)) for name, of_type in self.variables.items()
         ]
-        # `budget.patterns` caches compiled regular expressions, so that a reuse is not charged as compiling.
         run = EvalRun(slots + [None] * self._local_slot_count, cost_limit, work_limit, budget.patterns)
         try:
             return self._function(run)
@@ -80,7 +76,6 @@ def _read_variable(of_type: CelType, value: Any) -> Any:
         return value
     if of_type.name == OPTIONAL_NAME:
         return Optional(of_type.params[0].read(value.value))
-    # `CelType.read` converts JSON of that type to the value that expressions see.
     return of_type.read(value)
 
 
@@ -89,8 +84,8 @@ class Environment:
 
     A variable's name may have dots: `authorizer.requestResource`.
 
-    sized_variable: the variable whose type has the size limits for the estimate of an expression's cost.
-    has_bind: whether the macro `cel.bind` exists, which Kubernetes offers only to the selectors of devices.
+    The type of `sized_variable` has the size limits for the estimate of an expression's cost. `has_bind`
+    enables the macro `cel.bind`, which Kubernetes offers only to the selectors of devices.
     """
 
     def __init__(
@@ -108,11 +103,9 @@ class Environment:
             tree = parser.parse(expression)
             if self._has_bind:
                 parser.expand_binds(tree)
-            # `literal_issues` finds mistakes in literals, such as an invalid regular expression.
             if issues := checker.check(tree, self.variables) or list(literals.literal_issues(tree)):
                 raise compile_error_at(expression, issues)
             cost = estimator.estimate(tree, self.variables.get(self._sized_variable))
-            # The planner builds `plan.run`, the Python function that evaluates the syntax tree.
             plan = planner.plan(tree, self.variables)
         except RecursionError:
             raise CompileError("expression is too complex: it or its schema is nested too deeply") from None

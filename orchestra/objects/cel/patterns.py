@@ -1,13 +1,11 @@
 """Regular expressions ("patterns") with Go's syntax, matched in linear time by the RE2 library.
 
-CEL's `matches` and `find`, the `pattern` of a custom resource's schema, and the checks of Ingress and Gateway
-routes all call `compile_pattern`. RE2 is imported on first use. Each compiled pattern has a memory limit, and
-only a limited number are cached. A pattern's size is the number of "instructions" in RE2's compiled program.
+RE2 is imported on first use. Each compiled pattern has a memory limit, and only a limited number are cached.
+A pattern's size is the number of "instructions" in RE2's compiled program.
 
-RE2 holds the GIL while it compiles, which stops all threads. So a master (a control plane server) sends
-patterns that may be slow to compile to "the worker", a child process, by calling `PatternWorker.ask`. In
-programs other than a master, `ask` is None. Waiting for the worker blocks, so it should happen in a thread,
-and not on the event loop.
+RE2 holds the GIL while it compiles, which stops all threads. So a master sends patterns that may be slow to
+compile to "the worker", a child process, by calling `PatternWorker.ask`. In programs other than a master,
+`ask` is None. Waiting for the worker blocks, so it should happen in a thread, and not on the event loop.
 
 A CEL evaluation or a schema validation limits its CPU time with a "budget", to which it charges compiling and
 searching. It first tries with a small budget on the event loop. If that runs out, it starts again with a
@@ -42,8 +40,7 @@ _BYTES_PER_INSTRUCTION: Final = 12
 _USUAL_INSTRUCTIONS_MAX: Final = _USUAL_BYTES // _BYTES_PER_INSTRUCTION
 # The charge for a pattern with a syntax error, in instructions.
 _SYNTAX_ERROR_COST: Final = 100
-# A CEL budget counts CPU time in units called "work". One unit pays for compiling one instruction, or for
-# this many steps of a search.
+# One unit of work pays for compiling one instruction, or for this many steps of a search.
 _STEPS_PER_WORK: Final = 256
 # A pattern within these three limits compiles within _QUICK_SECONDS, and so need not go to the worker.
 _QUICK_LENGTH: Final = 512
@@ -161,12 +158,12 @@ def charged_to(spend: Spend) -> Iterator[None]:
 def compile_pattern(pattern: str, spend: Spend | None = None, *, only_validate: bool = False) -> Pattern:
     """Compiles a pattern, or finds it in the cache. Raises: PatternError, and whatever `spend` raises.
 
-    spend: is called with the cost of each stage of compiling, in instructions. Two stages must not run on the
-        event loop: compiling with the large memory limit, and waiting for the worker. To get the caller into
-        a thread first, `spend` is called with _USUAL_INSTRUCTIONS_MAX. This exceeds any budget on the event
-        loop, so `spend` raises, and the caller starts again in a thread.
-    only_validate: True if the caller only checks that the pattern is valid. On the event loop, a pattern that
-        would go to the worker is then compiled in this process, and does not force the caller into a thread.
+    `spend` is called with the cost of each stage of compiling, in instructions. Two stages must not run on
+    the event loop: compiling with the large memory limit, and waiting for the worker. To get the caller into
+    a thread first, `spend` is called with _USUAL_INSTRUCTIONS_MAX. This exceeds any budget on the event loop,
+    so `spend` raises, and the caller starts again in a thread. With `only_validate`, the caller only checks
+    that the pattern is valid. On the event loop, a pattern that would go to the worker is then compiled in
+    this process, and does not force the caller into a thread.
     """
     spend = spend or _SPEND.get()
     if (classes := pattern.count("\\p") + pattern.count("\\P")) > CLASSES_MAX:

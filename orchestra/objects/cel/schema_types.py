@@ -5,13 +5,7 @@ admission policies. Both types and values are lazy. The type of a property is de
 uses it. A JSON object or list is never copied: it is wrapped in a view, which converts each element when it
 is accessed (`SchemaType.read`).
 
-A type's `kind` is a name such as "int", "list" or "object", and has nothing to do with API kinds. "dyn" is
-CEL's dynamic type, which here stands for an int-or-string. A type's `params` are its type arguments: the item
-type of a list, or the key and value types of a map. `kind_of` returns the name of a value's type at run time,
-where an "object" is a "map" too. The sentinel ABSENT marks a missing key, because None is CEL's null.
-
-A view's methods `equals` and `plus` implement CEL's `==` and `+`. Their argument `run` is the current
-evaluation. `run.charge_work(n)` counts n visited values against a limit, and aborts the evaluation beyond it.
+The type "dyn" here stands for an int-or-string. At run time, an "object" is a "map" too.
 
 Source: https://kubernetes.io/docs/reference/using-api/cel/#type-system-integration
 """
@@ -103,10 +97,11 @@ def type_of_schema(
 ) -> "SchemaType | None":
     """Returns the type of a schema's values, or None if it declares no type and so is hidden from CEL.
 
-    resource_root: the value is a whole API object, so it also has `apiVersion`, `kind`, `metadata.name` and
-        `metadata.generateName`. `x-kubernetes-embedded-resource` has the same effect.
-    name: the type's name in error messages, if it is an object type. Object types of the same name are equal.
-    resolve: is called with each schema before it is read, and may replace a `$ref` with its target.
+    With `resource_root`, the value is a whole API object, so it also has `apiVersion`, `kind`,
+    `metadata.name` and `metadata.generateName`. `x-kubernetes-embedded-resource` has the same effect. `name`
+    is an object type's name in error messages, and object types of the same name are equal. `resolve` is
+    called with each schema before it is read, and may replace a `$ref` with its target.
+
     The schema must be well-formed, of bounded depth, and not change afterwards.
     """
     if resolve:

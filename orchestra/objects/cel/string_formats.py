@@ -1,7 +1,6 @@
 """Parses the OpenAPI string formats that have their own CEL types: duration, date, date-time and byte.
 
-`schema_types.py` uses these functions to convert the fields of custom objects. The CEL functions
-`timestamp()` and `format.date()` use them too. Each raises ValueError for a malformed string.
+Each function raises ValueError for a malformed string.
 """
 
 import re

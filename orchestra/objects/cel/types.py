@@ -1,7 +1,5 @@
-"""The static types of CEL, with which callers declare variables and the type checker annotates expressions.
-
-`schema_types.py` adds the subclass for types that come from an OpenAPI schema. `values.py` has the run-time
-values.
+"""The static types of CEL, with which callers declare variables and the type checker annotates
+expressions.
 """
 
 from collections.abc import Mapping
@@ -59,7 +57,7 @@ class CelType:
     def read(self, value: Any) -> Any:
         """Converts a JSON value of this type to the value that expressions see.
 
-        Here it is returned unchanged. The override in `schema_types.py` converts it, and may raise EvalError.
+        Here it is returned unchanged. `SchemaType` converts it, and may raise EvalError.
         """
         return value
 
@@ -94,12 +92,10 @@ OPTIONAL_NAME: Final = "optional_type"
 
 
 def list_of(item: CelType) -> CelType:
-    """Returns the type `list(item)`."""
     return CelType("list", params=(item,))
 
 
 def map_of(key: CelType, value: CelType) -> CelType:
-    """Returns the type `map(key, value)`."""
     return CelType("map", params=(key, value))
 
 

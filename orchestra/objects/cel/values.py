@@ -3,12 +3,7 @@
 bool, int, float, str, bytes, None, list and dict represent themselves, so that JSON needs no conversion.
 `bool` and `Uint` are subclasses of `int`, so code that must distinguish them compares `type(value)`.
 
-A value's "kind" is the name of its CEL type, such as "int" or "map". A `run` is one evaluation of an
-expression.
-
-Kubernetes limits the cost of an evaluation, but its cost model underrates some slow operations, such as
-comparing two large objects. So Orchestra has a second limit, on "work": one unit is about one value visited.
-`run.charge_work` adds to the work done, and raises an exception above that limit (see `budget.py`).
+A value's "kind" is the name of its CEL type, such as "int" or "map".
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

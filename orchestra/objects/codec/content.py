@@ -3,8 +3,6 @@
 The content is the JSON of all top-level fields except apiVersion, kind and metadata. The encoding is
 canonical: equal values have equal bytes. So objects can be compared with `==`, and a response can include the
 bytes without parsing them. Numbers are written as in Go, the language of Kubernetes' API server.
-
-`large_json` works like the module `json`, but lets other threads run while it processes a large document.
 """
 
 import re

@@ -1,16 +1,7 @@
 """Decodes parsed JSON or YAML into protobuf messages, according to Kubernetes' JSON form.
 
-The REST API and the manifest loader use it. It does not stop at the first problem, but collects all of them,
-each with its path and often with a hint for the user. A `Schema` (see `schema.py`) describes the JSON fields
-of a message type, and a `Shape` is the JSON form of one value. `describe_value` describes a value for an
-error message, as in `5 (a number)`. A path consists of field names, list indexes and `MapKey`s, which are
-printed in brackets, as in `labels[app]`. A problem's `reason` is UNKNOWN for an unknown field, and
-TYPE_INVALID for a bad value.
-
-`Field.schema` is the Schema of the field's nested object, or of the objects in its list or map. For other
-fields it is None. A field is `sensitive` if its values are secret. It has an `inline_path` if protobuf keeps
-it in a sub-message that JSON flattens into the parent, like an embedded Go struct. `Field.holder` returns
-that sub-message.
+It does not stop at the first problem, but collects all of them, each with its path and often with a hint for
+the user.
 """
 
 from base64 import b64decode
@@ -79,7 +70,6 @@ def decode(message_type: type[M], data: Any, *, strict: bool = True, null_items:
         decoder.report_wrong_type(path=None, expected="an object", value=data)
     else:
         schema = schema_of(message_type)
-        # The message type CustomObject holds the objects of all CustomResourceDefinitions.
         if schema.is_custom:
             decoder.fill_custom(schema, message, data)
         else:
@@ -122,7 +112,6 @@ class _Decoder:
 
     def fill(self, schema: Schema, message: Any, data: dict[Any, Any], path: _PathLink) -> None:
         fields = schema.by_name
-        # Maps the names of string, integer and boolean fields to `str`, `int` or `bool`.
         scalars = schema.scalars
         for key, value in data.items():
             # The fast path: the value has that very type, and can be assigned as it is.
@@ -155,11 +144,9 @@ class _Decoder:
 
     def fill_custom(self, schema: Schema, message: Any, data: dict[Any, Any]) -> None:
         """Fills a CustomObject, which keeps all fields except apiVersion, kind and metadata as JSON text."""
-        # ENVELOPE has the names of those three fields.
         envelope = {name: data[name] for name in ENVELOPE if name in data}
         self.fill(schema, message, envelope, path=None)
         try:
-            # `encoded_content` returns the JSON text of all the other fields.
             message.content = encoded_content(data)
         except BadRequest as error:
             self.add(path=None, message=error.message)

@@ -1,8 +1,7 @@
 """Encodes protobuf messages as Kubernetes' JSON values (dictionaries, lists and scalars).
 
 `served_json` gives what the REST API serves, and `to_json` a shorter form for the command line and for
-patches. A `Schema` (see `schema.py`) describes the JSON fields of a message type. A `Shape` is the type of
-one value, such as STRING, TIME or QUANTITY. Encoders are cached.
+patches. Encoders are cached.
 """
 
 from base64 import b64encode
@@ -78,10 +77,7 @@ class _Encoder:
 
 
 class _CustomObjectEncoder(_Encoder):
-    """Encodes a CustomObject, the one message type for all custom resources (`Schema.is_custom`).
-
-    It has metadata, and "content": the JSON text of the other fields, which `content_of` parses.
-    """
+    """Encodes a CustomObject, the one message type for all custom resources."""
 
     __slots__ = ()
 
@@ -138,8 +134,6 @@ def _new_encoder(key: tuple[Schema, _Form]) -> _Encoder:
 def _initialize_encoder(key: tuple[Schema, _Form], encoder: _Encoder) -> None:
     schema, form = key
     served = form == "served"
-    # `schema.direct` has the message's own fields, by protobuf field number. Iterating over `schema` yields
-    # the JSON fields, in which an inlined sub-message (an embedded struct in Go) is replaced by its fields.
     for number, field in schema.direct.items():
         # Kubernetes leaves out 0, "" and false (`omitempty`), with two exceptions: fields that are pointers
         # in its Go structs, and fields that it writes even when they are unset (`always_written`).
@@ -154,8 +148,8 @@ def _initialize_encoder(key: tuple[Schema, _Form], encoder: _Encoder) -> None:
     )
 
 
-# A cache that builds a missing encoder. The encoder is in the cache before `_initialize_encoder` runs, so
-# that the encoder of a recursive message type can refer to itself.
+# The encoder is in the cache before `_initialize_encoder` runs, so that the encoder of a recursive message
+# type can refer to itself.
 _encoders = RecursiveMemo(_new_encoder, _initialize_encoder)
 
 
@@ -173,7 +167,6 @@ def _converter(field: Field, form: _Form) -> _Convert:
 
 def _item_converter(field: Field, form: _Form) -> _Convert:
     """Returns the conversion of one value: of the field itself, or of an item of its list or map."""
-    # A field has a schema if its value is a message that is written as a JSON object, field by field.
     if field.schema is not None:
         encode = _encoder_of(field.schema, form).encode
         if form == "served" and field.name == FIELD_WITH_TYPE_META:

@@ -1,9 +1,8 @@
 """Reduces an encoded protobuf message to a few of its fields, without decoding the others.
 
-The result, an excerpt, is a valid encoding of the same message type, and is much cheaper to decode. List
-requests use excerpts to evaluate selectors, and caches use them to drop the large schemas of
-CustomResourceDefinitions. The work is done in protobuf's C code: it parses the bytes as a generated message
-type that has only the wanted fields, and discards the unknown rest.
+The result, an excerpt, is a valid encoding of the same message type, and is much cheaper to decode. The work
+is done in protobuf's C code: it parses the bytes as a generated message type that has only the wanted fields,
+and discards the unknown rest.
 """
 
 from collections.abc import Callable, Collection

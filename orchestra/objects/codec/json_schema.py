@@ -4,8 +4,6 @@ A schema's JSON does not follow the rules of other protobuf messages: it has flo
 any type, names that are not identifiers (`$ref`), and fields that hold either a schema or something else. So
 the general encoder and decoder leave the whole schema to this module. A value of any type, such as a
 `default`, is stored as text in the field `raw` of a message named JSON.
-
-`large_json` gives the same results as the module `json`, but in a worker thread it does not hog the GIL.
 """
 
 import math

@@ -1,20 +1,15 @@
 """JSON templates, which turn similar protobuf encodings into JSON text without visiting each field.
 
-`text.py` uses them to speed up large lists. The pods of a workload differ only in their strings and times,
-and these mostly have the same lengths. A template is made from one sample message. For another message of the
-same length, it slices out those variable values, checks that all other bytes equal the sample's, and inserts
-the values into the holes of a prepared JSON text.
+They speed up large lists. The pods of a workload differ only in their strings and times, and these mostly
+have the same lengths. A template is made from one sample message. For another message of the same length, it
+slices out those variable values, checks that all other bytes equal the sample's, and inserts the values into
+the holes of a prepared JSON text.
 
 That text comes from the normal encoder, which is run on the "marked sample": a copy of the sample that has a
 unique marker in place of each variable value. So a template needs no knowledge of how fields are written.
 
 Most strings, such as "Always" or "True", are in fact the same in all messages. So a hole stays closed, with
 the sample's value as part of the prepared text, until a message has another value there.
-
-A `Schema` describes a message type. `schema.direct` has the type's own `Field`s (not those of nested
-messages), by protobuf field number. `field.shape` is the type of the field's JSON value, such as STRING or
-TIME. `field.schema` is the schema of a nested message, or None. For a list or a map, `shape` and `schema`
-describe each item.
 """
 
 from collections.abc import Callable, Iterable
@@ -36,7 +31,7 @@ from orchestra.pb import meta
 _UNESCAPED_BYTES: Final = bytes(each for each in range(0x20, 0x7F) if each not in b'"\\')
 # The markers for times count from this time in the year 9000, which real objects do not have.
 _MARKED_SECONDS: Final = 221_845_392_000
-# The size limit of each cache that `_json_cache_of` returns: 256 KiB.
+# The size limit of each cache that `_json_cache_of` returns.
 _CACHE_BYTES_MAX: Final = 256 << 10
 # itemgetter returns a tuple only for two or more indexes.
 _OPEN_HOLES_MIN: Final = 2
@@ -230,7 +225,6 @@ def _value_json(shape: Shape, encoded: bytes) -> bytes:
     value = value_to_json(shape, (meta.Time if shape is Shape.TIME else meta.FieldsV1).FromString(encoded))
     if value is None:
         raise _DoesNotFit
-    # `compact` serializes a value to JSON text without spaces.
     return compact(value).encode()
 
 

@@ -1,11 +1,6 @@
 """Encodes and decodes whole manifests: an object's JSON with its apiVersion and kind.
 
-Decoding finds the built-in kind by those two fields. Each kind is stored in one API version. Any other
-version that is served is called a "view", such as `autoscaling/v1` for HorizontalPodAutoscalers. A view's
-attribute `stored` is the same kind in its stored version, and `to_stored` converts an object to that version.
-
-A `FieldProblem` locates an error by a tuple of keys and indexes. A `Violation` is the form for API errors,
-like Kubernetes' StatusCause, with a path such as `spec.containers[0]`.
+Decoding finds the built-in kind by those two fields, and converts an object in a view to the stored version.
 """
 
 from typing import Any
@@ -48,8 +43,8 @@ def to_manifest(obj: Message, *, fill_required: bool = True) -> dict[str, Any]:
     With `fill_required`, required fields that are unset are written with their zero values.
     """
     body = to_json(obj, fill_required=fill_required)
-    # All custom resources share one protobuf type, for which `is_custom` is true. So their apiVersion and
-    # kind are fields of the object, and do not follow from its type.
+    # All custom resources share one protobuf type. So their apiVersion and kind are fields of the object, and
+    # do not follow from its type.
     custom: Any = obj
     type_names = (custom.apiVersion, custom.kind) if schema_of(type(obj)).is_custom else type_meta(type(obj))
     if type_names is None:
@@ -110,9 +105,7 @@ def _check_type_field(field: str, value: Any) -> FieldProblem | None:
 
 
 def _unknown_kind(name: str) -> str:
-    # `describe_value` quotes a value and adds its type, as in `"Pood" (a string)`.
     unknown = f"unknown kind {describe_value(name).removesuffix(' (a string)')}"
-    # `kind_named` also knows plurals and short names, and `nearest` finds the most similar spelling.
     exact = kinds.kind_named(name)
     similar = exact.kind if exact is not None else nearest(name, list(kinds.BY_NAME))
     if similar is not None:

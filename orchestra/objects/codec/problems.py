@@ -54,11 +54,10 @@ class FieldProblem:
 
     @property
     def field(self) -> str:
-        """The path as text."""
         return render_path(self.path)
 
     def violation(self, prefix: str = "") -> Violation:
-        """Returns the problem as a Violation, a field's validation error like Kubernetes' StatusCause.
+        """Returns the problem as a Violation.
 
         `prefix` goes before the field's path. It is "metadata" if only an object's metadata was decoded.
         """

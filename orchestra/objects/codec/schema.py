@@ -1,8 +1,8 @@
 """Describes the Kubernetes JSON form of each protobuf message type.
 
 `schema_of` derives a `Schema` from the message's descriptor and from our `(k8s)` field options, which are
-defined in `protos/orchestra/pb/options.proto`. The JSON encoder and decoder, patches and field selectors all
-work from these schemas. They have nothing to do with the OpenAPI schemas of custom resources.
+defined in `protos/orchestra/pb/options.proto`. These schemas have nothing to do with the OpenAPI schemas of
+custom resources.
 """
 
 from collections.abc import Iterator, Mapping
@@ -78,7 +78,6 @@ class Field:
     number: int
     # The form of the value, or of each item of a list or a map.
     shape: Shape
-    # Whether the field is a list.
     is_list: bool
     # Whether the field is a map with string keys.
     is_map: bool

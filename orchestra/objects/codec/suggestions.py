@@ -1,8 +1,4 @@
-"""Finds the "did you mean" suggestions for misspelt or misplaced names, such as the fields of a manifest.
-
-A `Schema` describes the JSON fields of one API type. Iterating over it yields them, and `by_name` has them by
-their JSON names. A field's `schema` is the Schema of its value or items, or None if those are not objects.
-"""
+"""Finds the "did you mean" suggestions for misspelt or misplaced names, such as the fields of a manifest."""
 
 from orchestra.objects.codec.schema import Field, Schema
 

@@ -11,13 +11,7 @@ falls back to the normal encoder.
 
 An object's metadata, spec and status are seldom identical to another's, so caching them does not help. But
 among the pods of a workload they differ only in some strings and times. They are therefore written from a
-template: a prepared JSON text with holes for those values (see `json_templates.py`).
-
-A `Schema` describes a message type, and a `Field` one of its fields. A field's own `schema` is that of its
-value if that is a message, and otherwise None. The fields of an `inline` message appear directly in its
-parent's JSON. An `always_written` field appears even if it is unset, with the value `served_zero(field)`.
-`served_converter(field)` converts a field's value as the normal encoder does. `compact` serializes a value as
-JSON without spaces.
+template: a prepared JSON text with holes for those values.
 """
 
 from collections.abc import Callable, Hashable
@@ -150,8 +144,8 @@ class _FieldCache(dict[bytes, str]):
         # `plain` fields are not pointers in Kubernetes' Go types, so `omitempty` drops their zero values.
         self._omits_zero = field.plain and not field.always_written
         self._write: Callable[[bytes], str] = self._write_by_decoding
-        # FIELD_WITH_TYPE_META is a StatefulSet's volumeClaimTemplates. It is left to `_write_by_decoding`,
-        # which adds an apiVersion and a kind to each item, as Kubernetes does.
+        # `_write_by_decoding` adds an apiVersion and a kind to each item of FIELD_WITH_TYPE_META, as
+        # Kubernetes does.
         if field.schema is not None and not field.is_map and field.name != FIELD_WITH_TYPE_META:
             if field.is_list:
                 self._write = self._write_message_list
@@ -249,8 +243,7 @@ class _Writer:
         self.top_level_members = (
             self.members_by_template if schema.message_type is meta.ObjectMeta else self._object_members
         )
-        # By field number: the field's cache, and the text to write if the field is unset. `schema.direct` has
-        # the fields as the .proto file declares them, so it does not expand inline messages.
+        # By field number: the field's cache, and the text to write if the field is unset.
         self._field_caches = {number: _FieldCache(schema, field) for number, field in schema.direct.items()}
         self._unset = {
             number: text for number, field in schema.direct.items() if (text := _unset_text(field))
@@ -351,5 +344,4 @@ _writer_of = cache(_Writer)
 @cache
 def _top_level_writer(schema: Schema) -> _Writer | None:
     """Returns the writer of a top-level message type, or None if the type may hold a secret."""
-    # `parts` returns the schema itself and those of all nested messages.
     return None if any(field.sensitive for part in schema.parts() for field in part) else _writer_of(schema)

@@ -10,11 +10,6 @@ equivalent spellings, called its "forms".
 - `keep_form` keeps a mere change of form from looking like an update. If the stored object has
   `workingDir: ""` and the new one omits that field, `keep_form` adds `workingDir: ""` to the new one.
 - `same` compares messages regardless of their forms.
-
-A `Schema` describes a message type, and `Schema.direct` has its `Field`s by protobuf field number. A field's
-`Shape` is the kind of value that it has in JSON; RAW stands for arbitrary JSON. A field has a `schema` only
-if its value is a message that JSON shows field by field, unlike a time or a quantity. A field is `required`
-if Kubernetes' OpenAPI schema says so. A list's `merge_key` is its patchMergeKey in Kubernetes.
 """
 
 from collections.abc import Callable
@@ -215,8 +210,6 @@ def _pairs(field: Field, new_value: Any, old_value: Any) -> list[tuple[Any, Any]
     if not field.merge_key or len(new_value) == len(old_value) or field.schema is None:
         return list(zip(new_value, old_value, strict=False))
     key = field.schema.by_name[field.merge_key]
-    # `key.holder(item)` returns the message that has the key field. That is the item itself, or a sub-message
-    # of it that corresponds to an embedded struct in Go.
     by_key = {getattr(key.holder(item), key.name): item for item in old_value}
     found = ((item, by_key.get(getattr(key.holder(item), key.name))) for item in new_value)
     return [(item, other) for item, other in found if other is not None]

@@ -2,7 +2,7 @@
 
 All custom objects share one protobuf class, `pb.custom.CustomObject`. The schema, subresources, printer
 columns and conversion of a custom kind are in its `CustomDefinition`, which has a `CustomVersion` for each
-API version. Each API server keeps the definitions in its `Registry`, the table of the kinds that it serves.
+API version.
 
 Start reading at `definition.py` and `version.py`. The package does no I/O: `orchestra.store.objects.custom`
 reads and writes the objects, and calls conversion webhooks.

@@ -1,7 +1,6 @@
 """Builds the table that `kubectl get` shows for a custom kind, from its CRD's `additionalPrinterColumns`.
 
-Each version of the CRD has its own columns. The API server's Table responses and Orchestra's own command line
-both use this module.
+Each version of the CRD has its own columns.
 
 Source: k8s.io/apiextensions-apiserver/pkg/registry/customresource/tableconvertor.
 """
@@ -64,11 +63,9 @@ class Columns:
 
     def cells(self, obj: "custom.CustomObject", now_ns: int) -> list[Any]:
         """Returns the cells of an object's row. A missing or mistyped value gives None."""
-        # The store keeps managedFields compressed, and `with_expanded_fields` decompresses them.
         served = copy_of(with_expanded_fields(obj) if self._needs_managed_fields else obj)
         if not self._needs_managed_fields:
             served.metadata.ClearField("managedFields")
-        # `served_json` converts the protobuf message to a dict, in the JSON form that kube-apiserver returns.
         document = {"apiVersion": obj.apiVersion, "kind": obj.kind, **served_json(served)}
         size = obj.ByteSize()
         visits_max = _VISITS_PER_COLUMN * len(self._columns) + min(4 * size, _SIZE_VISITS_MAX)

@@ -1,8 +1,5 @@
 """Builds the ConversionReview request for a custom kind's conversion webhook, and validates the response.
 
-`orchestra.store.objects.custom.conversion` makes the HTTP call. An object's "content" is its JSON without
-apiVersion, kind and metadata.
-
 Source, also of the error messages:
 k8s.io/apiextensions-apiserver/pkg/apiserver/conversion/webhook_converter.go.
 """
@@ -90,7 +87,6 @@ class ConversionReview:
                 f"failed: its answer has more than {_OBJECTS_AND_LISTS_MAX} objects and lists"
             )
         try:
-            # `large_json.loads` is like `json.loads`, but avoids holding the GIL for a whole large document.
             review = _as_dict(large_json.loads(response_body.decode(errors="replace")))
         except (ValueError, RecursionError) as error:
             raise ConversionError(f"failed: its answer is not JSON: {error!s:.200}") from None
@@ -117,7 +113,7 @@ class ConversionReview:
         if not isinstance(document, dict):
             raise BadRequest("it is no JSON object")
         # The metadata is exempt from these limits, because its managedFields repeat the content's structure a
-        # few levels deeper. `subject` is the word by which the error message refers to the document.
+        # few levels deeper.
         check_depth_and_size(document | {"metadata": None}, subject="it", values_max=DOCUMENT_VALUES_MAX)
         for label, field, wanted in (
             ("groupVersion", "apiVersion", self._desired_api_version),
@@ -134,10 +130,8 @@ class ConversionReview:
         converted = copy_of(obj)
         _copy_labels_and_annotations(converted.metadata, returned_metadata)
         converted.apiVersion = self._desired_api_version
-        # A CustomObject is a protobuf message that keeps the content as JSON text in a bytes field.
         converted.content = encoded_content(document)
-        # `schemaHash` identifies the schema by which the content was pruned and defaulted. The webhook's
-        # content has not been pruned or defaulted yet.
+        # The webhook's content has not been pruned or defaulted yet.
         converted.ClearField("schemaHash")
         return converted
 
@@ -145,7 +139,6 @@ class ConversionReview:
 def _object_json(obj: "custom.CustomObject") -> bytes:
     """Returns an object's JSON as clients see it, with apiVersion and kind."""
     head = json.dumps({"apiVersion": obj.apiVersion, "kind": obj.kind}).encode()
-    # The store keeps managedFields in a compact encoding. `with_expanded_fields` restores the normal form.
     return b"%b,%b" % (head[:-1], json_of(type(obj), with_expanded_fields(obj).SerializeToString())[1:])
 
 
@@ -162,7 +155,6 @@ def _copy_labels_and_annotations(metadata: meta.ObjectMeta, returned_metadata: d
         decoded = decode(meta.ObjectMeta, {field: returned_metadata.get(field)})
         errors = FieldErrors()
         validate(errors, getattr(decoded.message, field), f"metadata.{field}")
-        # `problems` are decoding errors. Their field paths, such as "labels", lack the leading "metadata".
         violations = [each.violation(prefix="metadata") for each in decoded.problems] + errors.violations
         if violations:
             raise BadRequest(f"invalid metadata: {violations[0]}")

@@ -1,8 +1,7 @@
 """The API server's in-memory form of one revision of a CustomResourceDefinition.
 
-A "revision" is one combination of the CustomResourceDefinition's uid, generation and names. For each revision
-that is Established, `orchestra.store.objects.defined_kinds` creates a CustomDefinition, and adds it to the
-registry of kinds.
+A "revision" is one combination of the CustomResourceDefinition's uid, generation and names. Each revision
+that is Established gets a CustomDefinition.
 """
 
 import copy
@@ -55,8 +54,8 @@ class CustomDefinition(KindDefinition):
         if sum(entry.storage for entry in spec.versions) != 1:
             raise BadRequest(f'the CustomResourceDefinition "{self.name}" needs exactly one storage version')
         self._revision = _revision_key(crd)
-        # The kind's names and scope, without a schema. `added_kind` returns the same object for the same
-        # arguments, so `kind` usually stays identical from one revision to the next.
+        # `added_kind` returns the same object for the same arguments, so `kind` usually stays identical from
+        # one revision to the next.
         self.kind = added_kind(spec.group, names.kind, names.plural, namespaced=spec.scope == "Namespaced")
         # The conversion webhook, or None if `spec.conversion.strategy` is not Webhook.
         self.webhook: apiextensions.WebhookConversion | None = (
@@ -123,6 +122,5 @@ def _deprecation_warning(
         return version.deprecationWarning
     text = f"{spec.group}/{version.name} {spec.names.kind} is deprecated"
     usable = [entry.name for entry in spec.versions if entry.served and not entry.deprecated]
-    # `version_rank` sorts in Kubernetes' order of preference: v2, v1, v1beta1, v1alpha1.
     best = min([version.name, *usable], key=lambda name: (version_rank(name), name))
     return text if best == version.name else f"{text}; use {spec.group}/{best} {spec.names.kind}"

@@ -1,10 +1,5 @@
 """Server-side apply for custom kinds: derives from a schema which parts of an object field managers can own.
 
-The result is a `Layout`, which has the type of each value, whether it is atomic, and the keys of lists.
-`Layout.expected` is the name of the type in error messages. DEDUCED, named after Kubernetes' "deduced" type,
-is the layout of a value without a schema. SCALAR accepts any string, number or boolean. A `node` is the
-compiled schema of a value.
-
 Source: k8s.io/kube-openapi/pkg/schemaconv.
 """
 
@@ -62,8 +57,7 @@ class _LayoutBuilder:
 
     def for_object(self, node: SchemaNode, keep_unknown: bool) -> Layout:
         fields = {name: self.for_node(child, keep_unknown) for name, child in node.properties.items()}
-        # Whether the object may have undeclared fields. `allows_additional` is None if the schema has no
-        # `additionalProperties`, and `map_values` is the schema in that keyword, if any.
+        # Whether the object may have undeclared fields.
         is_open = (keep_unknown or not fields) if node.allows_additional is None else node.allows_additional
         if node.is_embedded_resource:
             fields.update(apiVersion=STRING, kind=STRING)
@@ -85,7 +79,6 @@ def disallowed_nulls(node: SchemaNode, applied: Any, merged: Any, path: str) -> 
     """
     if isinstance(merged, list) and node.items is not None:
         # Pair each merged item with the applied item that has the same values in the list's key fields.
-        # `Layout.step` returns an item's path element in managedFields, such as `k:{"name":"web"}`.
         key_string = Layout(types=(list,), expected="list", keys=dict.fromkeys(node.list_keys)).step
         by_key = {key_string(item): item for item in applied} if node.list_keys and applied else {}
         for index, item in enumerate(merged):
@@ -93,7 +86,6 @@ def disallowed_nulls(node: SchemaNode, applied: Any, merged: Any, path: str) -> 
             yield from disallowed_nulls(node.items, applied_item, item, f"{path}[{index}]")
     elif isinstance(merged, dict) and isinstance(applied, dict):
         for name, value in applied.items():
-            # The schema of the property, or else that of `additionalProperties`, or None.
             child = node.child(name)
             child_path = f"{path}.{name}".removeprefix(".")
             if child is None or name not in merged:

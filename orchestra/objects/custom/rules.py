@@ -1,8 +1,7 @@
 """The rules for writing a custom object, apart from the checks of metadata that apply to every kind.
 
-They cover the status subresource, validation against the schema, and warnings about finalizers.
-`orchestra.store.objects.custom.operations` calls them with objects in the request's API version. An object's
-"content" is its JSON without apiVersion, kind and metadata.
+They cover the status subresource, validation against the schema, and warnings about finalizers. The objects
+must be in the request's API version.
 
 Source: k8s.io/apiextensions-apiserver/pkg/registry/customresource.
 """
@@ -35,7 +34,6 @@ def with_status_of(content: bytes, source: bytes) -> bytes:
 
 
 def _parse_content(content: bytes) -> dict[str, Any]:
-    # `large_json` is like `json`, but does not hold the GIL for the whole of a large document.
     parsed: dict[str, Any] = large_json.loads(content or b"{}")
     return parsed
 
@@ -60,7 +58,6 @@ def violations(
         status_only=status_only,
         warnings=warnings,
     )
-    # `scale` has the paths of the fields that the scale subresource exposes, such as the replicas.
     if crd_version.scale is not None:
         errors += crd_version.scale.violations(document, status_only=status_only)
     return errors
@@ -74,7 +71,6 @@ def _document_for_schema(obj: "custom.CustomObject") -> dict[str, Any]:
 
 def finalizer_warnings(new: "custom.CustomObject", old: "custom.CustomObject | None") -> list[Violation]:
     """Warns about each added finalizer without a "/" in its name. For a built-in kind, that is an error."""
-    # STANDARD_FINALIZERS are Kubernetes' own, such as "orphan", which need no slash.
     added = set(new.metadata.finalizers).difference(
         STANDARD_FINALIZERS, old.metadata.finalizers if old else ()
     )

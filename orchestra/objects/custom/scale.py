@@ -1,8 +1,7 @@
 """The scale subresource of a custom kind.
 
 A CustomResourceDefinition names three paths at which its objects have the fields of a Scale: the desired
-replicas, the observed replicas, and the label selector. Each version of the kind that has this subresource
-gets a ScalePaths, which works on an object's "content": its JSON without apiVersion, kind and metadata.
+replicas, the observed replicas, and the label selector.
 """
 
 from collections.abc import Iterator

@@ -1,8 +1,7 @@
 """Field selectors on custom objects, which may use the `selectableFields` of the requested API version.
 
-`orchestra.store.objects.custom.reading` uses this for lists and watches. Requirements on the metadata can be
-checked on the stored object. Those on the "content" (all other fields) are checked after the object has been
-converted to the requested version.
+Requirements on the metadata can be checked on the stored object. Those on the content are checked after the
+object has been converted to the requested version.
 """
 
 from typing import TYPE_CHECKING, Any
@@ -21,9 +20,6 @@ def split(
     version: CustomVersion, selector: FieldSelector | None
 ) -> tuple[FieldSelector | None, FieldSelector]:
     """Splits a selector into its requirements on the metadata and on the content.
-
-    `version` is the requested version of the CustomResourceDefinition, and `version.selectable` has the paths
-    of its `selectableFields`.
 
     Raises: BadRequest for a field that is not selectable.
     """
@@ -44,8 +40,7 @@ def split(
 def matches_content(obj: "custom.CustomObject", selector: FieldSelector) -> bool:
     """Whether the content of an object, already in the requested version, meets all requirements."""
     content = content_of(obj)
-    # `equalities` has the `=` requirements, and `excluded` has, by path, the values that `!=` rules out.
-    # `format_cell_value` turns a field's JSON value into text for the comparison. A missing field becomes "".
+    # A missing field is compared as "".
     equalities, excluded = selector.grouped
     if any(
         format_cell_value(_value_at(content, requirement.path)) != requirement.value

@@ -1,12 +1,9 @@
 """One API version of a custom kind: its names, schema, subresources and table columns.
 
-`definition.py` creates a `CustomDefinition` from each CustomResourceDefinition. That has one `AddedKind` (the
-custom kind's names), and a `CustomVersion` for each version. `CustomVersion` derives from `Resource`, which
-also describes each built-in kind in one API version, so the store and the APIs can treat both alike.
+`CustomVersion` derives from `Resource`, so the store and the APIs can treat custom and built-in kinds alike.
 
-A CustomObject keeps its "content" (everything except apiVersion, kind and metadata) as JSON bytes. An object
-is "normalized" if its content has been pruned and defaulted. Its `schemaHash` then identifies the schema that
-was used, so that reads can skip this work until the schema changes.
+An object is "normalized" if its content has been pruned and defaulted. Its `schemaHash` then identifies the
+schema that was used, so that reads can skip this work until the schema changes.
 """
 
 from collections.abc import Callable, Mapping
@@ -43,10 +40,8 @@ _serials: Final = count()
 
 
 class CustomVersion(Resource, CustomVersionForm):
-    """A custom kind in one API version. The base classes document the members that it overrides.
-
-    `CustomVersionForm` is the interface that server-side apply needs of it. If `declared` is given, it
-    returns the schema, which `spec` then lacks.
+    """A custom kind in one API version. If `declared` is given, it returns the schema, which `spec` then
+    lacks.
     """
 
     # The CustomDefinition to which this version belongs. It is a `weakref.proxy` in the copies of the
@@ -74,7 +69,6 @@ class CustomVersion(Resource, CustomVersionForm):
         # A number unique to this CustomVersion. Cache keys include it, so a changed CRD gets new entries.
         self.serial = next(_serials)
         self.scalable = spec.subresources.HasField("scale")
-        # This reads and writes the fields that the scale subresource exposes, such as the replicas.
         self.scale: ScalePaths | None = None
         if self.scalable:
             from orchestra.objects.custom import scale

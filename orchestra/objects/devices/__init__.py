@@ -1,8 +1,6 @@
 """Dynamic resource allocation (DRA): how pods and ResourceClaims refer to each other.
 
-The ResourceClaim controller, the scheduler and the agent share these definitions. `selectors.py` has the CEL
-expressions that choose devices, and `taints.py` the taints of devices. Only this module is imported in a
-cluster that does not use DRA.
+Only this module is imported in a cluster that does not use DRA.
 
 An "entry" is an item of a pod's spec.resourceClaims. It names an existing claim, or a ResourceClaimTemplate
 from which the controller generates a claim for that one pod.
@@ -24,7 +22,6 @@ ADMIN_ACCESS_LABEL: Final = "resource.kubernetes.io/admin-access"
 # The most pods that can share one claim, and the most devices that one claim can get.
 RESERVATIONS_MAX: Final = 256
 CLAIM_DEVICES_MAX: Final = 32
-# The name of the index that `index_keys` computes, in the informer of pods.
 BY_RESOURCE_CLAIM: Final = "resource-claim"
 
 

@@ -1,6 +1,6 @@
 """The CEL selectors with which DeviceClasses and ResourceClaims choose devices (dynamic resource allocation).
 
-Validation compiles them, and the scheduler evaluates them. An expression has one variable, `device`:
+An expression has one variable, `device`:
 
     device.driver == "gpu.example.com" && device.attributes["gpu.example.com"].model == "A100"
 

@@ -1,8 +1,6 @@
 """The taints of devices (dynamic resource allocation), and the tolerations of ResourceClaims.
 
-A device gets taints from its driver, in its ResourceSlice, and from DeviceTaintRules. The scheduler allocates
-a device only to a request that tolerates its taints. The device taint eviction controller deletes the pods
-that use a device with a NoExecute taint.
+A device gets taints from its driver, in its ResourceSlice, and from DeviceTaintRules.
 """
 
 from collections.abc import Iterable, Sequence

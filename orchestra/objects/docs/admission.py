@@ -1,8 +1,4 @@
-"""Field documentation for admission webhooks, ValidatingAdmissionPolicies and their bindings.
-
-`orchestra explain` and the OpenAPI documents show these texts. `ADMISSION_DOCS[TYPE][FIELD]` describes a
-field of an API type (a protobuf message), and `ADMISSION_DOCS[TYPE][""]` describes the type itself.
-"""
+"""Field documentation for admission webhooks, ValidatingAdmissionPolicies and their bindings."""
 
 _RULE = {
     "operations": "Any of CREATE, UPDATE, DELETE and CONNECT, or only `*` for all.",

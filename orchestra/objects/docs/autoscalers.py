@@ -1,8 +1,5 @@
 """Field documentation for HorizontalPodAutoscalers, in autoscaling/v2 and autoscaling/v1.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of a protobuf message
-(an API type) and then a field name. The field name "" describes the message itself.
-
 A "recommendation" is the number of replicas that the autoscaler computes from the metrics at one time.
 """
 

@@ -1,9 +1,4 @@
-"""Field documentation for types that are nested in Namespaces, Events, workloads and certificate requests.
-
-`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of a protobuf message
-and then a field name. The field name "" describes the message itself. The top-level types, such as Namespace,
-are documented in `orchestra.objects.strategies`.
-"""
+"""Field documentation for types that are nested in Namespaces, Events, workloads and certificate requests."""
 
 from collections.abc import Mapping
 

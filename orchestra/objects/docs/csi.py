@@ -1,8 +1,4 @@
-"""Field documentation for CSIDrivers, CSINodes, CSIStorageCapacities and VolumeAttachments.
-
-`orchestra explain` and the OpenAPI documents show these texts. The outer key is the name of a protobuf
-message, and the inner key is a field name. The text under "" describes the message itself.
-"""
+"""Field documentation for CSIDrivers, CSINodes, CSIStorageCapacities and VolumeAttachments."""
 
 CSI_DOCS = {
     "CSIDriver": {

@@ -1,9 +1,5 @@
 """Field documentation for dynamic resource allocation: ResourceClaims, ResourceSlices and DeviceTaintRules.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of a Kubernetes API
-type, and then a field name. The field name "" describes the type itself. Fields that are missing here may be
-described in the kind's own module, such as `objects/strategies/resource_slice.py`.
-
 The fields `skipNodeOperations` and `partitionTypeAttribute` are part of Kubernetes' API, but have no effect
 in Orchestra.
 """

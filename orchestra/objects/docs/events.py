@@ -1,8 +1,4 @@
-"""Field documentation for Events in the API group events.k8s.io.
-
-`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of a protobuf message,
-and then the name of one of its fields. The field name "" describes the message itself.
-"""
+"""Field documentation for Events in the API group events.k8s.io."""
 
 EVENT_DOCS = {
     "Event": {

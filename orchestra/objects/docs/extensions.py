@@ -1,9 +1,4 @@
-"""Field documentation for CustomResourceDefinitions and APIServices.
-
-`orchestra explain` and the OpenAPI documents show these texts. Each table has the form
-{protobuf message name: {field name: text}}. The field name "" describes the message itself.
-The "masters" are Orchestra's control plane servers.
-"""
+"""Field documentation for CustomResourceDefinitions and APIServices."""
 
 CRD_DOCS = {
     "CustomResourceDefinition": {

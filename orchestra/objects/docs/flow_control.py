@@ -1,8 +1,4 @@
-"""Field documentation for FlowSchemas and PriorityLevelConfigurations (API Priority and Fairness).
-
-`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of a protobuf message,
-and then a field name. The field name "" describes the message itself.
-"""
+"""Field documentation for FlowSchemas and PriorityLevelConfigurations (API Priority and Fairness)."""
 
 FLOW_CONTROL_DOCS = {
     "FlowSchema": {

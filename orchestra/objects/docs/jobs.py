@@ -1,8 +1,4 @@
-"""Field documentation for a Job's spec, which is also part of a CronJob's template.
-
-`orchestra explain` and the OpenAPI documents show these texts. The outer key is the name of an API type, and
-the inner key is one of its fields. The inner key "" has the description of the type itself.
-"""
+"""Field documentation for a Job's spec, which is also part of a CronJob's template."""
 
 JOB_SPEC_DOCS = {
     "JobSpec": {

@@ -1,8 +1,4 @@
-"""Field documentation for object metadata, label selectors and conditions.
-
-`orchestra explain` and the OpenAPI documents show these texts. `META_DOCS[TYPE][FIELD]` describes a field,
-and `META_DOCS[TYPE][""]` the type itself.
-"""
+"""Field documentation for object metadata, label selectors and conditions."""
 
 from collections.abc import Mapping
 

@@ -1,8 +1,6 @@
 """Field documentation for the nested API types of Services and their endpoints, such as ServiceSpec.
 
-`orchestra explain` and the OpenAPI documents show these texts, unless the kind's module in
-`orchestra.objects.strategies` describes the field. The keys are a type's name and then a field name. The
-field name "" describes the type itself.
+A description in the kind's strategy takes precedence over these.
 """
 
 from collections.abc import Mapping

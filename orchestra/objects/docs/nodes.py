@@ -1,8 +1,4 @@
-"""Field documentation for the types (protobuf messages) that are nested in a Node.
-
-`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself. "The agent" in a text is Orchestra's kubelet.
-"""
+"""Field documentation for the types that are nested in a Node."""
 
 from collections.abc import Mapping
 

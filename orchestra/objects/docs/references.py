@@ -1,8 +1,4 @@
-"""Field documentation for the API types (protobuf messages) that refer from one object to another.
-
-`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself.
-"""
+"""Field documentation for the API types that refer from one object to another."""
 
 from collections.abc import Mapping
 

@@ -1,10 +1,7 @@
 """Field documentation for messages that occur only in requests and responses, and are never stored.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself. A node's "agent" is its daemon, like the kubelet.
-
-`ShardInfo` belongs to Kubernetes' sharded lists, in which a client requests only the subset of the objects (a
-"shard") that a selector picks. Orchestra defines the message only for compatibility: its lists never have it.
+`ShardInfo` belongs to Kubernetes' sharded lists. Orchestra defines it only for compatibility: its lists never
+have it.
 """
 
 from collections.abc import Mapping

@@ -1,8 +1,4 @@
-"""Field documentation for TokenReviews, TokenRequests and the reviews of a user's permissions.
-
-`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself.
-"""
+"""Field documentation for TokenReviews, TokenRequests and the reviews of a user's permissions."""
 
 from collections.abc import Mapping
 

@@ -1,8 +1,4 @@
-"""Field documentation for the keywords in the schema of a CustomResourceDefinition.
-
-`orchestra explain` and the OpenAPI documents show these texts. The outer keys are the names of Kubernetes API
-types, and the inner keys are their fields. The inner key "" describes the type itself.
-"""
+"""Field documentation for the keywords in the schema of a CustomResourceDefinition."""
 
 _UNSUPPORTED = "A JSON Schema keyword that CustomResourceDefinitions do not support."
 

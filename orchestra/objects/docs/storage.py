@@ -1,9 +1,4 @@
-"""Field documentation for the nested types of PersistentVolumes and PersistentVolumeClaims.
-
-`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of an API type (a
-protobuf message) and then a field name. The field name "" describes the type itself. A "claim" is a
-PersistentVolumeClaim.
-"""
+"""Field documentation for the nested types of PersistentVolumes and PersistentVolumeClaims."""
 
 from collections.abc import Mapping
 

@@ -1,8 +1,4 @@
-"""Field documentation for Ingresses, IngressClasses and NetworkPolicies.
-
-`orchestra explain` and the OpenAPI documents show these texts. The outer keys are the names of API types
-(protobuf messages), and the inner keys are their fields. The inner key "" describes the type itself.
-"""
+"""Field documentation for Ingresses, IngressClasses and NetworkPolicies."""
 
 TRAFFIC_DOCS = {
     "Ingress": {

@@ -1,7 +1,6 @@
 """Compiles the CEL expressions of a ValidatingAdmissionPolicy, or the `matchConditions` of a webhook.
 
-`compile_all` is called to validate a policy or a webhook configuration when it is written. `compile_cached`
-is called when its expressions are needed to admit a request. Both use one cache, whose key is the text of the
+Validation (`compile_all`) and admission (`compile_cached`) use one cache, whose key is the text of the
 expressions, so an object is compiled again only if an expression has changed or the entry was evicted.
 """
 
@@ -95,7 +94,6 @@ class AdmissionPrograms:
     """The compiled expressions of a policy or a webhook. The lists correspond to those of ExpressionTexts."""
 
     def __init__(self, source: ExpressionTexts) -> None:
-        # The top-level CEL names that every expression can use, such as `object` and `request`, with types.
         declarations = declare_variables(params=DYN if source.has_params else None)
         self.conditions = [
             compile_one(each, declarations | AUTHORIZER_VARIABLES, BOOL) for each in source.conditions
@@ -185,7 +183,6 @@ def compile_variables(
         declarations["variables"] = variables_type(fields)
     for name, text in variables:
         expression = compile_one(text, declarations | AUTHORIZER_VARIABLES)
-        # `variable_field_type` keeps the types of primitives, lists and maps, and turns all others into dyn.
         fields[name] = (
             DYN if expression.program is None else variable_field_type(expression.program.result_type)
         )

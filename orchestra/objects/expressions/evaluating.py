@@ -1,12 +1,9 @@
 """Evaluates a webhook's match conditions, or a ValidatingAdmissionPolicy, for one admission request.
 
-The caller is `orchestra.store.objects.admission.expressions`. That module first evaluates *inline* (directly
-on the event loop), with a small "inline budget" of CEL cost. After InlineBudgetExceeded, it repeats the
-evaluation in a thread with Kubernetes' full budgets. The error messages are Kubernetes'.
-
-`AdmissionPrograms` has the compiled expressions of the policy or webhook, in the order of its spec. An
-`Expression` has a `program` if it has compiled, and otherwise a `problem`, the compiler's error message.
-A policy has two budgets of REQUEST_COST_MAX: one for all its validations, and one for its audit annotations.
+The caller first evaluates *inline* (directly on the event loop), with a small "inline budget" of CEL cost.
+After InlineBudgetExceeded, it repeats the evaluation in a thread with Kubernetes' full budgets. A policy has
+two budgets of REQUEST_COST_MAX: one for all its validations, and one for its audit annotations. The error
+messages are Kubernetes'.
 """
 
 from collections.abc import Mapping, Sequence
@@ -134,7 +131,6 @@ class Evaluation:
             return PolicyVerdict([PolicyFailure(matches)])
         if not matches:
             return PolicyVerdict()
-        # `Lazy` evaluates each of the policy's variables at its first use.
         self._values["variables"] = Lazy(
             {
                 name: partial(self._evaluate_variable, name, each)

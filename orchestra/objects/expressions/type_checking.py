@@ -1,13 +1,10 @@
 """Type-checks the CEL expressions of a ValidatingAdmissionPolicy against the kinds that it matches.
 
-The controller in `admission_policy_status.py` writes the result to the policy's `status.typeChecking`. A type
-error is only a warning, because at run time `object` has no static type.
-
-A "form" (the class `Resource`) stands for one GroupVersionKind, such as apps/v1 Deployment. A `Registry` has
-all forms that the API serves.
+The result goes into the policy's `status.typeChecking`. A type error is only a warning, because at run time
+`object` has no static type.
 
 The CEL types are derived from JSON schemas. For a built-in kind, this module builds the schema from the
-kind's protobuf class, `form.message`.
+kind's protobuf class.
 """
 
 from collections.abc import Mapping, Sequence
@@ -70,7 +67,6 @@ def type_check(
     spec: admission.ValidatingAdmissionPolicySpec, forms: Sequence[Resource], params: Resource | None
 ) -> admission.TypeChecking:
     """Returns the type warnings for a policy's validations. This is slow if the schemas are large."""
-    # The texts of the policy's expressions. `messages` has the messageExpression of each validation.
     source = policy_texts(spec)
     params_type = DYN if source.has_params else None
     if params is not None:
@@ -78,11 +74,9 @@ def type_check(
     # For each form: its name in warnings, and the types of the CEL variables.
     environments = []
     for form in forms:
-        # This declares the variables that every expression has, such as `object`, `oldObject` and `params`.
         declarations = declare_variables(params_type, _type_of(form))
         # This generator adds the types of the policy's spec.variables to `declarations` as it is consumed.
         list(compile_variables(source.variables, declarations))
-        # AUTHORIZER_VARIABLES declares Kubernetes' variable `authorizer`.
         environments.append(
             (f"{form.group}/{form.version}, Kind={form.kind}", declarations | AUTHORIZER_VARIABLES)
         )
@@ -90,7 +84,6 @@ def type_check(
     characters_left = _CHARACTERS_MAX
     for index, texts in enumerate(zip(source.validations, source.messages, strict=True)):
         for field, text in zip(("expression", "messageExpression"), texts, strict=True):
-            # `problem` is the compiler's error message, and is empty if the expression compiles.
             problems = (
                 (name, compile_one(text, declarations).problem) for name, declarations in environments
             )
@@ -108,8 +101,6 @@ def type_check(
 
 
 def _type_of(form: Resource) -> CelType:
-    # `form.stored` describes the kind, independently of its API versions. If a CustomResourceDefinition
-    # defines the kind, the form has a method `props()`, which returns the openAPIV3Schema of its version.
     is_built_in = form.stored.is_built_in
     schema = (
         _expand_message({_MESSAGE: form.message})
@@ -123,7 +114,6 @@ def _type_of(form: Resource) -> CelType:
         "metadata": {_MESSAGE: meta.ObjectMeta},
     }
     whole = {"type": "object", "properties": properties}
-    # `resolve` is applied to each nested schema before it is read, and so replaces the placeholders.
     return type_of_schema(whole, name=form.kind, resolve=_expand_message) or DYN
 
 
@@ -137,11 +127,7 @@ def _expand_message(schema: Json) -> Json:
 
 
 def _field_schema(field: Field) -> Json:
-    """Returns the JSON schema of a protobuf field, as `schema_of` describes it.
-
-    `field.shape` is the type of its value, such as a string or a timestamp. `field.schema` is None unless
-    that value is a nested object with fields of its own.
-    """
+    """Returns the JSON schema of a protobuf field."""
     value = (
         _SCHEMA_BY_SHAPE.get(field.shape, _DYN_SCHEMA)
         if field.schema is None

@@ -1,7 +1,7 @@
 """Declares the CEL variables of admission policies and match conditions, with their types.
 
-`compiling.py` and `type_checking.py` use them. The types and field names are those that Kubernetes declares,
-including the spelling `UID` in a namespace's metadata.
+The types and field names are those that Kubernetes declares, including the spelling `UID` in a namespace's
+metadata.
 """
 
 from collections.abc import Mapping
@@ -64,8 +64,7 @@ _NAMESPACE: Final = _object(
         ),
     ),
 )
-# The variables for permission checks. RESOURCE_CHECK is the CEL type of
-# `authorizer.group(...).resource(...)`.
+# The variables for permission checks.
 AUTHORIZER_VARIABLES: Final = {
     "authorizer": AUTHORIZER,
     "authorizer.requestResource": RESOURCE_CHECK,
@@ -75,8 +74,8 @@ AUTHORIZER_VARIABLES: Final = {
 def declare_variables(params: CelType | None, obj: CelType = DYN) -> dict[str, CelType]:
     """Returns the variables that every expression has.
 
-    params: the type of the parameter object, or None if the policy has no `paramKind`.
-    obj: the type of `object` and `oldObject`.
+    `params` is the type of the parameter object, or None if the policy has no `paramKind`. `obj` is the type
+    of `object` and `oldObject`.
     """
     variables = {"object": obj, "oldObject": obj, "request": _REQUEST, "namespaceObject": _NAMESPACE}
     return variables if params is None else variables | {"params": params}
@@ -90,10 +89,7 @@ def variables_type(fields: Mapping[str, CelType]) -> CelType:
 def variable_field_type(result: CelType) -> CelType:
     """Returns the type of `variables.<name>`, given the type of that variable's expression.
 
-    Only primitives, lists and maps keep their type. Everything else becomes dyn. In `CelType.kind`, "opaque"
-    is a type without visible fields, "type" is the type of a value such as `type(1)`, and "parameter" is a
-    type variable. `CelType.params` has the type arguments, such as the item type of a list, and is unrelated
-    to the policy's variable `params`.
+    Only primitives, lists and maps keep their type. Everything else becomes dyn.
     """
     if result.kind in ("list", "map"):
         return CelType(result.kind, params=tuple(map(variable_field_type, result.params)))

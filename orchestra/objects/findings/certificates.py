@@ -1,8 +1,7 @@
 """The health check for the TLS certificates of Ingresses and Gateways.
 
 Orchestra can issue these itself, as cert-manager does, and writes their status into an annotation of the
-Ingress or Gateway. This module turns that status into a `Finding`, which describes a fault and its remedy. A
-finding `is_fatal` only if the whole cluster cannot work. `control.insight.route_checks` calls this module.
+Ingress or Gateway. This module turns that status into a finding.
 """
 
 from orchestra.objects.findings.finding import Finding

@@ -1,12 +1,7 @@
 """Health checks of a running cluster's nodes, and of the background tasks in a master.
 
-Each check yields `Finding` objects: a fault, its remedy, and whether the fault is fatal, which means that it
-keeps the cluster from working. The diagnostic command `orchestra doctor` calls the checks with data that it
-has already fetched. A master (a control plane server) also calls `node_findings`, for the web dashboard.
-
-Unlike a kubelet, Orchestra's node agent sends probe packets to other nodes. If these get no reply, it reports
-that in its Node's condition PodNetwork, with the name of a `PathFaultType` as the reason. `path_findings` and
-`send_only_nodes` evaluate those reports.
+Unlike a kubelet, the agent sends probe packets to other nodes. If these get no reply, it reports that in its
+Node's condition PodNetwork, with the name of a `PathFaultType` as the reason.
 """
 
 from collections import defaultdict

@@ -1,4 +1,4 @@
-"""Defines `Finding`, the result of a health check in the web dashboard or the command `orchestra doctor`."""
+"""Defines `Finding`, the result of a health check."""
 
 import re
 from collections.abc import Iterable, Sequence

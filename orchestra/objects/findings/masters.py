@@ -1,12 +1,4 @@
-"""Health checks of the masters' Raft group: leadership, quorum, disks and network links.
-
-A master is a control plane server. Each check yields `Finding` objects: a fault, its remedy, and whether the
-fault is fatal, which means that it keeps the cluster from working. The command `orchestra doctor` and the
-masters (for the dashboard) call the checks with data that they have already fetched.
-
-In a `ClusterMember`, `reason` is a code for a known problem of that master, and `problem` is a sentence about
-it. `abbreviate_names` shortens a list for a message, as in "a, b, c, d and 3 more".
-"""
+"""Health checks of the masters' Raft group: leadership, quorum, disks and network links."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence

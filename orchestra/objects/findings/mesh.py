@@ -1,4 +1,4 @@
-"""Converts the problems in the status of the WireGuard mesh to findings, for doctor and the dashboard."""
+"""Converts the problems in the status of the WireGuard mesh to findings."""
 
 from typing import Final
 

@@ -1,10 +1,8 @@
 """The health check of the network paths between nodes.
 
-Each node's agent (Orchestra's kubelet) sends probe packets to other nodes, and lists the faults in the
-message of PodNetwork, a Node condition that Orchestra adds. This module combines those reports into a few
-findings (a fault with its remedy), which `orchestra doctor` and the dashboard show. In the messages, "the
-masters" are the control plane servers, and "the tunnel" is the VXLAN tunnel that carries pod traffic where
-the network cannot route it.
+Each agent sends probe packets to other nodes, and lists the faults in the message of PodNetwork, a Node
+condition that Orchestra adds. This module combines those reports into a few findings. In the messages, "the
+tunnel" is the VXLAN tunnel that carries pod traffic where the network cannot route it.
 """
 
 from collections import defaultdict
@@ -122,7 +120,6 @@ def _findings(fault_type: PathFaultType, reports: list[tuple[str, PathFault]]) -
         yield Finding(
             problem.format(node=worst, others=abbreviate_names(sorted(peers[worst])), percent=loss_percent),
             remedy,
-            # Only a fault that keeps the whole cluster from working is fatal.
             is_fatal=False,
             id=f"network/{fault_type.name.lower()}",
         )

@@ -1,13 +1,7 @@
-"""The health check of the PersistentVolumes that Orchestra's built-in provisioner stores on nodes.
+"""The health check of the PersistentVolumes that the built-in provisioner stores on nodes.
 
-Orchestra can replicate such a volume by copying it to other nodes, and can fail over to a copy if the
-volume's node is lost. This module turns the problems that the control plane records in a volume's annotations
-into `Finding` objects, for the command `orchestra doctor` and for the dashboard. A finding is a fault with
-its remedy. None of these findings is fatal, which would mean that the whole cluster cannot work.
-
-The annotation FAILURE says why the volume's node cannot provide it, and NO_FAILOVER why the volume cannot
-fail over. Nodes keep a record of each of their volumes. If a PersistentVolume is missing or outdated, as
-after restoring a backup, the control plane repairs it from that record and says so in the annotation FOUND.
+It turns the problems that the control plane records in a volume's annotations into findings. None of them is
+fatal.
 """
 
 from collections.abc import Iterator, Sequence
@@ -89,7 +83,6 @@ def _findings(volume: storage.PersistentVolume) -> Iterator[Finding]:
     if why := annotations.get(snapshots.COPY_PROBLEM):
         yield Finding(f"{claim} cannot be copied from its source: {why}", describe_hint, is_fatal=False)
     try:
-        # The state of the volume's copies is JSON in an annotation. Its `problem` is the last copy error.
         copies = read_copies(volume)
     except BadRequest as error:
         yield Finding(error.message, "undo the change to that annotation", is_fatal=False)

@@ -1,7 +1,4 @@
-"""Sets the default values of an object of any kind, before it is validated and stored.
-
-The defaults themselves are in `orchestra.objects.strategies`, which has one "strategy" class for each kind.
-"""
+"""Sets the default values of an object of any kind, before it is validated and stored."""
 
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject, ObjectT, kind_of

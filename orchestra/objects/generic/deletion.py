@@ -3,9 +3,8 @@
 An object stays until its finalizers are removed and its deletionGracePeriodSeconds is 0. Only pods have a
 grace period. It does not expire by itself: a second delete, with a grace period of 0, ends it.
 
-This module only returns a plan, which its caller writes to the store. The kind's strategy (its module in
-`orchestra.objects.strategies`) supplies the kind's own rules. Source: Kubernetes' rest.BeforeDelete and the
-generic registry's Delete (k8s.io/apiserver/pkg/registry).
+This module only returns a plan, which its caller writes to the store. Source: Kubernetes' rest.BeforeDelete
+and the generic registry's Delete (k8s.io/apiserver/pkg/registry).
 """
 
 from dataclasses import dataclass

@@ -1,10 +1,7 @@
 """Looks up the description of a protobuf message or a field, for `orchestra explain` and OpenAPI.
 
-Each kind has a "strategy", a class with its defaults, validation and field descriptions. Those descriptions
-are searched first, and then the ones in `orchestra.objects.docs`, which several kinds share.
-
-A `Kind` is a kind in the API version in which its objects are stored. A `Resource` is a kind in any version
-that the API serves, and its `stored` is the corresponding `Kind`. In both, `kind` is the name, such as "Pod".
+The descriptions in the kind's strategy are searched first, and then the shared ones in
+`orchestra.objects.docs`.
 """
 
 from collections.abc import Iterator, Mapping
@@ -101,7 +98,6 @@ def choices(message: str, field: str) -> tuple[str, ...]:
 def _docs_of(kind: Kind | Resource | None) -> Iterator[Mapping[str, Mapping[str, str]]]:
     """Yields the tables of descriptions in the order in which they are searched."""
     if isinstance(kind, Resource):
-        # A `view` converts between the stored version and another one. Its `docs` describe the other version.
         if kind.view is not None:
             yield kind.view.docs
         kind = kind.stored

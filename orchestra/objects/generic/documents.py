@@ -1,9 +1,6 @@
 """Converts between stored objects and the JSON documents that admission webhooks and CEL expressions see.
 
-A `form` is a built-in or custom kind in one API version, such as HorizontalPodAutoscaler in autoscaling/v1.
-Callers pass the form that the webhook or admission policy asks for. `form.message` is its protobuf class.
-`form.stored` is the same kind in the version in which it is stored, which may be another one.
-`form.from_stored` and `form.to_stored` convert an object between the two versions.
+Callers pass the form that the webhook or admission policy asks for.
 """
 
 from typing import TYPE_CHECKING, Any, cast
@@ -26,8 +23,6 @@ def document_of(form: Resource, obj: ApiObject) -> dict[str, Any]:
     apiVersion, even if `form` has another. The caller may change the result.
     """
     api_version = form.api_version if form.stored.is_built_in else cast("custom.CustomObject", obj).apiVersion
-    # `with_expanded_fields` expands the managed fields, which the store keeps in a compact encoding.
-    # `served_json` returns a dictionary with exactly the fields that Kubernetes' API server would write.
     return {
         "apiVersion": api_version,
         "kind": form.kind,
@@ -47,9 +42,5 @@ def object_of(form: Resource, document: dict[str, Any], *, strict: bool = False)
     # Both `managedFields: []` and `[{}]` ask to clear the managed fields. Protobuf cannot distinguish an
     # empty list from a missing one, so `with_explicit_reset` replaces the first by the second.
     decoded = decode(form.message, with_explicit_reset(body), strict=strict)
-    # `clear_zeros` normalizes the message to what Kubernetes would see: for example, it unsets a field with a
-    # zero value unless the field is a pointer in Go.
     clear_zeros(decoded.message)
-    # All custom kinds share one message class, so `adopt` writes the form's apiVersion and kind into a custom
-    # object. It returns a built-in object unchanged.
     return Decoded(form.to_stored(form.adopt(decoded.message)), decoded.problems)

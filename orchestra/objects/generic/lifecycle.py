@@ -1,16 +1,8 @@
 """Computes the object that a create, an update or a pod's binding to a node stores.
 
-The storage layer for API objects (`orchestra.store.objects`) calls these functions. A create runs
-`defaults.set_defaults`, `prepare_create` and `validation.validate_create`. An update runs `set_defaults`,
-`prepare_update`, and `validate_update` or `validate_status_update`. The rules that are specific to a kind are
-in its strategy in `orchestra.objects.strategies`. No function here changes the object that it is given.
-
-`DeletePlan`, `plan_delete`, `check_preconditions` and `is_ready_for_removal` serve delete requests. They are
-only re-exported here, from `deletion.py`.
-
-A protobuf field can be unset or hold its zero value, and to Kubernetes both often mean the same. `same`
-compares messages while ignoring that difference. Wherever two messages differ only in that way,
-`keep_form(new, old)` changes `new` to match `old`, so that `==` finds only real changes.
+A create runs `defaults.set_defaults`, `prepare_create` and `validation.validate_create`. An update runs
+`set_defaults`, `prepare_update`, and `validate_update` or `validate_status_update`. No function here changes
+the object that it is given.
 
 Large objects are prepared in a worker thread. Each copy or comparison of one holds the GIL for tens of
 milliseconds, so `yield_to_loop_thread` briefly gives the GIL to the event loop's thread between such steps.
@@ -148,7 +140,6 @@ def prepare_update(new: ObjectT, old: ObjectT, *, subresource: str, now_ns: int)
         updated = _status_replaced(kind, new, old)
     else:
         updated = _subresource_fields_replaced(kind, new, old, subresource)
-    # This fills in timestamps that the writer has left out, such as those of conditions.
     strategy_of(kind).set_subresource_timestamps(updated, old, now_ns)
     return updated
 
@@ -230,8 +221,6 @@ def _all_but_status_replaced(kind: Kind, new: Any, old: Any, now_ns: int) -> Any
         # The only differences are defaults that were introduced after the object was stored.
         updated.spec.CopyFrom(old.spec)
     yield_to_loop_thread()
-    # `is_new_generation` is true for changes of metadata that also increment the generation, such as a change
-    # of a Deployment's annotations.
     if _has_generation(kind) and (
         _content_differs(kind, updated, old) or strategy.is_new_generation(updated, old)
     ):

@@ -1,11 +1,10 @@
 """Rules of Kubernetes that only "strict" writes of objects must obey.
 
-Orchestra has a gRPC API besides Kubernetes' REST API. A write is strict if it comes through REST, or if it
-writes a custom resource through gRPC. The others, such as a write of a Pod through gRPC, are exempt because
-existing programs rely on release 0.4.0, which did not check these rules.
+A write is strict if it comes through REST, or if it writes a custom resource through gRPC. The others, such
+as a write of a Pod through gRPC, are exempt because existing programs rely on release 0.4.0, which did not
+check these rules.
 
-The object store and the REST API call these functions. `strategy_of(kind)` returns a kind's own rules, like
-Kubernetes' REST strategies. The error messages are Kubernetes'. Source: k8s.io/apiserver/pkg/registry.
+The error messages are Kubernetes'. Source: k8s.io/apiserver/pkg/registry.
 """
 
 from collections.abc import Callable, Mapping

@@ -1,7 +1,6 @@
 """Builds the columns and cells of Kubernetes' Table (meta.k8s.io), which kubectl requests to print a list.
 
-The REST API calls this module. The values come from the kind's strategy, the class that has its kind-specific
-code. A strategy provides the upper-case headers and the text rows that `orchestra get` prints. Here they get
+A kind's strategy provides the upper-case headers and the text rows that `orchestra get` prints. Here they get
 Kubernetes' column names, order and JSON types.
 """
 
@@ -12,7 +11,7 @@ from orchestra.objects.docs.columns import COLUMN_DOCS
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.strategies.strategy import strategy_of
 
-# Kubernetes' name of each column, by the command line's header. COLUMN_DOCS maps those names to descriptions.
+# Kubernetes' name of each column, by the command line's header.
 _NAME_BY_HEADER: Final = {name.upper(): name for name in COLUMN_DOCS}
 _REPLICAS: Final = dict.fromkeys(("Desired", "Current", "Ready"), "integer")
 # The types of the columns that are not plain text, by resource and column. Kubernetes declares some columns

@@ -1,7 +1,4 @@
-"""Finds the pod template in an object of any kind.
-
-As in Kubernetes' API server, a "strategy" holds the code that is specific to one kind.
-"""
+"""Finds the pod template in an object of any kind."""
 
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.strategies.strategy import strategy_of

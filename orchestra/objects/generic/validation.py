@@ -1,14 +1,9 @@
 """Validates an object of any kind that is about to be created or updated, and collects its warnings.
 
-This module checks the metadata, and leaves the rest to the kind's strategy, its module in
-`orchestra.objects.strategies`. The API server calls it for every write, and the command line for manifests.
+This module checks the metadata and the scale-to-zero annotations, and leaves the rest to the kind's strategy.
 
-The checks expect objects that have their defaults. They change nothing, and see no other object: the API
-server's storage layer checks what depends on other objects, such as a name that is taken. A `FieldErrors`
-collects the violations, up to 1000.
-
-Unlike Kubernetes, Orchestra scales an idle workload to zero replicas if its annotations ask for that. The
-validation and the warnings here cover those annotations too.
+The checks expect objects that have their defaults. They change nothing, and see no other object: the store
+checks what depends on other objects, such as a name that is taken.
 """
 
 from collections.abc import Iterator
@@ -37,7 +32,7 @@ def validate_as_sent(obj: ApiObject, old: ApiObject | None) -> list[Violation]:
 
     An example is an explicit "" in a Job's completionMode. All returned violations are marked as "lenient":
     the REST API rejects the write, as Kubernetes does, but Orchestra's own gRPC API accepts it with a
-    warning. `errors.lenient` is a view of `errors` that adds this mark.
+    warning.
     """
     errors = FieldErrors()
     strategy_of(kind_of(obj)).validate_before_defaults(errors.lenient, obj, old)
@@ -132,7 +127,6 @@ def _object_violations(obj: ApiObject) -> list[Violation]:
 
 def _validate_object(errors: FieldErrors, obj: ApiObject) -> None:
     kind = kind_of(obj)
-    # `name_syntax` names the function in `names` that checks the kind's names, such as "dns_subdomain".
     validate_metadata(errors, obj.metadata, kind, getattr(names, strategy_of(kind).name_syntax))
     strategy_of(kind).validate(errors, obj)
     if kind in SCALE_TO_ZERO_KINDS:

@@ -1,7 +1,7 @@
 """The format and the switch of the ingress proxy's access log, which masters and agents both need.
 
-A format has the syntax and the variables of nginx's `log_format`. The master checks the cluster's format
-(`nginx/logs.py`), and the agent compiles it for HAProxy (`haproxy/request_log/formats.py` there).
+A format has the syntax and the variables of nginx's `log_format`. The master checks the cluster's format, and
+the agent compiles it for HAProxy.
 """
 
 import re

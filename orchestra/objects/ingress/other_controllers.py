@@ -1,8 +1,8 @@
 """Recognizes the annotations for other ingress controllers that an Ingress does not need on Orchestra.
 
-A Helm chart often asks for the same thing once for each controller. `parsing.py` warns about an annotation
-that Orchestra ignores, but a warning about such a copy would be noise. It never asks this module about an
-annotation that restricts access.
+A Helm chart often asks for the same thing once for each controller. Orchestra warns about an annotation that
+it ignores, but a warning about such a copy would be noise. This module is never asked about an annotation
+that restricts access.
 """
 
 from collections.abc import Collection

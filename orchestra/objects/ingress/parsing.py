@@ -4,8 +4,7 @@ Orchestra honors the annotations of ingress-nginx and Traefik, and warns about e
 unsupported annotation would restrict access, the controller refuses to serve the Ingress, because otherwise
 the application would be open to everybody.
 
-`parse_ingress_settings` is the entry point. Its callers include `control.edge.ingress.translation`, which
-turns Ingresses into routes for HAProxy, the reverse proxy on the nodes.
+`parse_ingress_settings` is the entry point.
 """
 
 import re

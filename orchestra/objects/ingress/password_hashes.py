@@ -1,8 +1,7 @@
 """Recognizes the password hashes of the ingress proxy's basic authentication, and estimates their cost.
 
-The master uses it to check the lines of an htpasswd file (`htpasswd.py`). The node agent uses it again
-before it configures HAProxy. The cost matters because all routes share the proxy: each check of a password
-blocks one of its threads, and HAProxy also computes each hash of crypt(3) once when it reloads.
+The cost matters because all routes share the proxy: each check of a password blocks one of its threads, and
+HAProxy also computes each hash of crypt(3) once when it reloads.
 """
 
 import re

@@ -1,8 +1,7 @@
 """`AnnotationReader`: parses one Ingress's ingress-nginx annotations, and finds the objects that they name.
 
-`parsing.py` creates a reader, and passes it to each group of annotations in `nginx`. The reader collects the
-messages for the user. A "refusal" means that the Ingress is not served, and that its paths respond with 503.
-With a "warning", the Ingress is served.
+The reader collects the messages for the user. A "refusal" means that the Ingress is not served, and that its
+paths respond with 503. With a "warning", the Ingress is served.
 """
 
 from collections.abc import Callable, Sequence

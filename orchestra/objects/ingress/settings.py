@@ -1,7 +1,4 @@
-"""`IngressSettings`: what the annotations of one Ingress ask for.
-
-The packages `nginx` and `traefik` fill it, and `control.edge.ingress.translation` turns it into routes.
-"""
+"""`IngressSettings`: what the annotations of one Ingress ask for."""
 
 from dataclasses import dataclass, field
 from typing import NamedTuple

@@ -1,7 +1,7 @@
 """Reads Orchestra's own annotations for the published dashboard and for protected applications.
 
-`parsing.py` calls `read` after the annotations of other controllers, so that none of those can undo these
-settings. The package `objects/browser_sign_in` explains both features.
+`read` runs after the annotations of other controllers, so that none of those can undo these settings. The
+package `objects/browser_sign_in` explains both features.
 """
 
 from typing import Final
@@ -27,7 +27,6 @@ _DASHBOARD_TIMEOUT_MS: Final = 24 * 3600 * 1000
 
 
 def read(reader: AnnotationReader, settings: IngressSettings) -> None:
-    """Applies these annotations."""
     if is_dashboard(reader.ingress):
         _route_to_masters(reader, settings)
     if asks_for_sign_in(reader.ingress.metadata.annotations):

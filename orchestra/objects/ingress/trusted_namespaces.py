@@ -1,6 +1,5 @@
-"""The annotation by which an Ingress or one of Traefik's objects lets other namespaces use what it protects.
-
-The master and the agents import this module for their messages about a missing permission.
+"""The annotation by which an Ingress or one of Traefik's objects lets other namespaces use what it
+protects.
 """
 
 import re

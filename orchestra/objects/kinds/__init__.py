@@ -1,12 +1,7 @@
 """The built-in kinds (POD, DEPLOYMENT, ...), and functions that find a kind by name, number or object.
 
 Nearly every module imports this one, so it must load quickly. It has only names and a few flags, and imports
-a kind's protobuf message class when that is first needed. The rules of a kind (defaults, validation and so
-on) are called its strategy, and are in `orchestra.objects.strategies`.
-
-`api.Kind` and `api.Object` below belong to Orchestra's own gRPC API: an enum of the kinds, and a oneof with a
-field for each kind. The submodule `resources` has the API versions in which a kind is served. The submodule
-`registry` has what one master (a control plane server) serves at the moment, including custom kinds.
+a kind's protobuf message class when that is first needed. A kind's rules are in its strategy.
 """
 
 import re
@@ -79,7 +74,7 @@ else:
     ObjectOrAnyT = TypeVar("ObjectOrAnyT")
 
 
-# The prefix of all objects' keys in the store (the cluster's key-value database), as in Kubernetes' etcd.
+# The prefix of all objects' keys in the store, as in Kubernetes' etcd.
 REGISTRY = "/registry/"
 # These kinds belong to the core group, but their messages are in `orchestra.pb.storage`.
 _IN_STORAGE_MODULE = ("PersistentVolume", "PersistentVolumeClaim")
@@ -91,8 +86,9 @@ class Kind(Generic[ObjectT_co]):
     The type argument is the kind's message class: `POD` is a `Kind[core.Pod]`, so that a call such as
     `client.get(POD, ...)` has the result type Pod.
 
-    number: the kind's value in `api.Kind`, and the number of its field in `api.Object`. 0 for a custom kind.
-    scalable: the kind has the subresource `scale`, and so `spec.replicas` and replica counts in its status.
+    `number` is the kind's value in `api.Kind`, and the number of its field in `api.Object`; 0 for a custom
+    kind. A `scalable` kind has the subresource `scale`, and so `spec.replicas` and replica counts in its
+    status.
     """
 
     is_built_in = True
@@ -500,7 +496,6 @@ def unwrap(envelope: "api.Object") -> Any:
 
 
 def metadata_of(obj: ApiObject) -> "meta.ObjectMeta":
-    """The object's metadata."""
     return obj.metadata
 
 

@@ -1,4 +1,4 @@
-"""Describes a CustomResourceDefinition to the registry, the API server's table of served kinds."""
+"""Describes a CustomResourceDefinition to the `Registry` of served kinds."""
 
 from collections.abc import Mapping, Sequence
 
@@ -13,10 +13,9 @@ class KindDefinition:
     When the CustomResourceDefinition changes, a new instance replaces this one in the registry.
     """
 
-    # The custom kind's group and names, such as example.com and Widget. It is "added" at run time, as opposed
-    # to built in. Successive KindDefinitions share one AddedKind if only their versions or schemas differ.
+    # Successive KindDefinitions share one AddedKind if only their versions or schemas differ.
     kind: AddedKind
-    # The versions with `served: true`; there may be none. A `Resource` describes the kind in one API version.
+    # The versions with `served: true`; there may be none.
     forms: Sequence[Resource]
     # Every version by its apiVersion, whether it is served or not.
     versions: Mapping[str, Resource]

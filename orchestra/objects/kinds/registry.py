@@ -1,11 +1,7 @@
 """The registry of the kinds that this API server currently serves, built-in and custom.
 
-The APIs look up the resource of each request in it, and build discovery from it. Custom kinds are added and
-removed as their CustomResourceDefinitions change. A `KindDefinition` is a parsed CustomResourceDefinition.
-
-A "stored kind" (class `Kind`) is a type of object as the store keeps it, such as HorizontalPodAutoscaler. A
-"form" is that kind in one API group and version, such as autoscaling/v1 or autoscaling/v2. "Resource" means
-the same, and is the name of the class. A form's attribute `stored` is its `Kind`.
+Custom kinds are added and removed as their CustomResourceDefinitions change. A "stored kind" (`Kind`) is a
+type of object as the store keeps it. It is served in one or more forms (`Resource`).
 """
 
 import re
@@ -67,7 +63,6 @@ class Registry:
         self._by_kind: dict[tuple[str, str], Kind] = {}
         # The cached result of `resources()`, or None after a change.
         self._resources: Sequence[Resource] | None = None
-        # KINDS are the built-in kinds, and `built_in()` returns the forms of all of them.
         for kind in KINDS:
             self._add_to_indexes(kind, tuple(form for form in built_in() if form.stored is kind))
 
@@ -111,7 +106,6 @@ class Registry:
         group = definition.kind.group
         name_owners = self._by_plural.get((group, kind.plural)), self._by_kind.get((group, kind.kind))
         if any(owner not in (None, kind) for owner in name_owners):
-            # `kind.resource` is a name such as `deployments.apps`, not a `Resource`.
             raise AlreadyExists(
                 f'{kind.resource} cannot be added: its names are taken in the group "{group}"'
             )

@@ -57,8 +57,7 @@ class View(Generic[_StoredT, _ServedT]):
 class Resource:
     """One served form of a stored kind: a resource in one version of one API group.
 
-    stored: the `Kind`, which describes the objects as the store has them.
-    view: None if the kind is served as it is stored. Otherwise a View, or the name of its module in
+    `view` is None if the kind is served as it is stored. Otherwise it is a View, or the name of its module in
     `orchestra.objects.views`, which is imported at first use.
     """
 

@@ -1,8 +1,7 @@
 """Custom kinds and their objects as an API client sees them: in one served version, with JSON content.
 
 The client library and the command line do not read CustomResourceDefinitions. They get a kind's names from a
-master (a control plane server) in the gRPC message `api.ServedKind`, and leave defaulting and validation to
-the master.
+master in the gRPC message `api.ServedKind`, and leave defaulting and validation to the master.
 """
 
 from collections.abc import Iterable
@@ -46,7 +45,7 @@ class CustomKind(Kind["ParsedObject"]):
 class ParsedObject:
     """A custom object with `metadata` and a kind, so that code for objects of any kind can handle it.
 
-    content: the object's top-level JSON fields other than apiVersion, kind and metadata.
+    `content` has the object's top-level JSON fields other than apiVersion, kind and metadata.
     """
 
     __slots__ = ("content", "custom_kind", "metadata")
@@ -57,7 +56,6 @@ class ParsedObject:
         self.content = content
 
 
-# A Resource is a kind in one API version that serves it. Both classes have a group, a version and names.
 _KindOrResourceT = TypeVar("_KindOrResourceT", Kind, "Resource")
 
 
@@ -98,7 +96,6 @@ def is_custom(manifest: Any) -> bool:
     if not (isinstance(api_version, str) and isinstance(kind, str) and kind):
         return False
     group, _, version = api_version.partition("/")
-    # BY_NAME has the built-in kinds by their names, such as "Pod".
     return "." in group and bool(version) and not (kind in BY_NAME and group in _built_in_groups())
 
 

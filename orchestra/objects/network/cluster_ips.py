@@ -1,8 +1,6 @@
 """The rules for a Service's cluster IPs and IP families, and the IPAddress objects that record them.
 
-Each allocated cluster IP has an IPAddress object that is named after it and refers to the Service. The
-admission code that allocates the addresses (`store.objects.allocators.cluster_ips`) and the controller that
-repairs allocations use these functions.
+Each allocated cluster IP has an IPAddress object that is named after it and refers to the Service.
 
 Source: Kubernetes, pkg/registry/core/service/storage/alloc.go.
 """
@@ -33,7 +31,6 @@ def addresses_of(service: core.Service | None) -> list[str]:
         return []
     by_family: dict[str, str] = {}
     for text in dict.fromkeys((service.spec.clusterIP, *service.spec.clusterIPs)):
-        # `ip_problem` returns an error message, or None for a valid address.
         if text and not ip_problem(text):
             by_family.setdefault(family_of(text), str(ip_address(text)))
     return list(by_family.values())
@@ -85,13 +82,11 @@ def set_families(errors: FieldErrors, service: core.Service, networks: Sequence[
 def why_address_forbidden(service: core.Service, address: str, ranges: ClusterRanges) -> str:
     """Returns why the Service may not have this cluster IP even if it is free, or "" if it may."""
     as_network = ip_network(address)
-    # `special_use` names a reserved block that the address is in, such as "loopback".
     if purpose := special_use(as_network):
         return f"it is a {purpose} address"
     for block in ranges.pods:
         if as_network[0] in block:
             return f"it is in the pod range {block}"
-    # `api_address` is the first usable address of the cluster's first service range.
     if (
         as_network[0] == ranges.api_address
         and (service.metadata.namespace, service.metadata.name) != KUBERNETES_SERVICE_KEY

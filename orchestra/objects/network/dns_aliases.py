@@ -1,8 +1,7 @@
 """The annotation that gives a Service further DNS names in its namespace. See docs/reference/dns.md.
 
 An alias may have underscores, dots and upper case, which a Service's name may not. Compose projects need that
-for names such as `my_db`. The Service's strategy validates the annotation, and the node agents serve the
-names.
+for names such as `my_db`.
 """
 
 import re

@@ -1,7 +1,7 @@
 """Defines the Service kube-system/kube-dns, through which programs find the cluster's DNS, as with kubeadm.
 
-One of the control plane's controllers creates the Service. It has no selector and no endpoints: every node's
-agent (Orchestra's kubelet) runs a DNS server, and redirects the Service's cluster IP to that local server.
+The Service has no selector and no endpoints: every agent runs a DNS server, and redirects the Service's
+cluster IP to that local server.
 """
 
 from typing import Final

@@ -1,4 +1,4 @@
-"""Reads the conditions of an endpoint in an EndpointSlice, for everything that sends traffic to a Service.
+"""Reads the conditions of an endpoint in an EndpointSlice.
 
 An unset `ready` or `serving` counts as true, as in Kubernetes.
 """

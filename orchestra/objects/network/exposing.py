@@ -1,12 +1,5 @@
 """Helpers to publish a Service under a host name through an Ingress, and to find an Ingress's URLs.
 
-The commands `orchestra expose` and `orchestra up` (which runs a cluster on one machine) build Ingresses with
-these functions. Those two commands, the diagnostic command `orchestra doctor` and the dashboard also read an
-Ingress's routes, addresses, certificate problems and warning Events with them.
-
-Orchestra issues certificates itself for an Ingress with the annotation `orchestra.dev/certificate`, whose
-value is an issuer or "auto". It reports the status of each certificate in another annotation.
-
 A rule's `http` field is `rule.ingressRuleValue.http` in protobuf, because Go has it in an embedded struct.
 """
 
@@ -20,7 +13,7 @@ from orchestra.pb import core, networking
 if TYPE_CHECKING:
     from google.protobuf.internal.containers import RepeatedCompositeFieldContainer
 
-# The labels of the Ingresses that the command `orchestra up` creates automatically.
+# The labels of the Ingresses that `orchestra up` creates automatically.
 UP_LABELS: Final = {"app.kubernetes.io/managed-by": "orchestra-up"}
 # The maximum length of a Secret's name.
 _NAME_MAX: Final = 253
@@ -48,7 +41,7 @@ class IngressRoute(NamedTuple):
 
 
 def is_made_by_up(ingress: networking.Ingress) -> bool:
-    """Whether the command `orchestra up` created this Ingress."""
+    """Whether `orchestra up` created this Ingress."""
     return UP_LABELS.items() <= dict(ingress.metadata.labels).items()
 
 

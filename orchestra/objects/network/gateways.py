@@ -1,4 +1,4 @@
-"""Constants for the Kubernetes Gateway API, which the Gateway controller and the command line share."""
+"""Constants for the Kubernetes Gateway API."""
 
 from typing import Final
 

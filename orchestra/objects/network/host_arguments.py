@@ -1,8 +1,4 @@
-"""Parses a host name and a path as users type them or paste them from a browser.
-
-With `orchestra expose --host` and the Compose key `x-orchestra.host`, the host and the path decide which HTTP
-requests are routed to a Service.
-"""
+"""Parses a host name and a path as users type them or paste them from a browser."""
 
 import re
 from typing import Final
@@ -44,8 +40,7 @@ def host_and_path(text: str) -> tuple[str, str]:
     host = host.lower().removesuffix(".")
     if host.rpartition(".")[2].isdecimal() or host.count(":") > 1:
         raise invalid_host("give a name such as web.example.org, not an address")
-    # `dns_subdomain` returns an error message for an invalid name, or else None. It accepts no wildcard, so
-    # a letter stands in for the "*".
+    # `dns_subdomain` accepts no wildcard, so a letter stands in for the "*".
     if (
         names.dns_subdomain(wildcard.replace("*", "a") + host)
         or max(map(len, host.split("."))) > _DNS_LABEL_MAX

@@ -2,9 +2,7 @@
 
 A user requests certificates with an annotation. They come from an ACME server such as Let's Encrypt, or from
 a certificate authority (CA) that the cluster keeps for this purpose, which can also certify private host
-names. The leading master (the control plane server that runs the controllers) issues them in
-`control.edge.certificates`. It reports their status in another annotation, which the command line and the
-dashboard read.
+names. The leader issues them, and reports their status in another annotation.
 """
 
 import json
@@ -21,8 +19,8 @@ ACME: Final = "acme"
 CLUSTER: Final = "cluster"
 # Changing the value of this annotation ends the back-off after a failed attempt to get a certificate.
 RETRY: Final = "orchestra.dev/certificate-retry"
-# In this annotation, the leading master writes a JSON list with the `CertificateStatus` of each of the
-# object's certificates. It is only for display: the master bases no decision on it.
+# In this annotation, the leader writes a JSON list with the `CertificateStatus` of each of the object's
+# certificates. It is only for display: the master bases no decision on it.
 STATUS_ANNOTATION: Final = "orchestra.dev/certificate-status"
 # The Secret in kube-system that holds the CA of the issuer CLUSTER, as `tls.crt` and `tls.key`. This CA has a
 # key of its own, and is not the one behind the API server's certificate.
@@ -33,7 +31,7 @@ ACME_CHALLENGE_PATH: Final = "/.well-known/acme-challenge"
 # first it holds a self-signed certificate for PLACEHOLDER_HOST.
 DEFAULT_CERTIFICATE_SECRET: Final = "orchestra-ingress-tls"
 PLACEHOLDER_HOST: Final = "ingress.invalid"
-# The type of the Secrets in kube-system that describe DNS zones (see `dns_zones.py`).
+# The type of the Secrets in kube-system that describe DNS zones.
 DNS_ZONE_SECRET_TYPE: Final = "orchestra.dev/dns-zone"
 
 # No public authority certifies a name in these domains. Sources: RFC 6761, 6762 and 8375, and ICANN, which

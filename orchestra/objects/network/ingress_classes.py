@@ -1,7 +1,4 @@
-"""Decides by IngressClass which Ingresses Orchestra's built-in ingress controller serves.
-
-The controller, admission and the command line all use these rules.
-"""
+"""Decides by IngressClass which Ingresses Orchestra's built-in ingress controller serves."""
 
 from typing import Final
 

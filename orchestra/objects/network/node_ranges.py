@@ -1,8 +1,7 @@
 """Divides the cluster's pod CIDR into one range for each node (Node.spec.podCIDRs).
 
-This is the address arithmetic for the allocator in `control.agents.nodes.pod_cidrs`. A parameter named
-`cluster` is the cluster's whole pod range for one IP family, and a `block` is one node's range. `Network` is
-`IPv4Network | IPv6Network`.
+A parameter named `cluster` is the cluster's whole pod range for one IP family, and a `block` is one node's
+range.
 """
 
 from bisect import bisect_left, bisect_right, insort

@@ -6,8 +6,8 @@ therefore *widened*: it is replaced by a rule that answers with an HTTP error fo
 the pattern's literal prefix. For example, the invalid `/api/(` gives errors for all paths under `/api/`.
 A widened rule *hides* a later rule if it takes all of that rule's requests; see `serving_order`.
 
-Orchestra serves the rules with HAProxy. The control plane widens the rules whose patterns it finds
-invalid, and the node agent (Orchestra's kubelet) widens those whose patterns HAProxy rejects.
+The control plane widens the rules whose patterns it finds invalid, and the agent widens those whose patterns
+HAProxy rejects.
 """
 
 import re

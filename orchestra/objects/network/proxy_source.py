@@ -1,7 +1,7 @@
 """The source IP address from which a node's ingress proxy connects to pods.
 
-The ingress proxy is the HAProxy that serves Ingresses and Gateways on a node. It has an address of its own so
-that NetworkPolicies can distinguish its traffic from the node's other traffic.
+The proxy has an address of its own so that NetworkPolicies can distinguish its traffic from the node's other
+traffic.
 """
 
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network

@@ -1,7 +1,6 @@
 """Resolves a target `[SCHEME:]NAME[:PORT]` to a pod and a port, as Kubernetes' proxy subresource does.
 
-NAME is a pod or a Service. The REST API and `orchestra.client` use this module for proxy requests, and the
-control plane uses it to find the endpoints behind the Services of webhooks and aggregated API servers.
+NAME is a pod or a Service.
 """
 
 from collections.abc import Callable, Iterable

@@ -1,8 +1,8 @@
 """Published ports: a Service that answers at its own port numbers on every node, like `docker run -p`.
 
 Such a Service has the type LoadBalancer and the class HOST_PORTS_CLASS. Each node's agent serves the ports,
-and reports those that are unavailable. The leader writes the result to the Service's status. This module has
-what they share with validation, admission and the command line. See docs/how-to/load-balancers.md.
+and reports those that are unavailable. The leader writes the result to the Service's status. See
+docs/how-to/load-balancers.md.
 """
 
 import zlib

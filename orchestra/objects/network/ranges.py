@@ -1,11 +1,9 @@
 """Parses, validates and stores the cluster's IP address ranges and its DNS domain.
 
-The settings come from the flags of the masters (the control plane servers), and are stored in the ServiceCIDR
-object `kubernetes`: the service ranges in its spec, and everything else in its annotations. Controllers and
-admission read them from there.
+The settings come from the masters' flags, and are stored in the ServiceCIDR object `kubernetes`: the service
+ranges in its spec, and everything else in its annotations.
 
-The `parse_*` functions raise ValueError with a message for the user. The imported `cidr_problem` and
-`ip_problem` return an error message, or None for valid text.
+The `parse_*` functions raise ValueError with a message for the user.
 """
 
 from collections.abc import Iterable, Sequence
@@ -41,7 +39,7 @@ POOL: Final = "orchestra.dev/load-balancer-pool"
 # The previous values of POOL, kept while Services still have addresses from them. Otherwise such an address
 # would look as if another load balancer controller, such as MetalLB, had assigned it.
 FORMER_POOL: Final = "orchestra.dev/former-load-balancer-pool"
-# Which traffic between nodes is encrypted (see `sites.py`). A cluster from before 0.6.0 lacks it.
+# Which traffic between nodes is encrypted. A cluster from before 0.6.0 lacks it.
 ENCRYPTION: Final = "orchestra.dev/encryption"
 # The range of the mesh addresses. Unless a flag sets it, the masters choose it when they first need a mesh.
 MESH_CIDR: Final = "orchestra.dev/mesh-cidr"
@@ -186,7 +184,6 @@ def _parse_cidr(word: str) -> Network:
 
 def parse_domain(text: str) -> str:
     """Checks the cluster's DNS domain, and returns it."""
-    # `dns_label` returns an error message for an invalid label, and None for a valid one.
     if len(text) > _DOMAIN_CHARS_MAX or any(map(names.dns_label, text.split("."))):
         raise ValueError(
             f"must be a DNS name in lower case of up to {_DOMAIN_CHARS_MAX} characters, such as "

@@ -1,4 +1,4 @@
-"""Keeps an older node agent from serving a routing rule without the parts that it does not understand.
+"""Keeps an older agent from serving a routing rule without the parts that it does not understand.
 
 During an upgrade, a new master sends its routes (`routes_v1.proto`) to old agents too. Protobuf ignores
 unknown fields, so such an agent would serve a password-protected path without asking for the password. The

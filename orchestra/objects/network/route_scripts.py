@@ -1,10 +1,8 @@
 """The variables and the limits of scripts, the short programs in routes that replace nginx's snippets.
 
-`Script` and `HostScript` in `routes_v1.proto` define them. The master builds them in
-`objects.ingress.snippets`, and the node agent compiles them into HAProxy's rules. Their templates have all
-variables of `route_templates.py`, and those below. In a script, `uri`, `args`, `is_args` and `arg_NAME` have
-the values after the steps that have run so far. `uri` is percent-encoded, but a condition on it sees the
-decoded path.
+`Script` and `HostScript` in `routes_v1.proto` define them. Their templates have all variables of
+`route_templates.py`, and those below. In a script, `uri`, `args`, `is_args` and `arg_NAME` have the values
+after the steps that have run so far. `uri` is percent-encoded, but a condition on it sees the decoded path.
 """
 
 import re

@@ -1,8 +1,8 @@
 """Templates: texts in routing rules that contain values of the request, such as its host name.
 
 In a template, `${NAME}` stands for a variable and `$$` for a dollar sign. The variables have the names and
-the meanings of nginx's. The master converts the texts of Ingress annotations into templates, and the node
-agent compiles templates into HAProxy's syntax (see `haproxy/templates.py` there).
+the meanings of nginx's. The master converts the texts of Ingress annotations into templates, and the agent
+compiles templates into HAProxy's syntax.
 """
 
 import re

@@ -1,4 +1,4 @@
-"""Validates Orchestra's own settings of a Service, for its strategy: DNS aliases and published ports."""
+"""Validates Orchestra's own settings of a Service: DNS aliases and published ports."""
 
 from collections.abc import Iterator
 

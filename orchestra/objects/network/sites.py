@@ -1,4 +1,4 @@
-"""Names and constants for clusters that span several sites, shared by masters, agents and the command line.
+"""Names and constants for clusters that span several sites.
 
 A site is a group of machines that reach each other without NAT over a private network, such as a home LAN.
 The mesh is the WireGuard network that connects the sites. `mesh_v1.proto` has its messages.

@@ -3,8 +3,6 @@
 A kubelet renews its Lease every ten seconds to show that it is alive. An agent shows that by keeping its
 session open, and the leader sets the Node's Ready condition to Unknown when the session ends. So a Lease that
 is renewed unless that condition is Unknown says the same as a kubelet's, and needs no writes.
-
-`store/objects/node_leases` serves these Leases to clients.
 """
 
 import hashlib

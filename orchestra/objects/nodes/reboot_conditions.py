@@ -1,8 +1,7 @@
 """The Node conditions CanReboot and RebootRequired, for node reboots that the control plane coordinates.
 
-The agent (the node daemon, like the kubelet) writes the conditions, and the reboot controller and the
-`orchestra` CLI read them. An agent is allowed to reboot its machine if it runs as a systemd service or has
-the flag --reboot-command. Any other agent reports neither condition. Each request to reboot has an id, so
+The agent writes the conditions. An agent is allowed to reboot its machine if it runs as a systemd service or
+has the flag --reboot-command. Any other agent reports neither condition. Each request to reboot has an id, so
 that its failure is not confused with that of an earlier request.
 """
 

@@ -1,9 +1,8 @@
 """The record of a node's latest drain and reboot, stored as JSON in an annotation of the Node.
 
-The command `orchestra node reboot` creates the record. If automatic reboots are enabled, the reboot
-controller also creates one for a node that needs a reboot. That controller takes the record through its
-stages. Because the state is on the Node, another master (control plane server) can continue the reboot when
-it takes over the controllers.
+`orchestra node reboot` creates the record. If automatic reboots are enabled, the reboot controller also
+creates one for a node that needs a reboot. That controller takes the record through its stages. Because the
+state is on the Node, another master can continue the reboot when it becomes the leader.
 """
 
 import json
@@ -36,7 +35,7 @@ ENDED: Final = (DONE, FAILED, CANCELLED)
 class Reboot:
     """The record of one reboot of a node. The field names are the keys of the annotation's JSON."""
 
-    # Identifies this reboot, so that the node agent (the kubelet) ignores a repeated request for it.
+    # Identifies this reboot, so that the agent ignores a repeated request for it.
     id: str
     stage: str = WAITING
     # When the present stage began, in seconds since the epoch.

@@ -1,16 +1,4 @@
-"""Server-side apply: merges a manager's configuration into an object, and computes the new managed fields.
-
-`recording.py` calls this module for the store's write path. The terms are:
-
-- entries: the parsed metadata.managedFields, a map from each owner (manager and operation) to its fields;
-- scope: the manager, API version, subresource and time of this write;
-- form: a `VersionForm`, which represents the kind in one API version, such as autoscaling/v1. It converts
-  objects from and to the stored version, and `message` is its protobuf class. A `CustomVersionForm` is the
-  form of a custom resource;
-- layout: the merge schema of a form's JSON, such as which lists are atomic and which have keys;
-- field set: a set of field paths, as in fieldsV1. `fields_of` returns those of a JSON value, `with_parents`
-  adds their ancestors, and `without` removes them from a value.
-"""
+"""Server-side apply: merges a manager's configuration into an object, and computes the new managed fields."""
 
 from functools import reduce
 from itertools import islice
@@ -100,11 +88,10 @@ def apply_configuration(
     before = _to_json(form, live)
     # The owner's API version is "", because a manager has a single Apply entry across all versions.
     owner = Owner(scope.manager, APPLY, "", scope.subresource)
-    # Ignored fields are those that this request cannot write, such as the spec in a write of the status.
     applied = scope.without_ignored(fields_of(layout, config))
     value = merged(layout, before, config)
-    # ORCHESTRA is the manager of `orchestra apply --server-side`. It takes over the fields of an earlier
-    # client-side apply, and removes the last-applied-configuration annotation.
+    # `orchestra apply --server-side` takes over the fields of an earlier client-side apply, and removes the
+    # last-applied-configuration annotation.
     if scope.manager == last_applied.ORCHESTRA and not scope.subresource:
         value, entries = last_applied.take_over_client_side_fields(form, owner, before, value, entries)
     last = entries.get(owner)
@@ -135,7 +122,6 @@ def apply_configuration(
     if scope.manager == last_applied.KUBECTL:
         # Keeps an existing last-applied annotation current, so that kubectl can return to client-side apply.
         last_applied.update_annotation(form, new, config)
-    # `ownable` drops the fields of the metadata that no manager can own, such as the name and the uid.
     if fields := ownable(applied):
         # An apply that changes nothing keeps the entry's previous time, which is in seconds since the epoch.
         if value != before:
@@ -155,7 +141,6 @@ def _to_json(form: VersionForm, obj: ApiObject | None) -> dict[str, Any]:
 
 def _to_stored_object(form: VersionForm, value: Any) -> Any:
     """Decodes the JSON of a form, and converts it to a stored object. Raises: BadRequest."""
-    # With `null_items`, a null in a list is decoded as the zero value, as in Go.
     obj, violations = from_json(form.message, value or {}, null_items=True)
     if violations:
         why = "; ".join(map(str, violations))
@@ -173,7 +158,6 @@ def _prune(scope: WriteScope, value: Any, last: ManagedEntry, owners: list[Manag
     """
     if last.api_version == owners[0].api_version and not field_sets.difference(last.fields, owners[0].fields):
         return value
-    # `form_of` returns the form of the same kind in another API version.
     form = scope.form if last.api_version == scope.form.api_version else scope.form_of(last.api_version)
     if form is None:
         # The API version of the previous apply is no longer served.

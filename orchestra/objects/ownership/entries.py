@@ -1,8 +1,6 @@
 """The parsed form of metadata.managedFields, which records for server-side apply who owns which fields.
 
-`Entries` maps each `Owner` to its `ManagedEntry`. This module converts it from and to Kubernetes' messages,
-and has the operations on it that `updates.py` (ordinary writes) and `applies.py` (server-side apply) share.
-A `FieldSet` is a set of field paths, held as nested dicts.
+`Entries` maps each `Owner` to its `ManagedEntry`.
 """
 
 from collections.abc import Callable, Iterable, Sequence

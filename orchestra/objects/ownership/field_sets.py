@@ -26,8 +26,7 @@ DEPTH_MAX: Final = 100
 # below pass this instead when they recurse into a leaf.
 _ONLY_SELF: Final[FieldSet] = {SELF: {}}
 
-# Encodes a value as canonical JSON: sorted keys, and no spaces. `large_json` works like `json`, but does not
-# hold the GIL for the whole of a large document.
+# Encodes a value as canonical JSON: sorted keys, and no spaces.
 canonical_json: Final = large_json.encoder(sort_keys=True, ensure_ascii=False)
 
 

@@ -1,8 +1,8 @@
 """Uses an object's managed fields to decide which of its annotations to hide from a client.
 
 Terraform treats annotations that are not in its configuration as drift, and removes them. The REST API
-therefore hides Orchestra's own annotations from it (see `orchestra.api.rest.terraform`). Terraform's updates
-then lack those annotations, so the store copies them over from the stored object.
+therefore hides Orchestra's own annotations from it. Terraform's updates then lack those annotations, so the
+store copies them over from the stored object.
 """
 
 from collections.abc import Iterable
@@ -22,9 +22,6 @@ def hidden_from(manager: str, keys: Iterable[str], obj: ApiObject) -> list[str]:
     present = [key for key in keys if key in metadata.annotations]
     if not present:
         return []
-    # A stored object has its managedFields in a compressed form, the "pack". For an object with ordinary
-    # managedFields, `pack_of` returns b"". Either way, `entries` maps each owner (a manager and an operation)
-    # to its entry, whose `fields` is the FieldsV1 tree.
     pack = pack_of(metadata)
     try:
         entries = unpacked(pack) if pack else from_messages(metadata.managedFields)

@@ -1,16 +1,10 @@
 """Migrates an object from client-side apply to server-side apply, without spurious conflicts.
 
 Client-side apply keeps the last applied manifest in an annotation. When kubectl or `orchestra apply` later
-applies the object on the server's side, `applies.py` uses that manifest to hand the fields over to the new
-field manager.
+applies the object on the server's side, that manifest is used to hand the fields over to the new field
+manager.
 
-The parameter `form` is the object's kind in the API version of the request, such as Deployment in apps/v1.
-`layout_in(form)` returns its merge schema, which says, for example, by which key the items of a list are
-matched. `live` is the JSON of the stored object in that API version.
-
-`Entries` are the object's managedFields by `Owner`: the manager, operation, API version and subresource of an
-entry. Each `ManagedEntry` has the owned fields as a `FieldSet`, which is nested dicts in the format FieldsV1.
-`fields_of` returns the fields that applying a manifest would own.
+`form` is the request's form, and `live` is the JSON of the stored object in that form.
 """
 
 from typing import Any, Final
@@ -48,7 +42,6 @@ def _without_annotation(value: dict[str, Any]) -> dict[str, Any]:
 def _last_applied_manifest(form: VersionForm, live: dict[str, Any]) -> dict[str, Any] | None:
     """Returns the manifest in the annotation, or None if it is missing, invalid or of another API version."""
     try:
-        # This is `json.loads`, except that it does not hold the GIL for a whole large document.
         last = large_json.loads(_annotations(live).get(LAST_APPLIED, ""))
     except (ValueError, RecursionError):
         return None
@@ -68,7 +61,6 @@ def unchanged_fields(form: VersionForm, live: dict[str, Any]) -> FieldSet:
     layout = layout_in(form)
     if last is None:
         return {}
-    # `changes` returns two sets: the fields that were added or changed, and those that were removed.
     return field_sets.difference(fields_of(layout, last), field_sets.union(*changes(layout, last, live)))
 
 
@@ -102,7 +94,6 @@ def take_over_client_side_fields(
     last = _last_applied_manifest(form, live)
     if last is None:
         return value, entries
-    # `ownable` drops the fields that no manager can own, such as metadata.name and metadata.uid.
     applied_fields = ownable(fields_of(layout_in(form), _without_annotation(last)))
     new_entries = dict(entries)
     for other, entry in entries.items():

@@ -3,9 +3,6 @@
 A layout tells which values are atomic, and which fields identify the items of a list. It corresponds to a
 schema of Kubernetes' structured-merge-diff. `layout_of` derives the layout of a built-in kind from its
 protobuf message, and `objects.custom.layouts` derives that of a custom kind from its OpenAPI schema.
-
-Iterating over a `Schema` yields the `Field`s of one protobuf message. A field's `shape` is its JSON type,
-such as STRING or BOOL. If the field is a JSON object with named fields, its `schema` describes those.
 """
 
 from dataclasses import dataclass, field
@@ -119,7 +116,6 @@ def _field_layout(message_field: Field) -> Layout:
         return Layout((dict,), "map", atomic=message_field.atomic, items=element)
     if not message_field.is_list:
         return element
-    # `map_keys` corresponds to x-kubernetes-list-map-keys, and `list_set` to x-kubernetes-list-type: set.
     keys = (
         {name: _key_default(message_field.schema.by_name[name]) for name in message_field.map_keys}
         if message_field.schema
@@ -130,8 +126,7 @@ def _field_layout(message_field: Field) -> Layout:
 
 def _key_default(key: Field) -> str | int | None:
     """Returns the value that a list's key field has in an item that omits it, or None if it has none."""
-    # `key.key_default` is the declared default, such as "TCP" for a port's protocol, or "". `always_written`
-    # means that the field has no `omitempty` in Kubernetes' Go type, so it defaults to "" or 0.
+    # A field without `omitempty` in Kubernetes' Go type (`always_written`) defaults to "" or 0.
     if key.key_default or key.always_written:
         return key.key_default if key.shape is Shape.STRING else 0
     return None

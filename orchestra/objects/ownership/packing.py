@@ -8,12 +8,7 @@ are called the *pack*, and hold all real entries:
 
 A *piece* is one serialized ManagedFieldsEntry without its time, compressed with deflate and the preset
 dictionary in `compression_dictionary`. Objects that were created from one template have equal pieces, so
-caches avoid nearly all compression and decompression. Indexing a cache, as in `_inflated[piece]`, computes
-the value if it is missing.
-
-In parsed form, the entries are `Entries`: a dictionary from an `Owner` (field manager, operation, subresource
-and, for an Update, API version) to a `ManagedEntry` (the owner's fields, and the entry's time in `seconds`).
-`unpacked` also fills `ManagedEntry.piece`, so that `packed` need not compress an unchanged entry again.
+caches avoid nearly all compression and decompression.
 
 The pack is the last thing in the serialized ObjectMeta, which otherwise never ends with MARK. So the store
 can find the pack and expand it for a client without decoding the object.

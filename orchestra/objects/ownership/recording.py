@@ -1,15 +1,7 @@
-"""Computes the managed fields of an object that is about to be stored in the cluster's database (the store).
+"""Computes the managed fields of an object that is about to be stored.
 
-The terms are:
-
-- entries: the parsed metadata.managedFields, a map from each owner to its fields. An owner consists of the
-  manager, operation, API version and subresource;
-- pack: the compressed bytes in which the store keeps the entries (see `packing`);
-- scope: the field manager, form, subresource and Unix time (`seconds`) of a write;
-- form: the description of a kind in one API version, such as Deployment in apps/v1;
-- internal write: a write by Orchestra's own controllers or agents (the nodes' daemons, like the kubelet). Its
-  scope has no manager;
-- live: the currently stored object, or its pack.
+An *internal write* is a write by Orchestra's own controllers or agents. Its scope has no manager. `live` is
+the currently stored object, or its pack.
 """
 
 from typing import Any, Final
@@ -47,7 +39,6 @@ def pack_after_write(scope: WriteScope, new: ApiObject, old: ApiObject | None) -
     live = b"" if old is None else packing.pack_of(old.metadata)
     # Writes to subresources and internal writes cannot set metadata.managedFields themselves.
     sent = None if scope.subresource or not scope.manager else _entries_from_client(new.metadata, live)
-    # `adapt_to_schema` adjusts the entries of a custom object whose schema has changed since they were made.
     entries = scope.adapt_to_schema(packing.unpacked(live) if sent is None else sent)
     if old is not None and not entries:
         return b""
@@ -69,9 +60,7 @@ def pack_after_write(scope: WriteScope, new: ApiObject, old: ApiObject | None) -
             return _check_size(new, _pack_of_create(scope, new))
         if old is None or scope.subresource != "scale":
             return _check_size(new, packing.packed(entries_after_update(scope, entries, old, new)))
-        # A write of the scale subresource is recorded as an update of a Scale object. `to_scale` returns the
-        # Scale's entries, one for each owner of the replicas, and `replicas_as_scale` a Scale with only
-        # spec.replicas. `from_scale` copies the resulting ownership back into the object's entries.
+        # A write of the scale subresource is recorded as an update of a Scale object.
         scale_entries = scales.to_scale(scope, entries)
         if scale_entries:
             old_scale = scales.replicas_as_scale(scope, old)
@@ -101,8 +90,6 @@ def _check_no_status_owner(pack: bytes) -> tuple[bool, int]:
     return bool(entries) and not any(owner.subresource == "status" for owner in entries), len(pack)
 
 
-# A `Memo` caches a function that returns (result, size in bytes). `memo[argument]` returns only the result,
-# and the sizes count towards `bytes_max`.
 _has_no_status_owner: Final = Memo(_check_no_status_owner, bytes_max=128 << 10)
 
 

@@ -1,16 +1,8 @@
 """Translates managed fields between an object and its scale subresource, as Kubernetes' ScaleHandler does.
 
 A Scale is not stored. Its `spec.replicas` is owned by the field managers that own the object's replicas. For
-a write to a Scale, `recording.py` converts the object's entries (its parsed metadata.managedFields) with
-`to_scale`, records the write in them, and converts them back with `from_scale`.
-
-`Entries` maps an `Owner` (a field manager with its operation, API version and subresource) to a
-`ManagedEntry`: an API version, the set of owned field paths, and `seconds`, the Unix time of the last change.
-
-A `WriteScope` describes a write. Its `form` is a `VersionForm`: an object that stands for one kind in one API
-version, such as Deployment in apps/v1, and converts objects between that version and the stored one.
-`form_of(api_version)` returns the same kind's `VersionForm` for another version, or None if that is not
-served. A custom kind has a `CustomVersionForm`, which also knows the path of the kind's replicas field.
+a write to a Scale, the caller converts the object's entries with `to_scale`, records the write in them, and
+converts them back with `from_scale`.
 """
 
 from typing import Any, Final
@@ -29,7 +21,6 @@ class _ScaleForm:
 
     api_version = "autoscaling/v1"
     kind = "Scale"
-    # The protobuf class of the kind's objects.
     message = autoscaling.Scale
 
     def from_stored(self, obj: Any) -> Any:

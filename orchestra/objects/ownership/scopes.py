@@ -1,14 +1,7 @@
 """Describes a write for the computation of managed fields, and decides which fields the write may own.
 
-A `VersionForm` is one API version of a kind. A `WriteScope` is one write: its field manager, form,
-subresource and time. A write cannot own the fields that its subresource ignores, such as the spec in a write
-to `status`; Kubernetes calls these the reset fields. The store builds a scope for each write, and passes it
-to `recording.py`, which updates the object's metadata.managedFields.
-
-`Entries` are those managedFields in parsed form, and a `FieldSet` is a set of field paths.
-`field_sets.inside(a, b)` returns the paths of `a` that are at or below a path of `b`, and `outside(a, b)`
-returns the others. `difference(a, b)` removes only the exact paths of `b`. A `Layout` is a merge schema: it
-says which lists and maps are atomic, and by which keys the items of other lists are identified.
+A write cannot own the fields that its subresource ignores, such as the spec in a write to `status`;
+Kubernetes calls these the reset fields.
 """
 
 from collections.abc import Callable
@@ -113,7 +106,7 @@ _STORED_FIELDS: Final = {
 class WriteScope(NamedTuple):
     """The circumstances of one write: who makes it, in which API version, to which subresource, and when."""
 
-    # The field manager. It is "" for a write by Orchestra's own controllers or node daemons.
+    # The field manager. It is "" for a write by Orchestra's own controllers or agents.
     manager: str
     form: VersionForm
     # This is "" for a write to the object itself.

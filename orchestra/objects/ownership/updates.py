@@ -1,21 +1,7 @@
 """Computes the managed fields after a create, an update or a patch, that is, any write but an apply.
 
 The write's field manager becomes the owner of the fields that it changes, and their previous owners lose
-them. *Entries* are the parsed metadata.managedFields, as a dict whose key is an `Owner`: the manager,
-operation, API version and subresource. A `WriteScope` describes the write: its manager, its subresource, its
-API version (`form`) and its Unix time (`seconds`).
-
-A `VersionForm` is one API version of the object's kind. Its `message` is that version's protobuf class, and
-`from_stored` converts a stored object to it. `layout_in` returns the version's merge rules for server-side
-apply, which say, for example, which lists are atomic.
-
-A `Schema` describes how a protobuf message maps to JSON. `Schema.direct` has the message's own fields, by
-their protobuf numbers. Each is a `Field`, which has these attributes:
-- `always_written`: Kubernetes' JSON has the field even when it is unset;
-- `plain`: the field is not a pointer in Kubernetes' Go type, so its zero value means that it is unset;
-- `inline`: in JSON, the field's own fields appear directly in the parent object;
-- `atomic`: one manager owns the whole value;
-- `schema`: the `Schema` of its value or of its items, or None if these are not nested objects.
+them.
 """
 
 from typing import Any
@@ -48,22 +34,17 @@ def entries_after_update(
             layout_in(form), *_differing_json(schema_of(form.message), before, form.from_stored(new))
         )
 
-    # `changes_in(api_version)` calls `compare` for that API version. It returns None if the API server no
-    # longer serves the version.
     changes_in = scope.in_each_version(compare)
-    # All owners lose the fields that the write changes or removes. Conflicts only matter to an apply.
+    # Conflicts only matter to an apply.
     new_entries, _conflicts = release_changed_fields(entries, changes_in)
     version = scope.form.api_version
     own_changes = changes_in(version)
-    # `own_changes` is a `FieldChanges`, whose `written` has the added and changed fields. `ownable` drops the
-    # metadata fields that no manager can own.
     written = own_changes and ownable(own_changes.written)
     if written:
         owner = Owner(scope.manager, UPDATE, version, scope.subresource)
         old_entry = entries.get(owner, ManagedEntry(api_version=version, fields={}))
         fields = field_sets.union(new_entries[owner].fields, written) if owner in new_entries else written
         new_entries[owner] = old_entry.with_fields(fields)._replace(seconds=scope.seconds)
-    # This merges the oldest Update entries if there are too many.
     return cap_update_entries(new_entries)
 
 
@@ -121,10 +102,7 @@ def _shorten_atomic_lists(old_value: Any, new_value: Any) -> tuple[list[Any], li
 
 
 def _put(data: dict[str, Any], field: Field, value: Any) -> None:
-    """Adds a field to an object's JSON, unless kube-apiserver would omit it. None means an unset field.
-
-    `served_converter` and `served_zero` give the JSON that the REST API serves for a set and an unset field.
-    """
+    """Adds a field to an object's JSON, unless kube-apiserver would omit it. None means an unset field."""
     converted = None if value is None or (field.plain and not value) else served_converter(field)(value)
     if converted is not None:
         data[field.name] = converted

@@ -1,23 +1,5 @@
 """Validates, compares, merges and prunes parsed JSON for server-side apply, like structured-merge-diff.
 
-A `Layout` is the merge schema of a value: which parts are atomic, and which fields identify a list's items. A
-`FieldSet` is a tree of paths in the FieldsV1 format. Each of its keys is a *step* of a path, such as
-`f:spec`, and the subtree under a step is a *branch*. A path is itself in the set if its branch is empty or
-has the key SELF, which is FieldsV1's ".". `is_member(branch)` tests that. `with_self(branch)` makes it true:
-it returns the branch with SELF added, or an empty branch unchanged.
-
-A layout has these attributes:
-- `member(name)` is the layout of a child: of an object's field, or with the name "" of a list's items.
-- `fields` has the layouts of an object's declared fields.
-- `items` is the layout of a list's items. For an object it is the layout of undeclared fields, or None if
-  undeclared fields are forbidden.
-- `types` are the Python types that the value may have, and `expected` names its type, such as "list".
-- `keys` are the fields that identify a list's item, and `step(item)` is that item's step: `k:` and its keys,
-  or `v:` and its value in a list without keys.
-- `atomic` is true if the schema says that the value is owned as one unit, like a scalar or an atomic list.
-- `is_whole(value)` is true if the layout is atomic, or if the value is not null and does not have the
-  declared type. Such a value is also owned as one unit.
-
 No function modifies its arguments, and results may share parts with them.
 """
 

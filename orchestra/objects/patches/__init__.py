@@ -1,9 +1,6 @@
 """Patches on JSON values: merge patch (RFC 7386), JSON patch (RFC 6902), and strategic merge patch.
 
-The API server's object store applies them for PATCH requests. The `orchestra` CLI computes them with a
-three-way diff, as `kubectl apply` does: `three_way` returns a strategic merge patch, and `three_way_merge` a
-merge patch. `load_patch` parses a patch's JSON, `clone` copies a JSON value deeply, and `json_equal` compares
-two values.
+`three_way` computes a strategic merge patch, and `three_way_merge` a merge patch, as `kubectl apply` does.
 
 No input is changed, and no output shares a list or an object with an input. Size and depth are limited. A
 strategic merge patch needs each list's patchMergeKey, which Orchestra's .proto files declare on the field, as

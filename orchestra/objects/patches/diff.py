@@ -5,14 +5,6 @@ The three inputs are `original` (the last applied configuration), `modified` (th
 `current`, and `before` that of `original`. The helpers that take `patch` and `key` diff the field named
 `key`, and add the result to `patch`.
 
-`copy_for_patch` copies a value without its nulls and patch directives, and `clone` copies it exactly.
-`json_equal` compares JSON values, and `identity` converts a JSON value to a key for a dict or a set.
-
-PATCH, RETAIN_KEYS, SET_ORDER and DELETE_FROM are the directives `$patch`, `$retainKeys`, `$setElementOrder/`
-and `$deleteFromPrimitiveList/`. A `Schema` describes the fields of a protobuf message. Each `Field` has the
-`schema` of its nested message, and its patch strategy: `replace` (as a whole), `retain_keys`, `merge_key`, or
-`merge_set` (a list of scalars that is merged as a set).
-
 Source: Kubernetes, apimachinery/pkg/util/strategicpatch/patch.go (CreateThreeWayMergePatch), with two
 differences. The patch omits entries that would leave the live object unchanged. And a list in which two items
 have the same merge key, such as ports 53/TCP and 53/UDP, is replaced as a whole instead of merged wrongly.

@@ -1,4 +1,4 @@
-"""JSON merge patch, for PATCH requests and for `orchestra apply` of custom objects.
+"""JSON merge patch.
 
 Source: RFC 7386.
 """
@@ -11,9 +11,9 @@ from orchestra.objects.patches.values import check_size, clone, json_equal
 def merge_patch(target: Any, patch: Any, *, prunes_lists: bool = False) -> Any:
     """Returns the target with the patch's fields set, and without the fields that are null in the patch.
 
-    prunes_lists: also drop the null fields of objects inside the patch's lists, as kube-apiserver does. The
-        patch `{"a": [{"b": null}]}` then sets `a` to `[{}]`. But if the target's `a` is an object, the
-        patch's list is copied unchanged.
+    With `prunes_lists`, it also drops the null fields of objects inside the patch's lists, as kube-apiserver
+    does. The patch `{"a": [{"b": null}]}` then sets `a` to `[{}]`. But if the target's `a` is an object, the
+    patch's list is copied unchanged.
     Raises: BadRequest for a patch that is too large or nested too deeply.
     """
     check_size(patch)

@@ -25,7 +25,7 @@ _TEXT_FIELDS: Final = ("op", "path", "from")
 def json_patch(target: Any, ops: Any, *, copies_max: int = PATCH_BYTES_MAX) -> Any:
     """Returns the target after all operations.
 
-    copies_max: how many bytes all "copy" operations together may copy.
+    `copies_max` is how many bytes all "copy" operations together may copy.
     Raises: BadRequest if the patch is not a list of operations, or is larger than PATCH_BYTES_MAX bytes;
     TooLarge beyond OPERATIONS_MAX operations; Invalid if an operation cannot be carried out.
     """
@@ -35,7 +35,6 @@ def json_patch(target: Any, ops: Any, *, copies_max: int = PATCH_BYTES_MAX) -> A
         raise BadRequest("a JSON patch is a list of operations")
     if len(ops) > OPERATIONS_MAX:
         raise TooLarge(f"the patch has {len(ops)} operations; at most {OPERATIONS_MAX} are accepted")
-    # Raises BadRequest if the patch has too many bytes, or is nested too deeply.
     check_size(ops)
     for number, op in enumerate(ops):
         _check_types(op, f"operation {number}")
@@ -96,7 +95,6 @@ class _Patched:
                     raise Invalid(f"{where}: the value differs")
             case "copy":
                 value = self._get(_pointer(op, "from", where), where)
-                # `json_size` raises BadRequest if this one value is larger than `limit`.
                 self._copied_bytes += json_size(value, limit=PATCH_BYTES_MAX)
                 if self._copied_bytes > self._copies_max:
                     raise Invalid(f"{where}: the copies are too large: at most {self._copies_max} bytes")

@@ -1,17 +1,12 @@
 """Strategic merge patch, which merges lists item by item where a field has a merge key.
 
-It serves PATCH requests and `orchestra apply`. The results are the same as kube-apiserver's, including the
-order of list items. As there, if the patch sets a field that the target lacks, the directives in the field's
-value are not executed. Any object in that value that has the key `$patch` is dropped, and other directives,
-such as `$retainKeys`, stay in the result as if they were fields.
-
-A `Schema` describes a message type, and has a `Field` for each of its fields. A field's merge rules are
-`merge_key` (the key that identifies the items of a list), `merge_set` (a list of scalars is merged as a set)
-and `replace` (the value is replaced as a whole). Its `schema` describes its value if that is a message.
+The results are the same as kube-apiserver's, including the order of list items. As there, if the patch sets a
+field that the target lacks, the directives in the field's value are not executed. Any object in that value
+that has the key `$patch` is dropped, and other directives, such as `$retainKeys`, stay in the result as if
+they were fields.
 
 In the helpers, `path` is the location in the object, for error messages. A `schema` or `field` of None means
-that the value has no known type, and so no merge rules. `identity` returns a hashable key for a JSON value,
-and `clone` a deep copy.
+that the value has no known type, and so no merge rules.
 
 Source: Kubernetes, apimachinery/pkg/util/strategicpatch/patch.go.
 """
@@ -299,7 +294,7 @@ def _as_new_value(value: Any) -> Any:
 def copy_for_patch(value: Any) -> Any:
     """Copies a value so that a patch can set it: leaves out null fields and patch directives.
 
-    In a patch, they would act as instructions instead of as data. `diff.py` uses this to build patches.
+    In a patch, they would act as instructions instead of as data.
     """
     if isinstance(value, dict):
         if value.get(PATCH) == "delete":

@@ -1,4 +1,4 @@
-"""The names of Linux capabilities, for validating pod specs and for starting containers on a node."""
+"""The names of Linux capabilities."""
 
 # In the kernel's order. Source: capabilities(7).
 CAPABILITIES = (

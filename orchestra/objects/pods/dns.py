@@ -1,8 +1,5 @@
 """Computes a pod's host name, and defines the limits of its resolv.conf.
 
-The agent (the node daemon, like the kubelet) uses this to write a pod's /etc files, and the API's validation
-uses it to check `dnsConfig`.
-
 Source: resolv.conf(5), sethostname(2); Kubernetes' MaxDNSNameservers, MaxDNSSearchPaths and
 MaxDNSSearchListChars.
 """
@@ -34,7 +31,6 @@ def qualified_hostname(pod: core.Pod, domain: str) -> str:
 
 def is_hostname(text: str) -> bool:
     """Whether a text is valid both as the kernel's host name and as a DNS name."""
-    # `dns_subdomain` returns what is wrong with a name, or None if it is valid.
     return len(text) <= HOSTNAME_MAX and names.dns_subdomain(text) is None
 
 

@@ -4,9 +4,8 @@ Its value is a JSON object with an entry for each such container: `{"db": {"user
 empty entry changes the container: it keeps its writable layer when it restarts, and its image's HEALTHCHECK
 decides its readiness. docs/reference/docker-options.md describes every option.
 
-The conversion of Compose projects writes the annotation with `format_options`. Validation, Pod Security
-admission and the node agent (Orchestra's kubelet) read it with `parse_options`. Modules that only test
-whether a pod has the annotation take its name from `isolation.py`, so that they need not import this module.
+Modules that only test whether a pod has the annotation take its name from `isolation.py`, so that they need
+not import this module.
 """
 
 import json

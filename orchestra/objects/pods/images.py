@@ -1,7 +1,7 @@
 """Helpers for the container images of pods: their names, pull secrets, and the progress of pulls.
 
-The scheduler and the node agent (Orchestra's kubelet) call `images_of`. The agent reports the progress of a
-pull in the status message of the waiting container, and Orchestra's client parses that message.
+The agent reports the progress of a pull in the status message of the waiting container, and Orchestra's
+client parses that message.
 """
 
 import re

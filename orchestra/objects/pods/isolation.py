@@ -1,8 +1,8 @@
 """Decides whether a node's container runtime can provide the isolation that a pod needs.
 
-Not every node can: a runtime may run containers without Linux namespaces, and an agent (Orchestra's kubelet)
-may run without root. Agents publish their abilities as node labels. The scheduler checks a pod against these
-labels, and the agent checks again, because a pod can be bound to a node without the scheduler.
+Not every node can: a runtime may run containers without Linux namespaces, and an agent may run without root.
+Agents publish their abilities as node labels. The scheduler checks a pod against these labels, and the agent
+checks again, because a pod can be bound to a node without the scheduler.
 
 A *requirement* is a phrase for error messages, such as "privileged", or "user 1000" for a runAsUser.
 """
@@ -22,7 +22,7 @@ USER_LABEL = "orchestra.dev/user"
 # Set on a node with USER_LABEL if that user has subordinate IDs (/etc/subuid). Containers can then run as any
 # user ID below the value.
 IDS_LABEL = "orchestra.dev/user-ids"
-# Set on nodes that can give a pod a user namespace. The scheduler checks it in `plugins/isolation.py`.
+# Set on nodes that can give a pod a user namespace.
 USER_NAMESPACES_LABEL = "orchestra.dev/user-namespaces"
 # The requirement of a pod that needs a user namespace.
 USER_NAMESPACE_REQUIREMENT = "a user namespace for hostUsers: false"
@@ -32,7 +32,7 @@ DEVICES_ANNOTATION = "orchestra.dev/devices"
 # through a writable overlay. With the value `live`, this pod annotation replaces the overlay by a read-only
 # view, which also shows later changes to the node's files.
 NODE_FILES = "orchestra.dev/node-files"
-# The pod annotation that makes containers behave as under Docker. `docker_options.py` reads its value.
+# The pod annotation that makes containers behave as under Docker.
 DOCKER_OPTIONS = "orchestra.dev/docker-options"
 # Admission adds this annotation to a pod whose namespace enforces the Pod Security level `baseline` or
 # `restricted`. The value is that level. An update of the pod cannot remove it.

@@ -1,7 +1,6 @@
 """The node labels and conditions that describe a node's pod network, and helpers for the ports of pods.
 
-Node agents (Orchestra's kubelets) write the labels and conditions. The masters (the control plane servers)
-and the command line read them. Version numbers are those of Orchestra's releases.
+Agents write the labels and conditions. Version numbers are those of Orchestra's releases.
 """
 
 from collections.abc import Iterable
@@ -50,7 +49,6 @@ ZONE_LABEL: Final = "topology.kubernetes.io/zone"
 def gives_pods_addresses(node: core.Node) -> bool:
     """Whether new pods on a node get their own IP addresses, whether or not their packets get through."""
     conditions = (each for each in node.status.conditions if each.type == POD_NETWORK)
-    # PathFaultType is an enum of the ways in which packets get lost between nodes, such as NoAnswer.
     packet_loss_reasons = (FIREWALL, *PathFaultType.__members__)
     return any(each.status == "True" or each.reason in packet_loss_reasons for each in conditions)
 

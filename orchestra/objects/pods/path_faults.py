@@ -1,8 +1,8 @@
 """The faults that a network path between two nodes can have, and their text in the node condition PodNetwork.
 
-Each node agent (Orchestra's kubelet) sends probe packets to other nodes, and writes the faults that it finds
-into Orchestra's own node condition PodNetwork. The diagnostic command `orchestra doctor` parses that text
-with `faults_in`, so changing a value of `PathFaultType` breaks mixed-version clusters.
+Each agent sends probe packets to other nodes, and writes the faults that it finds into Orchestra's own node
+condition PodNetwork. `orchestra doctor` parses that text with `faults_in`, so changing a value of
+`PathFaultType` breaks mixed-version clusters.
 
 Packets between pods on different nodes travel either directly, with the pods' IP addresses in their headers,
 or inside a VXLAN or WireGuard tunnel.

@@ -6,8 +6,8 @@ from typing import Final
 PHASES: Final = ("Pending", "Running", "Succeeded", "Failed", "Unknown")
 # The terminal phases: all containers have terminated, and none will be restarted.
 FINISHED: Final = ("Succeeded", "Failed")
-# When this pod annotation gets a new value, such as the current time, the node agent restarts all app
-# containers and sidecars in place, as `docker restart` does. The key plus ".NAME" restarts one container.
+# When this pod annotation gets a new value, such as the current time, the agent restarts all app containers
+# and sidecars in place, as `docker restart` does. The key plus ".NAME" restarts one container.
 RESTART_REQUESTED: Final = "orchestra.dev/restart-requested"
 
 

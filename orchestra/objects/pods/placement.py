@@ -1,8 +1,4 @@
-"""Matches nodes against a pod's node selector and node affinity, and reads why a pod is still unscheduled.
-
-The scheduler, the DaemonSet controller and volume binding use it. So does the command `orchestra why`, which
-explains why a pod gets no node.
-"""
+"""Matches nodes against a pod's node selector and node affinity, and reads why a pod is still unscheduled."""
 
 import re
 from collections.abc import Iterable, Mapping

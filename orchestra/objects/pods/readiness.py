@@ -1,7 +1,4 @@
-"""Reads the Ready condition of pods and nodes, and the conditions of readiness gates and health checks.
-
-The master is the control plane server, and the agent is a node's daemon, like the kubelet.
-"""
+"""Reads the Ready condition of pods and nodes, and the conditions of readiness gates and health checks."""
 
 from typing import Final
 
@@ -23,8 +20,8 @@ AGENT_CONDITIONS: Final = (
     "PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodRestartInPlace",
     "PodResizePending", "PodResizeInProgress", "DisruptionTarget",
 )  # fmt: skip
-# For each container with Docker options (see `docker_options.py`), the agent also writes a condition whose
-# type is this prefix and the container's name. Its reason is one of the next four.
+# For each container with Docker options, the agent also writes a condition whose type is this prefix and the
+# container's name. Its reason is one of the next four.
 HEALTH_CONDITION_PREFIX: Final = "health.orchestra.dev/"
 # The container has not passed its health check since it started, and has retries left. Or it is not running.
 STARTING: Final = "Starting"

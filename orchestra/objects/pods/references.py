@@ -1,8 +1,6 @@
 """Finds the ConfigMaps and Secrets that a pod refers to.
 
-The masters (control plane servers) use this to send each node only the objects that its own pods need. The
-agents (Orchestra's kubelets) use it to know which pods depend on an object. Loops run over slices (`[:]`),
-which is faster than over protobuf's repeated fields.
+Loops run over slices (`[:]`), which is faster than over protobuf's repeated fields.
 """
 
 from collections.abc import Iterator
@@ -27,7 +25,6 @@ def config_references(pod: core.Pod) -> frozenset[Reference]:
     get any Secret by naming it. Its other references are returned, so that the masters can reject the pod.
     """
     references = volume_and_env_references(pod)
-    # Only a mirror pod has a `mirrored_hash`: the hash of the static pod that it stands for.
     if not pod.spec.imagePullSecrets or mirrored_hash(pod):
         return references
     return references | {(SECRET, each.name) for each in pod.spec.imagePullSecrets if each.name}
@@ -64,8 +61,7 @@ def volume_references(source: core.VolumeSource) -> Iterator[Reference]:
 
 def _references_in_volumes(spec: core.PodSpec) -> Iterator[Reference]:
     # Skip the standard token volume (kube-api-access-*). It refers to the ConfigMap kube-root-ca.crt, but the
-    # agent can write the volume's files without that ConfigMap. `removable_volume_name` returns the name of
-    # that volume, or "" if the pod has none or has customized it.
+    # agent can write the volume's files without that ConfigMap.
     token_volume_name = removable_volume_name(spec)
     for volume in spec.volumes[:]:
         if volume.name != token_volume_name:

@@ -1,4 +1,4 @@
-"""Computes a pod's total requests and limits, for the scheduler, the controllers and the node agent.
+"""Computes a pod's total requests and limits.
 
 An *amount* is a quantity as an integer: millicores for cpu, and whole units (such as bytes) for the rest.
 

@@ -1,7 +1,7 @@
 """Reads a pod's user namespace and AppArmor settings, and finds the settings that Orchestra ignores.
 
-The API server warns the client that writes an ignored setting. The node agent (Orchestra's kubelet) repeats
-the warning as an Event of the pod.
+The API server warns the client that writes an ignored setting. The agent repeats the warning as an Event of
+the pod.
 """
 
 from collections.abc import Iterator

@@ -1,7 +1,4 @@
-"""Finds a pod's ServiceAccount and the tokens that the pod needs.
-
-Admission, the API that issues tokens, and the agent (the node daemon, like the kubelet) use it.
-"""
+"""Finds a pod's ServiceAccount and the tokens that the pod needs."""
 
 from collections.abc import Iterator
 from typing import Final

@@ -1,8 +1,7 @@
 """Static pods, which a node runs from files on its disk, and the mirror pods that show them in the API.
 
 The file is the source of truth: deleting a mirror pod does not stop the static pod, and the mirror is created
-again. A node's agent (Orchestra's kubelet) also runs the built-in proxy for Ingresses and Gateways as static
-pods, which have no file.
+again. The agent also runs the proxy as static pods, which have no file.
 Source: Kubernetes, "Create static Pods"; pkg/kubelet/types.
 """
 

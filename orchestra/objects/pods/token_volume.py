@@ -1,8 +1,8 @@
 """The projected volume `kube-api-access-…`, which gives a pod's containers their ServiceAccount's token.
 
-Admission adds this *token volume* to new pods, as in Kubernetes. But the masters (API servers) remove it from
-the copy of the pod that they send to the node agent (Orchestra's kubelet). The agent instead writes the
-token, the CA certificates and the namespace into a directory for the pod. There are two reasons:
+Admission adds this *token volume* to new pods, as in Kubernetes. But the masters remove it from the copy of
+the pod that they send to the agent. The agent instead writes the token, the CA certificates and the namespace
+into a directory for the pod. There are two reasons:
 
 - A projected volume would delay the pod's start until a master is reachable and the ConfigMap
   kube-root-ca.crt exists. The agent can start the pod with an empty token file, and fill it later.

@@ -1,9 +1,9 @@
 """Helpers for the ClusterTrustBundles that a pod mounts through a projected volume.
 
 For each projection, the control plane sends the node the matching certificates as a synthetic ConfigMap: one
-that is built only for sending, and cannot be read through the API. The node agent (like the kubelet) treats
-it like any other ConfigMap: it caches it, updates volumes when it changes, and can start pods with it while
-the control plane is unreachable.
+that is built only for sending, and cannot be read through the API. The agent treats it like any other
+ConfigMap: it caches it, updates volumes when it changes, and can start pods with it while the control plane
+is unreachable.
 """
 
 import re
@@ -27,8 +27,7 @@ def projected_bundles(pod: core.Pod) -> Iterator[core.ClusterTrustBundleProjecti
     # A slice is faster to iterate than the repeated field itself.
     for volume in pod.spec.volumes[:]:
         source = volume.volumeSource
-        # `token_volume.SOURCE` is the projected volume kube-api-access, which nearly every pod has. It has no
-        # clusterTrustBundle, so it is skipped for speed.
+        # Nearly every pod has the token volume. It has no clusterTrustBundle, so it is skipped for speed.
         if source == token_volume.SOURCE:
             continue
         for part in source.projected.sources[:]:

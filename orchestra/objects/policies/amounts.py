@@ -1,10 +1,4 @@
-"""Exact quantities by resource name, for the arithmetic of ResourceQuotas and LimitRanges.
-
-`meta.Quantity` is the API's protobuf message, which holds a text such as "500m". `Quantity` is the parsed
-number: `nanos` is the amount in billionths, and `value()` rounds it up to whole units. `Quantity(nanos)` and
-`quantity_of` give a quantity that prints with decimal suffixes (M, G), and `quantity_of_bytes` one that
-prints with binary suffixes (Mi, Gi).
-"""
+"""Exact quantities by resource name, for the arithmetic of ResourceQuotas and LimitRanges."""
 
 from collections.abc import Mapping
 

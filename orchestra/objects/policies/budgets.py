@@ -1,7 +1,5 @@
 """Computes the status of a PodDisruptionBudget, and decides whether one of its pods may be evicted.
 
-The disruption controller, the Eviction API, preemption and node drains all use these functions.
-
 Source: Kubernetes, "Specifying a Disruption Budget for your Application".
 """
 
@@ -111,7 +109,6 @@ def _expected_and_desired(
     """Returns the values of status.expectedPods and status.desiredHealthy. Raises: _Uncountable."""
     spec = budget.spec
     expected = _expected_replicas(pods, lookup, custom_replicas) if depends_on_replicas(budget) else len(pods)
-    # `intstr.resolve` returns an integer as it is, and turns "25%" into that share of `expected`.
     if spec.HasField("maxUnavailable"):
         return expected, max(0, expected - intstr.resolve(spec.maxUnavailable, expected, round_up=True))
     if not spec.HasField("minAvailable"):

@@ -1,9 +1,5 @@
 """Applies the defaults of LimitRanges to pods, and checks pods and PersistentVolumeClaims against the limits.
 
-The admission plugin for LimitRanges calls this module, and so does the code that tells a user why a
-workload's pods would be rejected. `Amounts` maps a resource's name to its quantity. A quantity's `nanos` is
-its value in billionths of a unit, so NANO is one unit.
-
 Source: Kubernetes, "Limit Ranges".
 """
 
@@ -94,7 +90,6 @@ def _subjects(obj: "ObjectWithSpec", type_: str) -> Iterator[tuple[str, Amounts,
             # A claim has no limits, so its request serves as both.
             yield "", parse_amounts(obj.spec.resources.requests), parse_amounts(obj.spec.resources.requests)
     elif type_ == "Pod":
-        # A pod's effective requests and limits are integers (millicores for CPU), and become quantities here.
         # `pod_limits` omits a resource that some container does not limit, unless spec.resources limits it.
         yield "", from_integers(pod_amounts(obj.spec, "requests")), from_integers(pod_limits(obj.spec))
     elif type_ == "Container":

@@ -1,9 +1,6 @@
 """Computes the usage of a ResourceQuota, and whether a write still fits into the quota.
 
-Admission calls this module to check writes, and the quota controller to keep the quota's status current.
-
-`Amounts` maps resource names to quantities. `kind.resource` is a kind's plural with its API group, such as
-`deployments.apps`. Times are nanoseconds since the epoch.
+Times are nanoseconds since the epoch.
 
 Source: Kubernetes, "Resource Quotas".
 """
@@ -100,7 +97,6 @@ def _pod_usage(pod: core.Pod, now_ns: int) -> Amounts:
     if pod.status.phase in FINISHED or (until_ns is not None and now_ns >= until_ns):
         # This overrides the 1 that `_usage` gives to `pods`. The pod still counts for `count/pods`.
         return {"pods": ZERO}
-    # These are the totals of the whole pod. `from_integers` converts millicores and bytes to quantities.
     limits = from_integers(pod_amounts(pod.spec, section="limits"))
     requests = from_integers(pod_amounts(pod.spec, section="requests"))
     used = {f"limits.{name}": amount for name, amount in limits.items()}
@@ -245,7 +241,7 @@ class UsageTally:
     def used_at(self, now_ns: int) -> Steps[Amounts]:
         """Returns the total. A pod whose grace period is over is included only in `count/pods`.
 
-        It is a generator (`Steps`) that yields after each such pod, so the caller can let other tasks run.
+        The generator yields after each such pod, so the caller can let other tasks run.
         """
         for name in [name for name, (until_ns, _) in self._terminating.items() if until_ns <= now_ns]:
             until_ns, pod = self._terminating.pop(name)

@@ -1,8 +1,4 @@
-"""The scopes of a ResourceQuota (spec.scopes and spec.scopeSelector), which restrict it to some objects.
-
-`quotas.py` uses the scopes to decide which pods and PersistentVolumeClaims count against a quota. The
-validation of a ResourceQuota checks the quota's scopes against `SCOPES`.
-"""
+"""The scopes of a ResourceQuota (spec.scopes and spec.scopeSelector), which restrict it to some objects."""
 
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple

@@ -1,4 +1,4 @@
-"""Formats ages and durations as kubectl does, for the AGE column of `get` and for other command output.
+"""Formats ages and durations as kubectl does.
 
 A duration is printed with one or two units. For example, seconds are left out from 10 minutes on.
 """

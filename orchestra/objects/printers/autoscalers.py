@@ -1,8 +1,4 @@
-"""Writes the output of `describe` for a HorizontalPodAutoscaler, in kubectl's format.
-
-`strategies/horizontal_pod_autoscaler.py` calls it. A `Description` collects the output, and the argument
-`level` of its methods is the depth to which a line is indented.
-"""
+"""Writes the output of `describe` for a HorizontalPodAutoscaler, in kubectl's format."""
 
 from typing import Any
 
@@ -46,7 +42,6 @@ def _metric_texts(type_: str, source: Any, current: v2.MetricValueStatus) -> tup
     target = source.target
     is_average = target.type == "AverageValue" if type_ == "Object" else target.HasField("averageValue")
     field = "averageValue" if is_average else "value"
-    # These fields are Quantity messages, whose `string` is their text, such as "500m".
     values = f"{getattr(current, field).string or '<unknown>'} / {getattr(target, field).string}"
     if type_ == "Pods":
         return f'"{source.metric.name}" on pods', values

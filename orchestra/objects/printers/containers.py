@@ -1,9 +1,4 @@
-"""Writes the sections of `describe` for containers, tolerations and pod templates, in kubectl's format.
-
-`orchestra describe` uses this module for pods and workloads, and so does `orchestra rollout`. A `Description`
-collects the output: `line` adds a plain line, `field` a name with its value, `values` a name with a list, and
-`labels` and `annotations` a map. The last argument of each is the level of indentation.
-"""
+"""Writes the sections of `describe` for containers, tolerations and pod templates, in kubectl's format."""
 
 from collections.abc import Mapping, Sequence
 
@@ -163,7 +158,6 @@ def _resource_ref_value(spec: core.Container, selector: core.ResourceFieldSelect
     if resource not in quantities:
         # For an unset limit, the downward API gives the node's allocatable amount, which is unknown here.
         return "node allocatable" if selector.resource in ("limits.cpu", "limits.memory") else "0"
-    # `nanos` is a quantity as an integer, in billionths.
     divisor = parse_quantity(selector.divisor.string or "1").nanos or parse_quantity("1").nanos
     return str(-(-parse_quantity(quantities[resource].string).nanos // divisor))
 

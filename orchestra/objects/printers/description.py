@@ -1,7 +1,7 @@
 """Builds the output of `orchestra describe`, in the format of `kubectl describe`.
 
 The command line creates a `Description`, has the printer for the object's kind fill it, and then aligns and
-prints the collected lines. `orchestra events` also uses `event_interval` and `oldest_first`.
+prints the collected lines.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -29,7 +29,6 @@ class Description:
         self.sections: list[list[str]] = [[]]
 
     def line(self, text: str, level: int = 0) -> None:
-        """Adds one line."""
         self.sections[-1].append("  " * level + text)
 
     def field(self, name: str, value: object, level: int = 0) -> None:

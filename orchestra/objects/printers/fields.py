@@ -39,7 +39,6 @@ def describe_object(out: Description, obj: ApiObject) -> None:
     # Required fields that are unset are left out, instead of being shown with their zero values.
     body = to_json(obj, fill_required=False)
     metadata = {key: value for key, value in body.pop("metadata", {}).items() if key not in _OMITTED_METADATA}
-    # `type_meta` returns None for a message type that has no apiVersion and kind.
     api_version_and_kind = type_meta(type(obj)) or ()
     for name, value in zip(("API Version", "Kind"), api_version_and_kind, strict=False):
         out.field(name, value)
@@ -60,7 +59,6 @@ def describe_fields(
     """
     for name in sorted(values):
         field = schema.by_name.get(name) if schema is not None else None
-        # `field.schema` describes the message type of the field, or of its items. It is None for scalars.
         nested_schema = field.schema if field is not None and not field.is_map else None
         label = field_title(name) if schema is not None else name
         value = values[name]

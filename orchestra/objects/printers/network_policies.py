@@ -1,8 +1,4 @@
-"""Formats the spec of a NetworkPolicy as `kubectl describe` does.
-
-The command `orchestra can-reach`, which checks whether NetworkPolicies allow a connection, also uses
-`port_text`. The `level` of a line is its depth of indentation.
-"""
+"""Formats the spec of a NetworkPolicy as `kubectl describe` does."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -15,7 +11,6 @@ from orchestra.pb import networking
 
 def port_text(port: networking.NetworkPolicyPort) -> str:
     """Formats a port as `80/TCP`, `http/TCP`, `8000-8080/TCP` or `<any>/TCP`."""
-    # The field is an IntOrString: a port's number or its name.
     first = intstr.value_of(port.port) if port.HasField("port") else "<any>"
     range_end = f"-{port.endPort}" if port.endPort else ""
     return f"{first}{range_end}/{port.protocol or 'TCP'}"

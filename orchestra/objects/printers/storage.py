@@ -34,10 +34,7 @@ def phase_or_terminating(obj: "storage.PersistentVolume | storage.PersistentVolu
 
 
 def describe_phase(out: Description, obj: "storage.PersistentVolume | storage.PersistentVolumeClaim") -> None:
-    """Writes the phase and, for an object that is being deleted, how long it has been terminating.
-
-    `out` collects the lines that `describe` prints, and has the current time.
-    """
+    """Writes the phase and, for an object that is being deleted, how long it has been terminating."""
     is_deleted = obj.metadata.HasField("deletionTimestamp")
     lasts = f" (lasts {time_since(obj.metadata.deletionTimestamp, out.now_ns)})" if is_deleted else ""
     out.field("Status", phase_or_terminating(obj) + lasts)

@@ -1,7 +1,4 @@
-"""Writes the `Volumes:` section of `describe` for pods and pod templates, in kubectl's format.
-
-The last argument of `out.line` and `out.field` is the level of indentation.
-"""
+"""Writes the `Volumes:` section of `describe` for pods and pod templates, in kubectl's format."""
 
 from collections.abc import Sequence
 
@@ -48,7 +45,6 @@ def _describe_source(out: Description, source_type: str, source: core.VolumeSour
     match source_type:
         case "emptyDir":
             out.field("Medium", source.emptyDir.medium, 2)
-            # The limit is a Quantity message, whose `string` is its text, such as "1Gi".
             out.field("SizeLimit", source.emptyDir.sizeLimit.string or "<unset>", 2)
         case "hostPath":
             out.field("Path", source.hostPath.path, 2)

@@ -1,6 +1,6 @@
 """Prunes, defaults and validates custom resources according to the OpenAPI schema in their CRD.
 
-Objects are plain JSON values here. `orchestra.objects.custom` and the command line use this package:
+Objects are plain JSON values here. The steps are:
 
     schema = CustomSchema(version.schema.openAPIV3Schema)
     unknown_fields = schema.prune(obj)

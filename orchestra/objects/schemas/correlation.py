@@ -2,12 +2,6 @@
 
 Kubernetes calls this correlation. It supplies `oldSelf` to CEL rules, and it enables "ratcheting": an
 unchanged value need not satisfy constraints that were added to the schema after it was stored.
-`validating.py` and `rules.py` use it.
-
-A `node` is the compiled OpenAPI schema of a value. Its `list_type` and `list_keys` are x-kubernetes-list-type
-and x-kubernetes-list-map-keys. Its `items` is the schema of a list's items, and `child` returns that of an
-object's field, or None for an unknown field. Two values have the same `hashable_key` exactly if they are
-equal as JSON.
 """
 
 from collections.abc import Iterable

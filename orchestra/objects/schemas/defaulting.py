@@ -1,9 +1,4 @@
-"""Adds the `default` values of a custom resource's schema to an object. `schema.py` calls it.
-
-A `node` is the compiled schema of a value. Its `map_values` is the schema in `additionalProperties`, and its
-`has_defaults` is whether any of its descendants has a default. The "weight" of a default measures its size:
-one for each JSON value in it, plus one for every 32 characters of text.
-"""
+"""Adds the `default` values of a custom resource's schema to an object."""
 
 from typing import Any, Final
 
@@ -33,7 +28,6 @@ class Defaulter:
     def fill(self, node: SchemaNode, value: Any) -> None:
         """Adds the defaults of the node's descendants to `value`. Raises: TooManyDefaults."""
         if type(value) is dict:
-            # The name and schema of each property that has a default, or has a descendant with one.
             defaulted = node.properties_with_defaults
             # Scanning many properties takes time even if it adds nothing, so every 8 count as a weight of 1.
             if len(defaulted) > 64:
@@ -62,7 +56,7 @@ class Defaulter:
     def _copy_default(self, node: SchemaNode) -> Any:
         self.added_weight += node.default_weight
         self._spend(node.default_weight)
-        # `normalized` returns a deep copy, with numbers as Kubernetes stores them: 1.0 becomes 1.
+        # A deep copy, with numbers as Kubernetes stores them.
         return normalized(node.default)
 
     def _spend(self, amount: int) -> None:

@@ -1,7 +1,6 @@
 """Checks the apiVersion, kind and metadata of a Kubernetes object that is embedded in a custom resource.
 
-A schema marks such a value with `x-kubernetes-embedded-resource`, for example a template of a Pod. The code
-that prunes unknown fields calls `read_metadata`, and schema validation calls `embedded_violations`.
+A schema marks such a value with `x-kubernetes-embedded-resource`, for example a template of a Pod.
 """
 
 from typing import Any, Final
@@ -43,7 +42,6 @@ def embedded_violations(value: dict[str, Any]) -> list[Violation]:
         elif not value[key]:
             errors.invalid(key, "", "must not be empty")
         else:
-            # `problem_of` returns an error message or None, and `errors.check` records the message.
             errors.check(key, value[key], problem_of)
     if value.get("metadata"):
         decoded = decode(meta.ObjectMeta, value["metadata"], strict=False)
@@ -57,7 +55,6 @@ def _api_version_problem(text: str) -> str | None:
 
 
 def _validate_metadata(errors: FieldErrors, metadata: meta.ObjectMeta) -> None:
-    # `path_segment` accepts any name that fits into one segment of a URL's path.
     errors.check("metadata.name", metadata.name, names.path_segment)
     # "." and ".." are invalid as names, but fine as prefixes, to which a random suffix is added.
     if metadata.generateName not in (".", ".."):

@@ -1,9 +1,8 @@
 """Validation errors of custom objects in an unformatted form ("faults"), and their conversion to Violations.
 
-A `Violation` is a formatted error, with a field path, a message and a reason, like Kubernetes' field.Error.
-`validating.py` and `rules.py` create faults. Many are discarded again: another branch of an `anyOf` matches,
-or an update leaves a value unchanged that was already invalid (Kubernetes' validation ratcheting). So paths
-and messages are formatted only after validation, for the faults that remain.
+Many faults are discarded again: another branch of an `anyOf` matches, or an update leaves a value unchanged
+that was already invalid (Kubernetes' validation ratcheting). So paths and messages are formatted only after
+validation, for the faults that remain.
 """
 
 from collections.abc import Iterable
@@ -46,8 +45,7 @@ _DETAIL_LENGTH_MAX: Final = 5 * 1024
 class SchemaFault(NamedTuple):
     """One validation error, not yet formatted."""
 
-    # The path of the invalid value, as a linked list: (its parent's path, its key or index). None is the
-    # root.
+    # The path of the invalid value.
     link: PathLink
     # Kubernetes' cause type, such as FieldValueInvalid.
     reason: str

@@ -17,10 +17,7 @@ _ESCAPES: Final = dict(zip("abfnrtv'\\", "\a\b\f\n\r\t\v'\\", strict=True))
 def resolve_field_path(node: SchemaNode, text: str, *, brackets: bool = True) -> tuple[Path, SchemaNode]:
     """Returns the steps of a path that starts at the schema `node`, and the schema of the field at its end.
 
-    Each step is a string. A key of a map is marked by the str subclass `MapKey`, so that error messages can
-    print it as `labels[app]` and not as `labels.app`.
-
-    brackets: whether the syntax `['name']` is allowed.
+    A step that is a map's key is a `MapKey`. With `brackets`, the syntax `['name']` is allowed.
     Raises: ValueError if the path is malformed or the field does not exist.
     """
     steps: list[str] = []

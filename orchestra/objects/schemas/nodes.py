@@ -158,7 +158,6 @@ class SchemaNode:
         # None if it has no default. Copy it before adding it to an object.
         self.default: Any = None
         # The size of the default: the number of JSON values in it, plus one for every 32 characters of text.
-        # `defaulting.py` limits the total weight of the defaults that one object may receive.
         self.default_weight = 0
         # The name and node of each property that has a default, or has a descendant with one.
         self.properties_with_defaults: tuple[tuple[str, SchemaNode], ...] = ()
@@ -171,9 +170,9 @@ class SchemaNode:
         # Only a schema that is declared in Python has these.
         self.checks: tuple[Check, ...] = ()
         self.update_checks: tuple[UpdateCheck, ...] = ()
-        # `rules` as CEL programs, which `programs.py` compiles at first use. The key is True if the node is
-        # the schema of a whole API object, where `self` in CEL also has apiVersion, kind and metadata, and
-        # False if it is the schema of an ordinary field. A shared node may be used in both ways.
+        # `rules` as CEL programs, which are compiled at first use. The key is True if the node is the schema
+        # of a whole API object, where `self` in CEL also has apiVersion, kind and metadata, and False if it
+        # is the schema of an ordinary field. A shared node may be used in both ways.
         self.compiled_rules: dict[bool, tuple[CompiledValidationRule, ...]] | None = None
 
     def child(self, name: str) -> "SchemaNode | None":
@@ -220,7 +219,6 @@ def _build(props: Props) -> SchemaNode:
                 # `allows` is true for `additionalProperties: true`.
                 node.allows_additional = value.allows or node.map_values is not None
             case "default":
-                # `value_of` parses the JSON text, and `normalized` turns numbers such as 1.0 into integers.
                 node.default = normalized(value_of(value))
                 node.default_weight = weight(node.default)
             case "nullable":

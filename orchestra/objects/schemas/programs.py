@@ -1,11 +1,6 @@
 """Compiles the CEL validation rules (`x-kubernetes-validations`) of a custom resource's schema.
 
-`checks/costs.py` calls it when a CustomResourceDefinition is written, and `rules.py` when an object is
-validated. A schema is a tree of `SchemaNode`s, each of which caches its own compiled rules. Compilation is
-charged to the validation's budget in "steps" of about a microsecond each (see `work_limit.py`).
-
-A node's `map_values` is the schema in `additionalProperties`, its `constraints` are the keywords that limit a
-value, such as maxLength, and its `has_rules` is whether it or any descendant has rules.
+Each node caches its own compiled rules. Compilation is charged to the validation's budget.
 """
 
 from collections.abc import Mapping
@@ -32,7 +27,8 @@ def compiled_rules(
 ) -> tuple[CompiledValidationRule, ...]:
     """Returns the compiled rules of a node, or no rules if it has no `self_type`.
 
-    is_root: the node is the custom object's root schema, so `self` also has apiVersion, kind and metadata.
+    With `is_root`, the node is the custom object's root schema, so `self` also has apiVersion, kind and
+    metadata.
     """
     # A dict, so that the rules can be cached for both values of `is_root`.
     cache: dict[bool, tuple[CompiledValidationRule, ...]] = node.compiled_rules or {}

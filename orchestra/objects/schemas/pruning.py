@@ -3,8 +3,7 @@
 A field whose value is null is removed too, unless its schema is `nullable` or has a default.
 
 Pruning also normalizes numbers as Kubernetes stores them (1.0 becomes 1), and reports each unknown field with
-a suggestion. `CustomSchema.prune` calls it. A `node` is the compiled schema of a value. A `link` is the
-value's path as a linked list: the pair of its parent's link and its key or index, or None for the root.
+a suggestion.
 """
 
 from typing import Any, Final
@@ -36,13 +35,12 @@ class Pruner:
     def prune_object(
         self, node: SchemaNode, value: dict[str, Any], link: PathLink, keep_unknown: bool, is_resource: bool
     ) -> None:
-        """Prunes a JSON object.
+        """Prunes a JSON object. With `keep_unknown`, unknown fields are preserved.
 
-        keep_unknown: unknown fields are preserved.
-        is_resource: it is a whole Kubernetes object, so its apiVersion, kind and metadata need no schema.
+        With `is_resource`, it is a whole Kubernetes object, so its apiVersion, kind and metadata need no
+        schema.
         """
         properties = node.properties
-        # The schema in `additionalProperties`, or None.
         map_values = node.map_values
         dropped = []
         for key, item in value.items():
@@ -102,7 +100,6 @@ class Pruner:
                     (link, key), f"expected a string, got {describe_value(value.pop(key))}", TYPE_INVALID
                 )
         if "metadata" in value:
-            # This drops unknown and malformed fields. `strict` adds the unknown ones to `problems`.
             value["metadata"], problems = read_metadata(value["metadata"], strict=self._is_reporting)
             for problem in problems:
                 problem_link: PathLink = (link, "metadata")

@@ -1,17 +1,6 @@
 """Evaluates the CEL validation rules (`x-kubernetes-validations`) and Python checks of a custom object.
 
-`CustomSchema.validate` calls it after the other checks of the schema. The functions here share these names:
-
-- `node` is the compiled schema of a value. Its `map_values` is the schema in `additionalProperties`, and
-  `has_rules` is true if it or a descendant has rules.
-- `link` is the value's path as a linked list: `spec.size` is `((None, "spec"), "size")`, and the root None.
-- `old` is the value before the update, or ABSENT.
-
-A `SchemaFault` is a validation error. Its arguments are a link, Kubernetes' cause type (such as INVALID),
-what the error prints as the invalid value (here a type name such as "object"), and a message.
-
-A `ValidationBudget` limits both the CEL cost (`cel_budget`) and the other CPU time of one validation.
-CostLimitExceeded means that one expression has cost too much, and OutOfBudget that all together have.
+They run after the other checks of the schema. `old` is the value before the update, or ABSENT.
 
 Failures are "ratcheted" as in Kubernetes: if a value has not changed in an update, a failed rule is only a
 warning, unless the rule uses `oldSelf`. The messages are Kubernetes'.
@@ -30,7 +19,7 @@ from orchestra.objects.schemas.work_limit import ValidationBudget
 
 _MESSAGE_BYTES_MAX: Final = 5 * 1024
 _NO_FURTHER: Final = "no further validation rules will be run"
-# The CPU time that is charged for each rule, besides its CEL cost. A step is about a microsecond.
+# The CPU time that is charged for each rule, besides its CEL cost.
 _STEPS_PER_RULE: Final = 4
 
 # A (node, new value, old value). A failed rule is ratcheted only if these two values are equal. Normally they
@@ -83,7 +72,6 @@ class RuleRunner:
             for key, item in value.items():
                 child = properties.get(key, map_values)
                 if child is not None and child.has_rules:
-                    # A MapKey is printed as `labels[app]`, and a plain string as `labels.app`.
                     child_link = (link, key if properties else MapKey(key))
                     self._walk(child, item, child_link, old_field(old, key), correlated)
         elif type(value) is list and node.items is not None and node.items.has_rules:
@@ -102,7 +90,6 @@ class RuleRunner:
     ) -> None:
         rule = compiled.rule
         program = compiled.program
-        # For a rule that does not compile, `program` is the error message.
         if isinstance(program, str):
             self._add(SchemaFault(link, INVALID, node.type, f"rule compile error: {program}"))
             return
@@ -179,7 +166,6 @@ class RuleRunner:
         rule = compiled.rule
         text = ""
         try:
-            # `compiled.message` is a Program only if the rule has a messageExpression that compiles.
             if isinstance(compiled.message, cel.Program):
                 result = compiled.message.evaluate(values, self._budget.cel_budget)
                 # An expression of type string can still return null, or any value that passed through dyn().

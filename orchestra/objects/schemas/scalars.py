@@ -1,13 +1,4 @@
-"""Checks the numbers and strings of a custom object against constraints such as `maximum` and `pattern`.
-
-`validating.py` calls it. The argument `link` is the value's path in the object, as a linked list of keys and
-indexes. A "fault" (`SchemaFault`) is a validation error that is not formatted yet. It has the path,
-Kubernetes' cause type, the value, and Kubernetes' message. The message may be a tuple of parts to
-concatenate, in which PATH is a placeholder for the formatted path.
-
-A `ValidationBudget` limits the CPU time of one validation. It counts "steps" of about a microsecond. To
-charge work is to deduct its steps from the budget.
-"""
+"""Checks the numbers and strings of a custom object against constraints such as `maximum` and `pattern`."""
 
 from collections.abc import Iterator
 from typing import Any, Final
@@ -45,9 +36,7 @@ class PatternMatcher:
         if pattern is None:
             if len(self._compiled) >= _PATTERNS_KEPT_MAX:
                 self._compiled.clear()
-            # `compile_pattern` calls `spend_on_pattern` to charge the time that it takes.
             pattern = self._compiled[source] = patterns.compile_pattern(source, self._budget.spend_on_pattern)
-        # A pattern's `size` is its number of RE2 instructions.
         self._budget.spend(_STEPS_PER_SEARCH + pattern.size * len(text) // _INSTRUCTIONS_PER_STEP)
         return pattern.search(text)
 

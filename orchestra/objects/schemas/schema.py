@@ -1,9 +1,4 @@
-"""The entry point of this package: prunes, defaults and validates whole custom objects by their schema.
-
-`orchestra.objects.custom.version` has one CustomSchema for each version of a CustomResourceDefinition, and
-the command line uses it to check manifests. "Rules" are the schema's CEL expressions. A "fault" is the raw
-record of a failed check. `violations_of` turns faults into Violations, the errors that the user sees.
-"""
+"""The entry point of this package: prunes, defaults and validates whole custom objects by their schema."""
 
 from typing import Any
 
@@ -71,8 +66,6 @@ class CustomSchema:
         the caller must then reject the write.
         """
         pruner = Pruner(quiet=False)
-        # `link` is the value's path for error messages, and None at the root. `preserves_unknown` is
-        # x-kubernetes-preserve-unknown-fields. With `is_resource`, apiVersion, kind and metadata are kept.
         pruner.prune_object(
             self.root, obj, link=None, keep_unknown=self.root.preserves_unknown, is_resource=True
         )
@@ -89,12 +82,10 @@ class CustomSchema:
             raise TooLarge(
                 f"the defaults of the schema add more than {ADDED_MAX} values to the object"
             ) from None
-        # `added_weight` is roughly the number of JSON values that were added.
         return defaulter.added_weight > 0
 
     def normalize_stored(self, obj: dict[str, Any]) -> None:
         """Prunes and defaults a stored object, whose schema may have changed since. It never fails."""
-        # A `quiet` Pruner collects no problems.
         Pruner(quiet=True).prune_object(
             self.root, obj, link=None, keep_unknown=self.root.preserves_unknown, is_resource=True
         )
@@ -114,9 +105,9 @@ class CustomSchema:
     ) -> list[Violation]:
         """Validates a pruned and defaulted object, including the CEL rules. Returns up to FAULTS_MAX errors.
 
-        old: the stored object, in an update. Unchanged values need not satisfy the schema ("ratcheting").
-        status_only: the write is to the status subresource.
-        warnings: the failed rules of unchanged values are appended to this list.
+        `old` is the stored object, in an update. Unchanged values need not satisfy the schema ("ratcheting"),
+        and their failed rules are appended to `warnings`. `status_only` is for a write to the status
+        subresource.
         """
         validation = _Validation(self.root, obj, ABSENT if old is None else old, status_only)
         try:
@@ -133,8 +124,7 @@ class CustomSchema:
 class _Validation:
     """The state of one call of `CustomSchema.validate`.
 
-    `old` is ABSENT in a create. The argument `link` of `Validator` and `RuleRunner` is a value's path for
-    error messages, as (the parent's path, field name). The root's path is None.
+    `old` is ABSENT in a create.
     """
 
     __slots__ = ("_budget", "_change_detector", "_obj", "_old", "_root", "_status_only")
@@ -144,7 +134,6 @@ class _Validation:
         self._obj = obj
         self._old = old
         self._status_only = status_only
-        # Limits the CPU time. It raises TooManySteps after STEPS_MAX "steps" of about a microsecond each.
         self._budget = ValidationBudget()
         self._change_detector = ChangeDetector()
 
@@ -155,8 +144,6 @@ class _Validation:
         objects, and omits the faults of unchanged values.
         """
         validator = self._run_validator(self._obj, ABSENT)
-        # `embedded_errors` are those in the apiVersion, kind and metadata of embedded resources, and
-        # `duplicates` are repeated items in lists of the type set or map.
         if not (validator.faults or validator.embedded_errors or validator.duplicates):
             return []
         if self._old is not ABSENT and validator.faults:
@@ -175,7 +162,6 @@ class _Validation:
         """Checks the CEL rules. They see the whole object, even in a write to the status subresource."""
         runner = RuleRunner(self._budget, self._change_detector)
         runner.run(self._root, self._obj, link=None, old=self._old)
-        # `ratcheted` has the faults of values that the update leaves unchanged. They are only warnings.
         if runner.ratcheted and warnings is not None:
             warnings += map(str, violations_of(runner.ratcheted))
         return violations_of(runner.faults) if runner.faults else []

@@ -1,17 +1,9 @@
 """Validates a custom object against all keywords of its OpenAPI schema, except the CEL rules.
 
-`CustomSchema.validate` calls it. A `node` is the compiled schema of a value. Its `python_types` are the types
-that the value may have (any, if empty), its `map_values` is the schema in `additionalProperties`, and its
-`constraints` are the keywords that limit the value, such as format, enum and anyOf. A `link` is the value's
-path: a pair of the parent's link and a key or index, or None for the root. `old` is the value before the
-update, or ABSENT.
+`old` is the value before the update, or ABSENT. As in Kubernetes, the faults of a value that an update leaves
+unchanged are dropped ("ratcheting").
 
-A "fault" is an error that is not formatted yet. It has a link, a Kubernetes cause type such as INVALID
-(FieldValueInvalid), the value to show, and a text, in which PATH is a placeholder for the formatted path. As
-in Kubernetes, the faults of a value that an update leaves unchanged are dropped ("ratcheting").
-
-The CPU time of one validation is limited. `_spend(n)` charges n "steps" of about a microsecond each, and
-raises an exception at the limit. The constants in its arguments are rough estimates of each operation's time.
+The constants in the arguments of `_spend` are rough estimates of each operation's time, in steps.
 """
 
 from typing import Any, Final
@@ -82,12 +74,10 @@ class Validator:
         # embedded resources (x-kubernetes-embedded-resource).
         self.duplicates: list[SchemaFault] = []
         self.embedded_errors: list[Violation] = []
-        # Tells whether an update has left a value unchanged.
         self._comparison = comparison
         # The number of faults, including those beyond FAULTS_MAX that `faults` does not hold.
         self._fault_count = 0
         self._spend = budget.spend
-        # Matches strings against the regular expressions of the keyword `pattern`.
         self._matcher = PatternMatcher(budget)
 
     def check(self, node: SchemaNode, value: Any, link: PathLink, old: Any = ABSENT) -> None:
@@ -174,7 +164,6 @@ class Validator:
                 self._spend(1)
                 self._add(SchemaFault((link, key), REQUIRED))
         if node.is_embedded_resource and link is not None and len(self.embedded_errors) < FAULTS_MAX:
-            # `weight` measures the size of the metadata, roughly as its number of JSON values.
             self._spend(20 + 4 * weight(value.get("metadata")))
             for violation in embedded_violations(value)[:FAULTS_MAX]:
                 self.embedded_errors.append(
@@ -221,7 +210,6 @@ class Validator:
                 )
 
     def _check_constraints(self, constraints: Constraints, value: Any, link: PathLink) -> None:
-        # `constraints.negated` is the schema under the keyword `not`.
         kind = type(value)
         if value is not None and (
             constraints.anyOf or constraints.oneOf or constraints.allOf or constraints.negated
@@ -331,10 +319,7 @@ class Validator:
         )
 
     def _add_combinator_fault(self, link: PathLink, requirement: str, causes: list[SchemaFault]) -> None:
-        """Adds the fault of a failed allOf, anyOf, oneOf or not, and then the faults that explain it.
-
-        A `CombinatorFault` differs from other faults in that the REST API reports it without a field path.
-        """
+        """Adds the fault of a failed allOf, anyOf, oneOf or not, and then the faults that explain it."""
         for fault in (CombinatorFault(link, INVALID, "", ('"', PATH, '" must ', requirement)), *causes):
             self._add(fault)
 

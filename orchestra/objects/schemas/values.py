@@ -44,11 +44,7 @@ def hashable_key(value: Any) -> Any:
 
 
 def weight(value: Any) -> int:
-    """Measures a value's size: the number of JSON values in it, plus one for every 32 characters of text.
-
-    Callers use it to limit the size of the defaults that a schema adds to an object, and to estimate the time
-    that validating a value takes.
-    """
+    """Measures a value's size: the number of JSON values in it, plus one for every 32 characters of text."""
     kind = type(value)
     if kind is dict:
         return 1 + sum(len(key) // 32 + weight(item) for key, item in value.items())

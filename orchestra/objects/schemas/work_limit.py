@@ -4,8 +4,7 @@ Time is counted in "steps" of about a microsecond. CEL rules have a separate bud
 units.
 
 The API server first validates an object "inline", on the event loop, where both budgets are small. Exceeding
-one there raises TooSlowForInline, and the server repeats the validation in a thread with the full budgets
-(see `orchestra.objects.inline_validation`).
+one there raises TooSlowForInline, and the server repeats the validation in a thread with the full budgets.
 """
 
 from typing import Final
@@ -27,11 +26,8 @@ class ValidationBudget:
     __slots__ = ("_is_inline", "_steps_left", "cel_budget")
 
     def __init__(self, steps: int = STEPS_MAX) -> None:
-        # This context variable is true during the first attempt, on the event loop.
         self._is_inline = IS_INLINE.get()
         self._steps_left = _INLINE_STEPS_MAX if self._is_inline else steps
-        # QUICK_COST is enough for about ten milliseconds of evaluation. REQUEST_COST_MAX is the full budget
-        # of one API request.
         self.cel_budget = cel.CostBudget(cel.QUICK_COST if self._is_inline else cel.REQUEST_COST_MAX)
 
     def spend(self, steps: int) -> None:

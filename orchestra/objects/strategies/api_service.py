@@ -1,8 +1,4 @@
-"""The API strategy for APIService: its rules for writes, and how it is printed.
-
-An APIService registers the server for one version of an API group, for API aggregation. The base class in
-`strategy.py` documents each attribute and hook of a strategy.
-"""
+"""The strategy for APIService."""
 
 from orchestra.objects import names
 from orchestra.objects.aggregation import AVAILABLE, LOCAL_REASON_AND_MESSAGE, available_condition
@@ -19,16 +15,10 @@ APIService = apiregistration.APIService
 
 
 class ApiServiceStrategy(Strategy[APIService]):
-    """The strategy for APIServices."""
-
-    # An update must have a resourceVersion, and a write to the status subresource cannot change the metadata.
-    # The Kubernetes REST API enforces these two rules. Orchestra's own gRPC API does not.
     update_requires_resource_version = True
     metadata_writable_via_status = ()
-    # The generic check of metadata.name only requires a valid URL path segment. `validate` below requires
-    # the form VERSION.GROUP.
+    # `validate` restricts the name further, to the form VERSION.GROUP.
     name_syntax = "path_segment"
-    # metadata.generation is not maintained for this kind.
     has_generation = False
     columns = ("NAME", "SERVICE", "AVAILABLE", "AGE")
     docs = API_SERVICE_DOCS
@@ -38,8 +28,8 @@ class ApiServiceStrategy(Strategy[APIService]):
         set_client_defaults(obj.spec)
 
     def prepare_create(self, obj: APIService, now_ns: int) -> None:
-        # An APIService without a Service is called local. The masters (Orchestra's API servers) serve its API
-        # themselves, so it is always available.
+        # An APIService without a Service is local: the masters serve its API themselves, so it is always
+        # available.
         if not obj.spec.HasField("service"):
             reason, message = LOCAL_REASON_AND_MESSAGE
             now = time_from_ns(now_ns)
@@ -56,7 +46,6 @@ class ApiServiceStrategy(Strategy[APIService]):
                 "metadata.name", obj.metadata.name, f'must be `spec.version+"."+spec.group`: "{name[:320]}"'
             )
         if spec.group or spec.version != "v1":
-            # An empty group is reported with the message given here. Any other must be a DNS subdomain.
             errors.check_required(
                 "spec.group", spec.group, names.dns_subdomain, "only v1 may have an empty group"
             )
@@ -81,7 +70,6 @@ class ApiServiceStrategy(Strategy[APIService]):
             )
 
     def validate_status_update(self, errors: FieldErrors, new: APIService, old: APIService) -> None:
-        # `path` is the field path of each condition, such as "status.conditions[0]".
         for path, condition in with_paths("status.conditions", new.status.conditions):
             check_supported(errors, f"{path}.status", condition.status, ("True", "False", "Unknown"))
 

@@ -1,9 +1,4 @@
-"""The API strategy for CertificateSigningRequest: its rules for writes, and how it is printed.
-
-A CertificateSigningRequest asks a signer to issue an X.509 certificate. The module also has helpers for a
-request's conditions, which the signing controller and the command line use. The base class in `strategy.py`
-documents each attribute and hook of a strategy.
-"""
+"""The strategy for CertificateSigningRequest, and helpers for a request's conditions."""
 
 from collections.abc import Iterable, Sequence
 from typing import Final
@@ -19,7 +14,7 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb.certificates import CertificateSigningRequest as Request
 from orchestra.pb.certificates import CertificateSigningRequestCondition as Condition
 
-# The only signerName for which the masters (the control plane servers) issue certificates.
+# The only signerName for which the masters issue certificates.
 CLIENT_SIGNER: Final = "kubernetes.io/kube-apiserver-client"
 APPROVED: Final = "Approved"
 DENIED: Final = "Denied"
@@ -35,7 +30,6 @@ _USAGES: Final = (
     "ocsp signing", "s/mime", "server auth", "signing", "timestamping",
 )  # fmt: skip
 
-# The texts for `explain` and OpenAPI, by protobuf message and field. The key "" describes the message itself.
 DOCS = {
     "CertificateSigningRequest": {
         "": "A request for a certificate. The signer issues it after `orchestra certificate approve`.",
@@ -134,12 +128,8 @@ SUBRESOURCES = {"approval": Approval()}
 
 
 class CertificateSigningRequestStrategy(Strategy[Request]):
-    """The strategy for CertificateSigningRequests.
+    """The PEM parser is imported inside the methods, so that printing a table does not load it."""
 
-    The PEM parser is imported inside the methods, so that printing a table does not load it.
-    """
-
-    # Any name is allowed that is valid as one segment of a URL path.
     name_syntax = "path_segment"
     has_generation = False
     subresources = SUBRESOURCES
@@ -189,7 +179,6 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
                 parse_certificate_request(spec.request)
         except ValueError as problem:
             errors.invalid("spec.request", f"{len(spec.request)} bytes", str(problem))
-        # `names.signer_name` validates the syntax. `detail` is added to the error for an empty name.
         errors.check_required(
             "spec.signerName", spec.signerName, check=names.signer_name, detail=f"such as {CLIENT_SIGNER}"
         )

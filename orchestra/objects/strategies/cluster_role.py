@@ -1,16 +1,10 @@
-"""The API strategy for ClusterRole: how it is validated and documented. It extends the strategy for Role.
-
-A ClusterRole is a set of RBAC permissions that can be granted in any namespace, or in the whole cluster. The
-base class in `strategy.py` documents each attribute and hook of a strategy.
-"""
+"""The strategy for ClusterRole."""
 
 from orchestra.objects.strategies import role
 from orchestra.objects.validation.metadata import validate_label_selector
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import rbac
 
-# The descriptions that `orchestra explain` and OpenAPI show, by type name and field name. The field name ""
-# stands for the type itself.
 DOCS = {
     "ClusterRole": {
         "": "Permissions that a RoleBinding grants in its namespace, or a ClusterRoleBinding in the whole "
@@ -29,7 +23,6 @@ DOCS = {
 class ClusterRoleStrategy(role.RoleStrategy[rbac.ClusterRole]):
     """Validates the rules with the code for Roles, and additionally the aggregationRule."""
 
-    # An update of a ClusterRole that does not exist creates it.
     allows_create_on_update = True
     docs = DOCS
 

@@ -1,12 +1,7 @@
-"""The API strategy for ClusterRoleBinding: its rules for writes, and how it is printed.
-
-A ClusterRoleBinding grants a ClusterRole to users, groups and ServiceAccounts in the whole cluster. The base
-class in `strategy.py` documents each attribute and hook of a strategy.
-"""
+"""The strategy for ClusterRoleBinding."""
 
 from orchestra.objects.strategies import role_binding
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "ClusterRoleBinding": {
         **role_binding.DOCS["RoleBinding"],
@@ -18,12 +13,8 @@ DOCS = {
 
 
 class ClusterRoleBindingStrategy(role_binding.RoleBindingStrategy):
-    """The strategy for ClusterRoleBindings. It inherits its validation and printing from RoleBindings."""
-
-    # An update of a ClusterRoleBinding that does not exist creates it.
     allows_create_on_update = True
     docs = DOCS
 
 
-# `strategy_of` in `strategy.py` looks up this variable by its name.
 STRATEGY = ClusterRoleBindingStrategy()

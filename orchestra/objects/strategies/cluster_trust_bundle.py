@@ -1,12 +1,4 @@
-"""The API strategy for ClusterTrustBundle: its rules for writes, and how it is printed.
-
-A ClusterTrustBundle holds CA certificates, which pods in any namespace can mount. The base class in
-`strategy.py` documents each attribute and hook of a strategy.
-
-`errors.check(path, text, syntax_check)` records an error for the field at `path` if `text` fails the check.
-The module `names` has such checks: `names.signer_name`, for example, checks the syntax of a signer's name.
-`bundle_problem` returns why a PEM text is not a bundle of CA certificates, or "".
-"""
+"""The strategy for ClusterTrustBundle."""
 
 from orchestra.objects import names
 from orchestra.objects.pods.trust_bundles import BUNDLE_BYTES_MAX
@@ -14,8 +6,6 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb.certificates import ClusterTrustBundle
 
-# The texts for `orchestra explain` and OpenAPI, by protobuf message (API type) and field. The key ""
-# describes the message itself.
 DOCS = {
     "ClusterTrustBundle": {
         "": "A set of CA certificates. A pod in any namespace can mount them in a projected volume.",
@@ -31,15 +21,11 @@ DOCS = {
 
 
 class ClusterTrustBundleStrategy(Strategy[ClusterTrustBundle]):
-    """The strategy for ClusterTrustBundles.
-
-    A bundle with the signerName example.com/shop must have a name that begins with "example.com:shop:".
-    """
+    """A bundle with the signerName example.com/shop must have a name that begins with "example.com:shop:"."""
 
     update_requires_resource_version = True
-    # The validation that all kinds share only requires a name that fits in a URL path. `validate` does more.
+    # `validate` restricts the name further.
     name_syntax = "path_segment"
-    # The objects have no metadata.generation.
     has_generation = False
     columns = ("NAME", "SIGNERNAME")
     docs = DOCS

@@ -1,8 +1,4 @@
-"""The API strategy for ConfigMap: its rules for writes, and how it is printed.
-
-A ConfigMap holds configuration that pods read as environment variables or files. The base class in
-`strategy.py` documents each attribute and hook of a strategy.
-"""
+"""The strategy for ConfigMap."""
 
 from collections.abc import Sequence
 
@@ -14,7 +10,6 @@ from orchestra.objects.validation.config_data import BYTES_MAX, check_immutable,
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
-# The texts for `orchestra explain` and OpenAPI, by API type and field. The key "" describes the type itself.
 DOCS = {
     "ConfigMap": {
         "": "Configuration that pods read as environment variables or files.",
@@ -26,16 +21,12 @@ DOCS = {
 
 
 class ConfigMapStrategy(Strategy[core.ConfigMap]):
-    """The strategy for ConfigMaps.
-
-    Source: Kubernetes' ValidateConfigMap and ValidateConfigMapUpdate.
-    """
+    """Source: Kubernetes' ValidateConfigMap and ValidateConfigMapUpdate."""
 
     columns = ("NAME", "DATA", "AGE")
     docs = DOCS
 
     def validate(self, errors: FieldErrors, obj: core.ConfigMap) -> None:
-        # The keys must be valid as file names, and the values may have BYTES_MAX (1 MiB) in total.
         check_keys(errors, "data", obj.data)
         check_keys(errors, "binaryData", obj.binaryData)
         for key in obj.data:
@@ -48,14 +39,12 @@ class ConfigMapStrategy(Strategy[core.ConfigMap]):
 
     def validate_update(self, errors: FieldErrors, new: core.ConfigMap, old: core.ConfigMap) -> None:
         changed = {"data": new.data != old.data, "binaryData": new.binaryData != old.binaryData}
-        # If `old` has `immutable: true`, this refuses a change of either field, or of `immutable` itself.
         check_immutable(errors, new, old, changed)
 
     def table_row(self, obj: core.ConfigMap, now_ns: int) -> list[str]:
         return [obj.metadata.name, str(len(obj.data) + len(obj.binaryData)), age(obj.metadata, now_ns)]
 
     def describe(self, out: Description, obj: core.ConfigMap, related: Sequence[ApiObject]) -> None:
-        """Writes the text of the `describe` command. It shows no other objects, so `related` is unused."""
         out.metadata(obj.metadata)
         out.title("Data")
         for key in sorted(obj.data):
@@ -70,5 +59,4 @@ class ConfigMapStrategy(Strategy[core.ConfigMap]):
         out.line("")
 
 
-# `strategy.py` imports this module on demand, and finds the strategy through this variable.
 STRATEGY = ConfigMapStrategy()

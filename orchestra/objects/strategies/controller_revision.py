@@ -1,15 +1,10 @@
-"""The API strategy for ControllerRevision: its rules for writes, and how it is printed.
-
-A ControllerRevision is one pod template in the history of a StatefulSet or a DaemonSet. The base class in
-`strategy.py` documents each attribute and hook of a strategy.
-"""
+"""The strategy for ControllerRevision."""
 
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import apps
 
-# The texts for `kubectl explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "ControllerRevision": {
         "": "One pod template in the history of a StatefulSet or a DaemonSet.",
@@ -20,8 +15,6 @@ DOCS = {
 
 
 class ControllerRevisionStrategy(Strategy[apps.ControllerRevision]):
-    """The strategy for ControllerRevisions."""
-
     columns = ("NAME", "CONTROLLER", "REVISION", "AGE")
     docs = DOCS
 
@@ -29,7 +22,6 @@ class ControllerRevisionStrategy(Strategy[apps.ControllerRevision]):
         from orchestra.objects.workloads.controller_revisions import patch_in
 
         errors.at_least("revision", obj.revision, minimum=0)
-        # `patch_in` parses the field `data`, and returns None unless it is a JSON object.
         if patch_in(obj) is None:
             errors.required("data", "a JSON object")
 

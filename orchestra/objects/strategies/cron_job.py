@@ -1,8 +1,4 @@
-"""The API strategy for CronJob: its rules for writes, and how it is printed.
-
-A CronJob creates Jobs on a repeating schedule. The base class in `strategy.py` documents each attribute and
-hook of a strategy.
-"""
+"""The strategy for CronJob."""
 
 from collections.abc import Iterable, Sequence
 
@@ -20,7 +16,6 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads.jobs import is_indexed
 from orchestra.pb import batch, core, meta
 
-# The texts for `explain` and OpenAPI, by protobuf message and field. The key "" describes the message itself.
 DOCS = {
     "CronJob": {
         "": "Creates Jobs on a repeating schedule.",
@@ -55,9 +50,6 @@ _NAME_LENGTH_MAX = 52
 
 
 class CronJobStrategy(Strategy[batch.CronJob]):
-    """The strategy for CronJobs."""
-
-    # A name that is not a DNS label causes the warning "this is used in Pod names and hostnames, ...".
     name_is_used_in = "Pod names and hostnames"
     docs = DOCS
     columns = ("NAME", "SCHEDULE", "TIMEZONE", "SUSPEND", "ACTIVE", "LAST SCHEDULE", "AGE")
@@ -119,13 +111,11 @@ class CronJobStrategy(Strategy[batch.CronJob]):
             str(len(status.active)),
             time_since(status.lastScheduleTime, now_ns) if status.HasField("lastScheduleTime") else "<none>",
             age(obj.metadata, now_ns),
-            # The two cells CONTAINERS and IMAGES.
             *container_cells(self.pod_template(obj).spec.containers),
             selector_text(obj.spec.jobTemplate.spec.selector),
         ]
 
     def describe(self, out: Description, obj: batch.CronJob, related: Sequence[ApiObject]) -> None:
-        """Writes the text of the `describe` command."""
         from orchestra.objects.printers.containers import describe_template
 
         spec = obj.spec
@@ -191,5 +181,4 @@ def _next_schedule_text(spec: batch.CronJobSpec, now_ns: int) -> str:
     return "<never>" if time is None else timestamp_text(meta.Time(seconds=time))
 
 
-# The API server imports this module when it first needs CronJobs, and looks up the variable STRATEGY.
 STRATEGY = CronJobStrategy()

@@ -1,8 +1,4 @@
-"""The API strategy for CSIDriver: its rules for writes, and how it is printed.
-
-A CSIDriver declares the capabilities and requirements of a Container Storage Interface driver. The base class
-in `strategy.py` documents each attribute and hook of a strategy.
-"""
+"""The strategy for CSIDriver."""
 
 from typing import Any
 
@@ -21,7 +17,7 @@ _TOKEN_SECONDS_MIN = 600
 
 
 class CsiDriverStrategy(Strategy[storage.CSIDriver]):
-    """The strategy for CSIDrivers. attachRequired and volumeLifecycleModes are immutable."""
+    """attachRequired and volumeLifecycleModes are immutable."""
 
     update_requires_resource_version = True
     columns = (
@@ -34,13 +30,11 @@ class CsiDriverStrategy(Strategy[storage.CSIDriver]):
         "MODES",
         "AGE",
     )
-    # The descriptions of the fields, for `kubectl explain`.
     docs = CSI_DOCS
 
     def set_defaults(self, obj: storage.CSIDriver) -> None:
         spec: Any = obj.spec
         for flag in _FLAGS:
-            # Each absent flag gets its default, which is true only for attachRequired.
             set_if_absent(spec, flag, flag == "attachRequired")
         if not spec.HasField("fsGroupPolicy"):
             spec.fsGroupPolicy = "ReadWriteOnceWithFSType"
@@ -56,8 +50,6 @@ class CsiDriverStrategy(Strategy[storage.CSIDriver]):
         errors.one_of_if_set("spec", spec, field="fsGroupPolicy", supported=_FS_GROUP_POLICIES)
         audiences = set[str]()
         for path, request in with_paths("spec.tokenRequests", spec.tokenRequests):
-            # `path` is like spec.tokenRequests[0]. `unique` reports an audience that is already in the set,
-            # and adds it.
             errors.unique(f"{path}.audience", request.audience, audiences)
             seconds = request.expirationSeconds
             seconds_path = f"{path}.expirationSeconds"

@@ -1,8 +1,4 @@
-"""Validates and prints CSINodes, like the REST strategy of this kind in kube-apiserver.
-
-A CSINode lists the CSI drivers that are installed on a node. The base class in `strategy.py` documents each
-attribute and hook of a strategy.
-"""
+"""The strategy for CSINode."""
 
 from orchestra.objects import names
 from orchestra.objects.docs.csi import CSI_DOCS
@@ -16,24 +12,18 @@ _NODE_ID_LENGTH_MAX = 256
 
 
 class CsiNodeStrategy(Strategy[storage.CSINode]):
-    """The strategy for CSINodes. An update may add and remove drivers, and change their `allocatable`."""
+    """An update may add and remove drivers, and change their `allocatable`."""
 
     update_requires_resource_version = True
-    # Objects of this kind have no metadata.generation.
     has_generation = False
     columns = ("NAME", "DRIVERS", "AGE")
-    # The descriptions of the fields, for `orchestra explain`.
     docs = CSI_DOCS
 
     def validate(self, errors: FieldErrors, obj: storage.CSINode) -> None:
         drivers = set[str]()
-        # `with_paths` yields each item with its field path, such as "spec.drivers[0]".
         for path, driver in with_paths("spec.drivers", obj.spec.drivers):
-            # Adds an error if the name is empty, or if the validator `names.driver_name` rejects it.
             errors.check_required(f"{path}.name", driver.name, names.driver_name)
-            # `unique` adds an error if the name is in `drivers` already, and puts it there.
             errors.unique(f"{path}.name", driver.name, drivers)
-            # `check_not_empty` adds an error for an empty value, and returns whether the value is set.
             if (
                 check_not_empty(errors, f"{path}.nodeID", driver.nodeID)
                 and len(driver.nodeID) > _NODE_ID_LENGTH_MAX
@@ -60,8 +50,6 @@ class CsiNodeStrategy(Strategy[storage.CSINode]):
                 topologyKeys=old_driver.topologyKeys,
                 allocatable=driver.allocatable if driver.HasField("allocatable") else None,
             )
-            # Unlike `==`, `same` treats an unset field as equal to its zero value, such as "". It does so
-            # only for fields that are not pointers in Kubernetes' Go types.
             if not same(driver, expected):
                 errors.immutable("spec.drivers", driver)
 

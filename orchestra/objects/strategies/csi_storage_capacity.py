@@ -1,8 +1,4 @@
-"""The API strategy for CSIStorageCapacity: its rules for writes, and how it is printed.
-
-A CSIStorageCapacity reports the free space that a StorageClass has for a set of nodes. The base class in
-`strategy.py` documents each attribute and hook of a strategy.
-"""
+"""The strategy for CSIStorageCapacity."""
 
 from collections.abc import Iterator
 
@@ -17,18 +13,16 @@ from orchestra.pb import storage
 
 
 class CsiStorageCapacityStrategy(Strategy[storage.CSIStorageCapacity]):
-    """The strategy for CSIStorageCapacities. nodeTopology and storageClassName are immutable."""
+    """nodeTopology and storageClassName are immutable."""
 
     update_requires_resource_version = True
     columns = ("NAME", "CREATED AT")
-    # The descriptions of the fields, for `orchestra explain` and OpenAPI.
     docs = CSI_DOCS
 
     def validate(self, errors: FieldErrors, obj: storage.CSIStorageCapacity) -> None:
         validate_label_selector(errors, obj.nodeTopology, "nodeTopology")
         errors.check("storageClassName", obj.storageClassName, names.dns_subdomain)
         if obj.HasField("capacity"):
-            # `string` is the amount as text, such as "10Gi". It must be a valid quantity, and not negative.
             errors.quantity("capacity", obj.capacity.string)
 
     def validate_update(
@@ -36,7 +30,6 @@ class CsiStorageCapacityStrategy(Strategy[storage.CSIStorageCapacity]):
     ) -> None:
         presence_changed = new.HasField("nodeTopology") != old.HasField("nodeTopology")
         if presence_changed or new.nodeTopology != old.nodeTopology:
-            # This records the error "field is immutable".
             errors.immutable("nodeTopology", new.nodeTopology)
         if new.storageClassName != old.storageClassName:
             errors.immutable("storageClassName", new.storageClassName)
@@ -44,7 +37,6 @@ class CsiStorageCapacityStrategy(Strategy[storage.CSIStorageCapacity]):
     def warnings(self, obj: storage.CSIStorageCapacity) -> Iterator[Violation]:
         from orchestra.objects.validation.deprecations import WARNING_BY_DEPRECATED_LABEL, expression_warnings
 
-        # Warn about each deprecated node label in matchExpressions and in matchLabels.
         yield from expression_warnings(obj.nodeTopology.matchExpressions, "nodeTopology")
         for key in sorted(WARNING_BY_DEPRECATED_LABEL.keys() & obj.nodeTopology.matchLabels):
             yield Violation(f"nodeTopology.matchLabels.{key}", WARNING_BY_DEPRECATED_LABEL[key])

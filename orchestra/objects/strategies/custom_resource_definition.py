@@ -1,13 +1,4 @@
-"""The API strategy for CustomResourceDefinition: its rules for writes, and how it is printed.
-
-A CustomResourceDefinition adds a kind to the API, with its names, versions and schemas. The base class in
-`strategy.py` documents each attribute and method of a strategy.
-
-`errors` collects the violations of one object. `check_not_empty`, `errors.check` and `errors.check_required`
-add a violation if a value is invalid, and return True if it is valid. A syntax check, such as
-`names.dns_subdomain` or `kind_name_problem`, returns an error message, or None for a valid text.
-`with_paths` yields a pair (field path, item) for each item of a list.
-"""
+"""The strategy for CustomResourceDefinition."""
 
 import re
 from collections.abc import Callable
@@ -50,13 +41,9 @@ VERSIONS_MAX = 100
 
 
 class CustomResourceDefinitionStrategy(Strategy[Definition]):
-    """The strategy for CustomResourceDefinitions."""
-
     update_requires_resource_version = True
-    # A write of the status subresource changes no metadata.
     metadata_writable_via_status = ()
-    # How many JSON values (strings, numbers, lists and so on) a definition may contain. Schemas can be very
-    # large, so this is the most that the parser accepts. The default of other kinds is a tenth of it.
+    # Schemas can be very large, so this is the most that the parser accepts.
     values_max = DOCUMENT_VALUES_MAX
     columns = ("NAME", "CREATED AT")
     docs = CRD_DOCS
@@ -93,7 +80,6 @@ class CustomResourceDefinitionStrategy(Strategy[Definition]):
         # This finalizer keeps the definition until all of its custom objects are deleted.
         if CLEANUP_FINALIZER not in metadata.finalizers:
             metadata.finalizers.append(CLEANUP_FINALIZER)
-        # DELETION_PENDING is the condition Terminating.
         deleted_at_ns = ns_of(metadata.deletionTimestamp)
         set_condition(obj, DELETION_PENDING, deleted_at_ns)
 

@@ -1,12 +1,4 @@
-"""The API strategy for DaemonSet: its rules for writes, and how it is printed.
-
-A DaemonSet keeps one pod running on each node that its template allows. The base class in `strategy.py`
-documents each attribute and hook of a strategy.
-
-`errors.with_kubernetes_path(our_path, kubernetes_path)` is for an error that Kubernetes reports under a less
-precise field path. REST clients see `kubernetes_path`. Orchestra's command line gets `our_path`, and uses it
-to find the field's line number in the manifest.
-"""
+"""The strategy for DaemonSet."""
 
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
@@ -25,7 +17,6 @@ from orchestra.pb import apps
 if TYPE_CHECKING:
     from orchestra.pb import core
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "DaemonSet": {
         "": "Keeps one pod running on each node that its template allows.",
@@ -77,10 +68,7 @@ _ROLLING_UPDATE_PATH = "spec.updateStrategy.rollingUpdate"
 
 
 class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
-    """The strategy for DaemonSets.
-
-    Source: Kubernetes' SetDefaults_DaemonSet and ValidateDaemonSetSpec.
-    """
+    """Source: Kubernetes' SetDefaults_DaemonSet and ValidateDaemonSetSpec."""
 
     columns = ("NAME", "DESIRED", "CURRENT", "READY", "UP-TO-DATE", "AVAILABLE", "NODE SELECTOR", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
@@ -120,7 +108,6 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
         errors.at_least("spec.revisionHistoryLimit", spec.revisionHistoryLimit, 0)
         type_path = "spec.updateStrategy.type"
         type_errors = errors.with_kubernetes_path(type_path, "spec.updateStrategy")
-        # With `optional=False`, an empty type is an error too.
         type_errors.one_of(type_path, strategy.type, ("OnDelete", "RollingUpdate"), optional=False)
         if strategy.type == "RollingUpdate":
             _validate_rolling_update(errors, obj)
@@ -159,13 +146,12 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
             str(status.numberAvailable),
             labels_text(pod.nodeSelector),
             age(obj.metadata, now_ns),
-            # The cells of the columns CONTAINERS and IMAGES.
             *container_cells(pod.containers),
             selector_text(obj.spec.selector),
         ]
 
     def related_queries(self, obj: apps.DaemonSet) -> RelatedQuery:
-        """Returns the query for the DaemonSet's pods. The caller lists them and passes them to `describe`."""
+        """Returns the query for the DaemonSet's pods."""
         return RelatedQuery(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
 
     def describe(self, out: Description, obj: apps.DaemonSet, related: "Sequence[core.Pod]") -> None:
@@ -201,7 +187,6 @@ def uses_surge(obj: apps.DaemonSet) -> bool:
     """Whether an update starts a node's new pod before it stops the old one."""
     strategy = obj.spec.updateStrategy
     surge = strategy.rollingUpdate.maxSurge
-    # `percent` returns 25 for "25%", and None for any other form.
     amount = intstr.percent(surge) if intstr.is_string(surge) else surge.intVal
     return strategy.type == "RollingUpdate" and bool(amount)
 
@@ -214,7 +199,6 @@ def _validate_selected_labels(errors: FieldErrors, obj: apps.DaemonSet) -> None:
     from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
 
     selector = obj.spec.selector
-    # REVISION_LABEL is "controller-revision-hash".
     for label in (REVISION_LABEL, GENERATION_LABEL):
         if label in selector.matchLabels or any(each.key == label for each in selector.matchExpressions):
             errors.forbidden("spec.selector", f"may not use the label {label}, which the controller sets")
@@ -239,12 +223,10 @@ def _validate_rolling_update(errors: FieldErrors, obj: apps.DaemonSet) -> None:
             f"{_ROLLING_UPDATE_PATH}.maxSurge", shown, "needs `maxUnavailable: 0`, whose default is 1"
         )
     elif uses_surge(obj) and obj.spec.template.metadata.annotations.get(AT_MOST_ONE) == "true":
-        # AT_MOST_ONE is Orchestra's own annotation "orchestra.dev/at-most-one". It forbids a pod and its
-        # replacement to run at the same time, as they do in a surge.
+        # AT_MOST_ONE forbids a pod and its replacement to run at the same time, as they do in a surge.
         errors.forbidden(
             f"{_ROLLING_UPDATE_PATH}.maxSurge", f"must be 0 for pods with the annotation {AT_MOST_ONE}"
         )
 
 
-# `strategy.py` imports this module on demand, and finds the strategy through this variable.
 STRATEGY = DaemonSetStrategy()

@@ -1,9 +1,4 @@
-"""The API strategy for Deployment: its rules for writes, and how it is printed.
-
-A Deployment keeps a number of pods running, and replaces them gradually when their template changes. The base
-class in `strategy.py` documents each attribute and hook of an API strategy. "Strategy" is the term of
-Kubernetes' API server, and is unrelated to a Deployment's `spec.strategy`.
-"""
+"""The strategy for Deployment. This sense of "strategy" is unrelated to a Deployment's `spec.strategy`."""
 
 from collections.abc import Sequence
 
@@ -18,7 +13,6 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads.scale_to_zero import sleep_text
 from orchestra.pb import apps
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "Deployment": {
         "": "Keeps a number of identical pods running, and replaces them gradually when their template "
@@ -68,14 +62,9 @@ DOCS = {
 
 
 class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
-    """The strategy for Deployments.
+    """Source: Kubernetes' SetDefaults_Deployment and ValidateDeploymentSpec."""
 
-    Source: Kubernetes' SetDefaults_Deployment and ValidateDeploymentSpec.
-    """
-
-    # Creating a Deployment whose name is not a DNS label causes a warning. This text is part of the warning.
     name_is_used_in = "Pod names and hostnames"
-    # A write to the `status` subresource may also change these fields of `metadata`.
     metadata_writable_via_status = ("annotations", "finalizers", "ownerReferences")
     columns = ("NAME", "READY", "UP-TO-DATE", "AVAILABLE", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
@@ -140,13 +129,12 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
             str(obj.status.updatedReplicas),
             str(obj.status.availableReplicas),
             age(obj.metadata, now_ns),
-            # The cells of the columns CONTAINERS and IMAGES.
             *container_cells(obj.spec.template.spec.containers),
             selector_text(obj.spec.selector),
         ]
 
     def related_queries(self, obj: apps.Deployment) -> RelatedQuery:
-        """Returns the query for the Deployment's ReplicaSets. The caller passes its result to `describe`."""
+        """Returns the query for the Deployment's ReplicaSets."""
         return RelatedQuery(REPLICA_SET, obj.metadata.namespace, labels=self.pod_selector(obj))
 
     def describe(self, out: Description, obj: apps.Deployment, related: Sequence[apps.ReplicaSet]) -> None:
@@ -164,7 +152,6 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
             f"{spec.replicas} desired | {status.updatedReplicas} updated | {status.replicas} total | "
             f"{status.availableReplicas} available | {status.unavailableReplicas} unavailable",
         )
-        # Orchestra can scale an idle Deployment to zero. `sleep_text` describes that state, or returns "".
         if state := sleep_text(obj):
             out.field("State", state)
         out.field("StrategyType", spec.strategy.type)
@@ -183,8 +170,6 @@ def _validate_rollout(errors: FieldErrors, strategy: apps.DeploymentStrategy) ->
     from orchestra.objects.validation.workload.replicated import validate_int_or_percent
 
     path = "spec.strategy"
-    # For an invalid type, REST clients get the path spec.strategy, as in Kubernetes. The `orchestra`
-    # command gets spec.strategy.type, with which it finds the line in the user's manifest.
     type_errors = errors.with_kubernetes_path(f"{path}.type", kubernetes_path=path)
     if not type_errors.one_of(f"{path}.type", strategy.type, ("Recreate", "RollingUpdate"), optional=False):
         return

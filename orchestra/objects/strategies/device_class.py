@@ -1,8 +1,4 @@
-"""The API server's rules for DeviceClass: its validation, and the descriptions of its fields.
-
-A DeviceClass is a category of devices that ResourceClaims can request (dynamic resource allocation). The base
-class in `strategy.py` documents each attribute and hook of a strategy.
-"""
+"""The strategy for DeviceClass."""
 
 from collections.abc import Iterator
 
@@ -12,7 +8,6 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import resource
 
-# The texts for `kubectl explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "DeviceClass": {
         "": "A class of devices that claims can request.",
@@ -28,7 +23,7 @@ DOCS = {
 
 
 class DeviceClassStrategy(Strategy[resource.DeviceClass]):
-    """The strategy for DeviceClasses. Source: Kubernetes' ValidateDeviceClass."""
+    """Source: Kubernetes' ValidateDeviceClass."""
 
     docs = DOCS
 
@@ -40,7 +35,6 @@ class DeviceClassStrategy(Strategy[resource.DeviceClass]):
             # The fields of `deviceConfiguration` are inlined in JSON, so the error's path omits that name.
             validate_configuration(errors, config.deviceConfiguration, f"spec.config[{index}]")
         if obj.spec.HasField("extendedResourceName"):
-            # This records an error unless the value has the syntax of a label key.
             errors.check("spec.extendedResourceName", obj.spec.extendedResourceName, names.qualified_name)
 
     def validate_create(self, errors: FieldErrors, obj: resource.DeviceClass) -> None:

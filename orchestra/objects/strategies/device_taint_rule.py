@@ -1,8 +1,4 @@
-"""The API strategy for DeviceTaintRule: its defaults, its validation and its field descriptions.
-
-A DeviceTaintRule adds a taint to devices of any driver (dynamic resource allocation). The base class in
-`strategy.py` documents each attribute and hook of a strategy.
-"""
+"""The strategy for DeviceTaintRule."""
 
 from collections.abc import Iterator
 
@@ -13,7 +9,6 @@ from orchestra.objects.times import time_from_ns
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import resource
 
-# The descriptions for `explain` and OpenAPI, by type name and field name. The key "" is for the type itself.
 DOCS = {
     "DeviceTaintRule": {
         "": "Adds a taint to devices, independent of their driver.",
@@ -30,9 +25,7 @@ DOCS = {
 
 
 class DeviceTaintRuleStrategy(Strategy[resource.DeviceTaintRule]):
-    """The strategy for DeviceTaintRules.
-
-    It defaults the taint's timeAdded, from which a toleration's tolerationSeconds are counted. An update that
+    """Defaults the taint's timeAdded, from which a toleration's tolerationSeconds are counted. An update that
     omits timeAdded keeps the old time, unless it changes the taint's key, value or effect.
     """
 

@@ -1,15 +1,4 @@
-"""The API strategy for EndpointSlice: its rules for writes, and how it is printed.
-
-An EndpointSlice lists the current backends of a Service. The EndpointSlice controller writes most of them.
-The base class in `strategy.py` documents each attribute and hook of a strategy.
-
-Orchestra serves both Kubernetes' REST API and a gRPC API of its own. `errors.lenient` collects the violations
-that fail a write through REST, but are only warnings through gRPC. That keeps gRPC compatible with an earlier
-release, which lacked these checks.
-
-Syntax checks such as `names.dns_label` return an error message, or None for a valid text. `errors.check` runs
-one, and returns whether it passes.
-"""
+"""The strategy for EndpointSlice."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -31,7 +20,6 @@ from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
 from orchestra.objects.validation.violations import Check, FieldErrors
 from orchestra.pb import discovery
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "EndpointSlice": {
         "": "The endpoints of a service. The endpoints controller writes it.",
@@ -61,7 +49,7 @@ _ADDRESS_CHECKS: Mapping[str, Check] = {
 
 
 class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
-    """The strategy for EndpointSlices. They have a generation, although they have no spec."""
+    """EndpointSlices have a generation, although they have no spec."""
 
     has_generation = True
     columns = ("NAME", "ADDRESSTYPE", "PORTS", "ENDPOINTS", "AGE")
@@ -140,7 +128,6 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
         ]
 
     def describe(self, out: Description, obj: discovery.EndpointSlice, related: Sequence[ApiObject]) -> None:
-        """Writes the output of the command `describe` to `out`."""
         out.metadata(obj.metadata)
         out.field("AddressType", obj.addressType)
         if obj.ports:
@@ -195,7 +182,6 @@ def _validate_endpoint(
         for index, address in enumerate(endpoint.addresses):
             address_path = f"{path}.addresses[{index}]"
             if errors.check(address_path, address, _ADDRESS_CHECKS[address_type]):
-                # `endpoint_problem` rejects IP addresses that other machines cannot reach, such as loopback.
                 errors.lenient.check(
                     address_path,
                     address,

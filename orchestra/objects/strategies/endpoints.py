@@ -1,15 +1,4 @@
-"""The API strategy for Endpoints: its rules for writes, and how it is printed.
-
-An Endpoints object lists all addresses behind a Service. It is the predecessor of EndpointSlices. The base
-class in `strategy.py` documents each attribute and hook of a strategy.
-
-Violations of rules that the earlier release Orchestra 0.4.0 did not enforce go to `errors.lenient`.
-Orchestra's Kubernetes-compatible REST API rejects them. For clients of its gRPC API and for controllers, they
-are only warnings, so that manifests written for 0.4.0 keep working.
-
-Syntax checks (`names.*` and `*_problem`) return an error message, or None if the text is valid.
-`errors.check` applies one to a value, and returns whether it passes.
-"""
+"""The strategy for Endpoints."""
 
 from collections.abc import Iterator, Sequence
 
@@ -32,7 +21,6 @@ from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
-# The texts for `orchestra explain` and OpenAPI, by API type and field. The key "" describes the type itself.
 DOCS = {
     "Endpoints": {
         "": "The addresses behind the service of the same name. Write it by hand for a service without a "
@@ -60,8 +48,6 @@ DOCS = {
 
 
 class EndpointsStrategy(Strategy[core.Endpoints]):
-    """The strategy for Endpoints."""
-
     allows_create_on_update = True
     columns = ("NAME", "ENDPOINTS", "AGE")
     docs = DOCS
@@ -87,7 +73,6 @@ class EndpointsStrategy(Strategy[core.Endpoints]):
         for index, subset in enumerate(obj.subsets):
             for field in ("addresses", "notReadyAddresses"):
                 for number, address in enumerate(getattr(subset, field)):
-                    # This warns of an IPv6 address that is not in its canonical form.
                     yield from ip_warnings(address.ip, f"subsets[{index}].{field}[{number}].ip")
 
     def table_row(self, obj: core.Endpoints, now_ns: int) -> list[str]:
@@ -96,7 +81,6 @@ class EndpointsStrategy(Strategy[core.Endpoints]):
             # A subset without ports lists its addresses without a port.
             for port in [each.port for each in subset.ports] or [0]:
                 ready += [host_port(address.ip, port) if port else address.ip for address in subset.addresses]
-        # `truncated_list_text` shows the first addresses, and the number of the remaining ones.
         return [obj.metadata.name, truncated_list_text(ready) or "<none>", age(obj.metadata, now_ns)]
 
     def describe(self, out: Description, obj: core.Endpoints, related: Sequence[ApiObject]) -> None:
@@ -122,7 +106,6 @@ def _is_trivially_valid(address: core.EndpointAddress) -> bool:
 
 def _validate_address(errors: FieldErrors, address: core.EndpointAddress, path: str) -> None:
     if errors.check(f"{path}.ip", address.ip, ip_problem):
-        # This rejects addresses at which other machines cannot reach an endpoint, such as loopback.
         errors.lenient.check(f"{path}.ip", address.ip, endpoint_problem)
     if address.hostname:
         errors.check(f"{path}.hostname", address.hostname, names.dns_label)

@@ -1,12 +1,4 @@
-"""The rules for validating, storing and printing Events, like a registry strategy in Kubernetes.
-
-An Event reports something that happened to an object. The store deletes it after an hour. The base class in
-`strategy.py` documents each attribute and hook of a strategy.
-
-`errors.lenient` collects violations of rules that the earlier release Orchestra 0.4.0 did not enforce. They
-are errors in the Kubernetes REST API. In Orchestra's own gRPC API they are only warnings, so that existing
-manifests keep working.
-"""
+"""The strategy for Event. The store deletes an Event after an hour."""
 
 from collections.abc import Sequence
 
@@ -18,7 +10,6 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
-# The texts for `orchestra explain` and OpenAPI, by type and field. The key "" describes the type itself.
 DOCS = {
     "Event": {
         "": "A report of something that happened to an object. Events are deleted after an hour.",
@@ -43,15 +34,13 @@ _CLUSTER_NAMESPACES = ("default", "kube-system")
 
 
 class EventStrategy(Strategy[core.Event]):
-    """The strategy for Events. An Event is normally in the namespace of the object that it is about."""
+    """An Event is normally in the namespace of the object that it is about."""
 
     has_time_to_live = True
     allows_create_on_update = True
-    # The name need only be valid as one segment of a URL path.
     name_syntax = "path_segment"
     columns = ("LAST SEEN", "TYPE", "REASON", "OBJECT", "MESSAGE")
     wide_columns = ("SUBOBJECT", "SOURCE", "FIRST SEEN", "COUNT", "NAME")
-    # `orchestra describe event` does not end with the usual "Events:" section about the described object.
     describes_events = "never"
     docs = DOCS
 

@@ -1,14 +1,4 @@
-"""The API strategy for FlowSchema: its rules for writes, and how it is printed.
-
-A FlowSchema assigns API requests to a priority level (API Priority and Fairness). The base class in
-`strategy.py` documents each attribute and hook of a strategy.
-
-The functions that are passed to `errors.check` and `errors.check_required`, such as `names.dns_label`, return
-an error message, or None if the text is valid. `check_wildcard_list` rejects a list that is empty or that has
-`*` beside other items, and returns whether the list has specific items to validate. `check_supported` and
-`check_not_empty` return whether the value has passed. `with_paths` yields each item of a list together with
-its field path.
-"""
+"""The strategy for FlowSchema."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -35,9 +25,6 @@ _SUBJECT_FIELDS = {"Group": "group", "ServiceAccount": "serviceAccount", "User":
 
 
 class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
-    """The strategy for FlowSchemas."""
-
-    # Under Kubernetes' rules, a write of the `status` subresource changes no field of `metadata`.
     metadata_writable_via_status = ()
     columns = ("NAME", "PRIORITYLEVEL", "MATCHINGPRECEDENCE", "DISTINGUISHERMETHOD", "AGE", "MISSINGPL")
     docs = FLOW_CONTROL_DOCS
@@ -73,8 +60,7 @@ class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
         for path, rule in with_paths("spec.rules", spec.rules):
             _validate_rule(errors, rule, path)
         name = obj.metadata.name
-        # The mandatory FlowSchemas, `exempt` and `catch-all`, must keep their built-in spec. Unlike `==`,
-        # `same` treats a zero value such as "" as unset, wherever Kubernetes does.
+        # The mandatory FlowSchemas, `exempt` and `catch-all`, must keep their built-in spec.
         if name in MANDATORY and not same(spec, DEFAULT_FLOW_SCHEMAS[name].spec):
             errors.invalid("spec", spec, f"spec of '{name}' must equal the fixed value")
 
@@ -112,8 +98,6 @@ def _validate_rule(errors: FieldErrors, rule: flowcontrol.PolicyRulesWithSubject
             errors, f"{item_path}.namespaces", resource_rule.namespaces, what="namespaces", detail=detail
         ):
             for name_path, name in with_paths(f"{item_path}.namespaces", resource_rule.namespaces):
-                # REST clients see this error at the path `namespace`, as in Kubernetes. The `orchestra`
-                # command gets the real path, `namespaces[i]`, to show the user the line in the manifest.
                 errors.with_kubernetes_path(name_path, f"{item_path}.namespace").check(
                     name_path, name, names.dns_label
                 )

@@ -1,8 +1,4 @@
-"""Defaults, validates and prints HorizontalPodAutoscalers: the API server's strategy for this kind.
-
-A HorizontalPodAutoscaler scales a workload between two bounds, according to metrics. The base class in
-`strategy.py` documents each attribute and hook of a strategy.
-"""
+"""The strategy for HorizontalPodAutoscaler."""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
@@ -44,11 +40,10 @@ def cpu_target(percent: int) -> v2.MetricSpec:
 
 
 class AutoscalerStrategy(Strategy[v2.HorizontalPodAutoscaler]):
-    """The strategy for HorizontalPodAutoscalers, which are stored as autoscaling/v2."""
+    """HorizontalPodAutoscalers are stored as autoscaling/v2."""
 
     has_generation = False
     columns = ("NAME", "REFERENCE", "TARGETS", "MINPODS", "MAXPODS", "REPLICAS", "AGE")
-    # The descriptions of the fields, for `orchestra explain` and OpenAPI.
     docs = AUTOSCALER_DOCS
 
     def set_defaults(self, obj: v2.HorizontalPodAutoscaler) -> None:
@@ -96,7 +91,6 @@ class AutoscalerStrategy(Strategy[v2.HorizontalPodAutoscaler]):
         ]
 
     def describe(self, out: "Description", obj: v2.HorizontalPodAutoscaler, related: Sequence[Any]) -> None:
-        """Writes the output of `orchestra describe`. It shows no `related` objects, such as pods."""
         from orchestra.objects.printers.autoscalers import describe_autoscaler
 
         describe_autoscaler(out, obj)

@@ -1,13 +1,4 @@
-"""The API strategy for Ingress: its rules for writes, and how it is printed.
-
-An Ingress routes HTTP requests from outside the cluster to Services. The base class in `strategy.py`
-documents each attribute and hook of a strategy.
-
-Syntax checks (`names.*` and `*_problem`) return an error message, or None if the text is valid. `with_paths`
-yields each item of a list with its field path, such as `spec.rules[0]`. Objects are Kubernetes' protobuf
-messages, in which a rule's `http` is at `rule.ingressRuleValue.http`. CLASS_ANNOTATION is
-`kubernetes.io/ingress.class`.
-"""
+"""The strategy for Ingress."""
 
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
@@ -40,10 +31,7 @@ _SERVICE_QUERIES_MAX = 8
 
 
 class IngressStrategy(Strategy[networking.Ingress]):
-    """The strategy for Ingresses."""
-
     columns = ("NAME", "CLASS", "HOSTS", "ADDRESS", "PORTS", "AGE")
-    # The field descriptions for `explain` and OpenAPI.
     docs = TRAFFIC_DOCS
 
     def validate(self, errors: FieldErrors, obj: networking.Ingress) -> None:
@@ -66,7 +54,6 @@ class IngressStrategy(Strategy[networking.Ingress]):
                 errors.check(item_path, host, _host_problem)
             if tls.secretName:
                 errors.check(f"{path}.secretName", tls.secretName, names.dns_subdomain)
-        # Checks spec.ingressClassName, unless it is unset.
         errors.check_if_set("spec", spec, "ingressClassName", names.dns_subdomain)
 
     def validate_create(self, errors: FieldErrors, obj: networking.Ingress) -> None:
@@ -96,7 +83,7 @@ class IngressStrategy(Strategy[networking.Ingress]):
                 )
 
     def warnings(self, obj: networking.Ingress) -> Iterator[Violation]:
-        """Returns the warnings for a create. The first argument of a `Violation` is a field path, or ""."""
+        """Returns the warnings for a create."""
         if CLASS_ANNOTATION in obj.metadata.annotations and not obj.spec.HasField("ingressClassName"):
             yield Violation(
                 "",
@@ -124,7 +111,6 @@ class IngressStrategy(Strategy[networking.Ingress]):
         ]
 
     def related_queries(self, obj: networking.Ingress) -> list[RelatedQuery]:
-        """Returns the list requests whose results `describe` gets as `related`."""
         namespace = obj.metadata.namespace
         paths = (path for rule in obj.spec.rules for path in rule.ingressRuleValue.http.paths)
         backends = (obj.spec.defaultBackend, *(path.backend for path in paths))
@@ -168,7 +154,6 @@ class _Backends:
     """Formats the backends of an Ingress with their endpoints, from Services and EndpointSlices."""
 
     def __init__(self, related: Sequence[ApiObject]) -> None:
-        # A kind's `message` is its protobuf class.
         self._services = {each.metadata.name: each for each in related if isinstance(each, SERVICE.message)}
         # By the name of their Service.
         self._slices: dict[str, list[discovery.EndpointSlice]] = {}

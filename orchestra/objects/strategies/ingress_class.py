@@ -1,8 +1,4 @@
-"""The API strategy for IngressClass: its rules for writes, and how it is printed.
-
-An IngressClass names the controller that serves the Ingresses of that class. The base class in `strategy.py`
-documents each attribute and hook of a strategy.
-"""
+"""The strategy for IngressClass."""
 
 from collections.abc import Sequence
 
@@ -21,10 +17,9 @@ _CONTROLLER_LENGTH_MAX = 250
 
 
 class IngressClassStrategy(Strategy[networking.IngressClass]):
-    """The strategy for IngressClasses. spec.controller is immutable."""
+    """spec.controller is immutable."""
 
     columns = ("NAME", "CONTROLLER", "PARAMETERS", "AGE")
-    # The descriptions of the fields, for `explain` and OpenAPI.
     docs = TRAFFIC_DOCS
 
     def set_defaults(self, obj: networking.IngressClass) -> None:
@@ -34,13 +29,11 @@ class IngressClassStrategy(Strategy[networking.IngressClass]):
     def validate(self, errors: FieldErrors, obj: networking.IngressClass) -> None:
         if len(obj.spec.controller) > _CONTROLLER_LENGTH_MAX:
             errors.too_long("spec.controller", _CONTROLLER_LENGTH_MAX)
-        # The controller must be a domain followed by a path, such as example.com/ingress.
         errors.check_required("spec.controller", obj.spec.controller, check=domain_path_problem)
         if not obj.spec.HasField("parameters"):
             return
         parameters = obj.spec.parameters
         path = "spec.parameters"
-        # This checks the fields apiGroup, kind and name.
         validate_object_reference(errors, parameters, path)
         check_supported(errors, f"{path}.scope", parameters.scope, ("Cluster", "Namespace"))
         why = f"`parameters.scope` is set to '{parameters.scope}'"
@@ -64,7 +57,6 @@ class IngressClassStrategy(Strategy[networking.IngressClass]):
         return [obj.metadata.name, obj.spec.controller, parameters, age(obj.metadata, now_ns)]
 
     def describe(self, out: Description, obj: networking.IngressClass, related: Sequence[ApiObject]) -> None:
-        """Writes the text of the `describe` command. It shows no other objects, so `related` is unused."""
         out.metadata(obj.metadata)
         out.field("Controller", obj.spec.controller)
         if obj.spec.HasField("parameters"):
@@ -76,5 +68,4 @@ class IngressClassStrategy(Strategy[networking.IngressClass]):
             out.field("Name", reference.name, level=1)
 
 
-# `strategy.py` imports this module on demand, and finds the strategy through this variable.
 STRATEGY = IngressClassStrategy()

@@ -1,12 +1,4 @@
-"""The API strategy for IPAddress: its rules for writes, and how it is printed.
-
-An IPAddress records that an address is in use. The cluster IP allocator creates one for each cluster IP. The
-base class in `strategy.py` documents each attribute and hook of a strategy.
-
-`ip_problem` and the functions of `names` return an error message for an invalid text, and otherwise None.
-`errors.check` runs such a function, records its message, and returns whether the text is valid.
-`errors.check_required` also reports an empty text as missing.
-"""
+"""The strategy for IPAddress."""
 
 from ipaddress import ip_address
 
@@ -16,7 +8,6 @@ from orchestra.objects.validation.addresses import ip_problem
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import networking
 
-# The texts for `explain` and OpenAPI, by type name and then field name. The key "" describes the type itself.
 DOCS = {
     "IPAddress": {
         "": "Records that an address is in use, so that no other service gets it. Its name is the address.",
@@ -27,11 +18,10 @@ DOCS = {
 
 
 class IPAddressStrategy(Strategy[networking.IPAddress]):
-    """The strategy for IPAddresses. The name must be canonical, so that an address has only one store key."""
+    """The name must be canonical, so that an address has only one store key."""
 
-    # The generic check of names accepts any URL path segment. `validate` then requires an IP address.
+    # `validate` restricts the name further, to an IP address.
     name_syntax = "path_segment"
-    # The objects have no metadata.generation.
     has_generation = False
     columns = ("NAME", "PARENTREF")
     docs = DOCS

@@ -1,8 +1,4 @@
-"""The API strategy for Job: its rules for writes, and how it is printed.
-
-A Job runs pods until a given number of them have succeeded. The base class in `strategy.py` documents each
-attribute and hook of a strategy.
-"""
+"""The strategy for Job."""
 
 from collections.abc import Iterator, Sequence
 from typing import cast
@@ -23,7 +19,6 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "Job": {
         "": "Runs pods until a number of them has succeeded.",
@@ -53,11 +48,7 @@ _NO_LIMIT = 2**31 - 1
 
 
 class JobStrategy(WorkloadStrategy[batch.Job]):
-    """The strategy for Jobs. Its base class is for all kinds that have a pod template and a selector."""
-
-    # Creating a Job whose name is not a DNS label causes a warning, which quotes this text.
     name_is_used_in = "Pod names and hostnames"
-    # A delete without a propagation policy leaves the Job's pods behind.
     orphans_by_default = True
     docs = DOCS
     columns = ("NAME", "STATUS", "COMPLETIONS", "DURATION", "AGE")
@@ -67,7 +58,6 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
         spec = obj.spec
         if not spec.HasField("parallelism"):
             spec.parallelism = 1
-            # `set_if_absent` keeps an explicit 0 or false, whereas `set_if_empty` replaces an explicit "".
             set_if_absent(spec, "completions", 1)
         set_if_absent(
             spec, "backoffLimit", _NO_LIMIT if spec.HasField("backoffLimitPerIndex") else _BACKOFF_LIMIT
@@ -99,7 +89,6 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
 
         name = obj.metadata.name
         if len(name) > names.LABEL_LENGTH_MAX:
-            # `names.label_value` returns an error message or None, and `check` records the message.
             errors.check("metadata.name", name, names.label_value)
         elif jobs.is_indexed(obj.spec):
             host = f"{name}-{max(obj.spec.completions - 1, 0)}"
@@ -137,7 +126,6 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
         ]
 
     def describe(self, out: Description, obj: batch.Job, related: Sequence[ApiObject]) -> None:
-        """Writes the text of the `describe` command to `out`. A Job shows no other objects (`related`)."""
         from orchestra.objects.printers.containers import describe_template
 
         status = obj.status
@@ -188,7 +176,6 @@ def _generate_labels(job: batch.Job) -> None:
     # An invalid name is kept out of the labels, so that the user gets an error only for the name itself.
     is_name_valid = names.label_value(job.metadata.name) is None
     if not job.spec.manualSelector and job.spec.HasField("template") and is_name_valid:
-        # These labels have the Job's name and uid. UID_LABEL is batch.kubernetes.io/controller-uid.
         generated = jobs.generated_labels(job)
         labels.update(generated)
         job.metadata.labels.update({key: generated[key] for key in generated if key in job.metadata.labels})

@@ -1,8 +1,4 @@
-"""The API strategy for Lease: its rules for writes, and how it is printed.
-
-A Lease is a lock with a time limit, used for leader election and for heartbeats. The base class in
-`strategy.py` documents each attribute and hook of a strategy. The API server uses the instance `STRATEGY`.
-"""
+"""The strategy for Lease."""
 
 from orchestra.objects import names
 from orchestra.objects.printers.ages import age
@@ -10,7 +6,6 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import coordination
 
-# The texts for `kubectl explain` and OpenAPI, by type and field. The key "" describes the type itself.
 DOCS = {
     "Lease": {
         "": "A lock with a time limit, used for leader election and for heartbeats.",
@@ -30,11 +25,10 @@ DOCS = {
 
 
 class LeaseStrategy(Strategy[coordination.Lease]):
-    """The strategy for Leases. The server only stores them; the competing clients check their expiry."""
+    """The server only stores Leases; the competing clients check their expiry."""
 
     allows_create_on_update = True
     update_requires_resource_version = True
-    # Objects of this kind have no metadata.generation.
     has_generation = False
     columns = ("NAME", "HOLDER", "AGE")
     docs = DOCS

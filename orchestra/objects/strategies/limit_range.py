@@ -1,11 +1,4 @@
-"""The API strategy for LimitRange: its defaulting and validation, and how it is printed.
-
-A LimitRange sets defaults and bounds for the resources of each container, pod and PersistentVolumeClaim in a
-namespace. The base class in `strategy.py` documents each attribute and hook of a strategy.
-
-A violation that is reported through `errors.lenient` is an error in Kubernetes' REST API, but only a warning
-in Orchestra's own gRPC API. That keeps manifests working that an earlier release of Orchestra accepted.
-"""
+"""The strategy for LimitRange."""
 
 from collections.abc import Sequence
 from itertools import pairwise
@@ -20,7 +13,6 @@ from orchestra.objects.times import format_time
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "LimitRange": {
         "": "Defaults and bounds for the resources of each container, pod and claim of a namespace.",
@@ -50,12 +42,9 @@ _FIELD_TITLES = {
 
 
 class LimitRangeStrategy(Strategy[core.LimitRange]):
-    """The strategy for LimitRanges."""
-
     allows_create_on_update = True
     has_generation = False
     columns = ("NAME", "CREATED AT")
-    # The output of `describe` has a section of Events only if there are any.
     describes_events = "if any"
     docs = DOCS
 
@@ -74,14 +63,12 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
         types: set[str] = set()
         for index, item in enumerate(obj.spec.limits):
             path = f"spec.limits[{index}]"
-            # `qualified_name` returns an error message for an invalid name, and None for a valid one.
             if item.type not in ("Container", _CLAIM, "Pod") and (
                 "/" not in item.type or qualified_name(item.type)
             ):
                 errors.invalid(
                     f"{path}.type", item.type, f"must be Container, Pod, {_CLAIM}, or have a domain"
                 )
-            # Reports a type that is already in `types`, and otherwise adds it.
             errors.unique(f"{path}.type", item.type, seen=types)
             _validate_quantities(errors, path, item)
             # `_validate_ordering` must not get a malformed quantity. Such a quantity always causes a
@@ -98,7 +85,6 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
         for item in obj.spec.limits:
             fields = [getattr(item, field) for field in _FIELD_TITLES]
             for name in sorted(set().union(*fields)):
-                # A Quantity's field `string` is its text, such as "500m".
                 cells = [amounts[name].string if name in amounts else "-" for amounts in fields]
                 rows.append((item.type, name, *cells))
         out.line("Limits:")
@@ -140,7 +126,6 @@ def _validate_ordering(errors: FieldErrors, path: str, item: core.LimitRangeItem
                 bound_field = "max" if bound == fields["max"].get(name) else next_field
                 detail = f"must not be above {bound_field}, {bound}"
                 errors.invalid(f"{path}.{field}[{name}]", str(amount), detail)
-    # `nanos` is a quantity in billionths, so NANO stands for 1.
     for name, ratio in parse_amounts(item.maxLimitRequestRatio).items():
         if ratio.nanos < NANO:
             errors.invalid(f"{path}.maxLimitRequestRatio[{name}]", str(ratio), "must be at least 1")

@@ -1,8 +1,4 @@
-"""The API strategy for MutatingWebhookConfiguration: how the API server defaults and validates it.
-
-A MutatingWebhookConfiguration lists admission webhooks that may change objects before they are stored.
-The API server imports this module and uses its variable `STRATEGY`. `strategy.py` documents the methods.
-"""
+"""The strategy for MutatingWebhookConfiguration."""
 
 from orchestra.objects.strategies.validating_webhook_configuration import WebhooksStrategy
 from orchestra.objects.validation.webhooks import default_if_unset

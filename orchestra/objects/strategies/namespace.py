@@ -1,13 +1,4 @@
-"""The API strategy for Namespace: its rules for writes, and how it is printed.
-
-A Namespace is a scope for object names. Deleting it deletes all objects in it. The base class in
-`strategy.py` documents each attribute and hook of a strategy.
-
-Orchestra serves both the Kubernetes REST API and a gRPC API of its own. An error that is reported through
-`errors.lenient` fails a REST write, but is only a warning over gRPC, where earlier releases accepted the
-value. `errors.with_kubernetes_reason` sets the cause type (such as FieldValueInvalid) that kube-apiserver
-reports for an error, where that differs from Orchestra's own.
-"""
+"""The strategy for Namespace."""
 
 import re
 from collections.abc import Sequence
@@ -27,7 +18,6 @@ from orchestra.pb import core
 # namespace.
 FINALIZER = "kubernetes"
 NAME_LABEL = "kubernetes.io/metadata.name"
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "Namespace": {
         "": "A scope for names: objects in different namespaces can have the same name. Deleting a "
@@ -45,14 +35,12 @@ _PHASES = ("Active", "Terminating")
 class Finalize(Subresource[core.Namespace]):
     """The subresource `finalize`, which updates spec.finalizers."""
 
-    # As in Kubernetes, a REST write of this subresource also updates the labels, annotations, finalizers and
-    # ownerReferences in `metadata`.
+    # As in Kubernetes, a REST write of this subresource also updates the metadata.
     writable_metadata = CLIENT_METADATA_FIELDS
     # A Namespace has no metadata.generation, so a change of its spec must not increment that.
     changes_generation = False
 
     def copy(self, target: core.Namespace, source: core.Namespace) -> None:
-        """Copies the finalizers from the client's object, `source`, to a copy of the stored one."""
         del target.spec.finalizers[:]
         target.spec.finalizers.extend(source.spec.finalizers)
 
@@ -61,17 +49,16 @@ SUBRESOURCES = {"finalize": Finalize()}
 
 
 class NamespaceStrategy(Strategy[core.Namespace]):
-    """The strategy for Namespaces.
+    """The phase depends only on whether the namespace is being deleted.
 
-    The phase depends only on whether the namespace is being deleted: `prepare_status_update` overwrites the
-    client's value before it is validated. Only the subresource `finalize` changes the spec.
+    `prepare_status_update` overwrites the client's value before it is validated. Only the subresource
+    `finalize` changes the spec.
     """
 
     name_syntax = "dns_label"
     subresources = SUBRESOURCES
     has_generation = False
     columns = ("NAME", "STATUS", "AGE")
-    # The output of `describe` has a section of Events only if there are any.
     describes_events = "if any"
     docs = DOCS
 

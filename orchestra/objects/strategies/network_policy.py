@@ -1,12 +1,4 @@
-"""How the API server defaults, validates and prints NetworkPolicies (their "strategy").
-
-A NetworkPolicy restricts the connections that the selected pods may accept and open. The base class in
-`strategy.py` documents each attribute and hook of a strategy.
-
-`with_paths` pairs each item of a list with its field path. Syntax checks, such as `cidr_problem`, return an
-error message or None; `errors.check` runs one, adds any error, and returns whether the value is valid.
-`errors.check_required` also rejects an empty value.
-"""
+"""The strategy for NetworkPolicy."""
 
 from collections.abc import Iterator, Sequence
 from ipaddress import ip_network
@@ -43,13 +35,9 @@ _SELECTORS = ("podSelector", "namespaceSelector")
 
 
 class NetworkPolicyStrategy(Strategy[networking.NetworkPolicy]):
-    """The strategy for NetworkPolicies."""
-
     columns = ("NAME", "POD-SELECTOR", "AGE")
-    # The descriptions of the fields, for `explain` and OpenAPI.
     docs = TRAFFIC_DOCS
-    # The most JSON values (objects, lists and scalars) that a policy may have. It is higher than the default,
-    # so that a policy with ENTRIES_MAX ipBlocks fits.
+    # This is higher than the default, so that a policy with ENTRIES_MAX ipBlocks fits.
     values_max = 40_000
 
     def set_defaults(self, obj: networking.NetworkPolicy) -> None:
@@ -92,7 +80,6 @@ class NetworkPolicyStrategy(Strategy[networking.NetworkPolicy]):
                         )
 
     def describe(self, out: Description, obj: networking.NetworkPolicy, related: Sequence[ApiObject]) -> None:
-        """Writes the text of the `describe` command to `out`. A policy shows no other objects (`related`)."""
         out.name_and_namespace(obj.metadata)
         out.field("Created on", timestamp_text(obj.metadata.creationTimestamp))
         out.labels("Labels", obj.metadata.labels)
@@ -143,7 +130,6 @@ def _count_selector_entries(selector: meta.LabelSelector) -> int:
 
 def _validate_port(errors: FieldErrors, port: networking.NetworkPolicyPort, path: str) -> None:
     errors.one_of_if_set(path, port, field="protocol", supported=PROTOCOLS)
-    # The port is an IntOrString: a number or a name.
     first = intstr.value_of(port.port) if port.HasField("port") else None
     if isinstance(first, str):
         errors.check(f"{path}.port", first, names.port_name)
@@ -178,5 +164,4 @@ def _validate_peer(errors: FieldErrors, peer: Any, path: str) -> None:
                     errors.invalid(item_path, text, "must be a strict subset of `cidr`")
 
 
-# `strategy.py` imports this module on demand, and finds the strategy through this variable.
 STRATEGY = NetworkPolicyStrategy()

@@ -1,12 +1,4 @@
-"""The API strategy for Node: its rules for writes, and how it is printed.
-
-A Node is registered with the masters (control plane servers) by its agent, which is Orchestra's counterpart
-of the kubelet. The base class in `strategy.py` documents each attribute and hook of a strategy.
-
-A violation that is added through `errors.lenient` fails a write through the Kubernetes REST API, but is only
-a warning in Orchestra's own gRPC API. It breaks a rule that Orchestra 0.4.0 did not check, and manifests
-written for that release have to keep working.
-"""
+"""The strategy for Node."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
@@ -23,7 +15,6 @@ from orchestra.objects.validation.addresses import cidr_problem, cidr_warnings, 
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core, meta
 
-# The texts for `orchestra explain` and OpenAPI, by type and field. The key "" describes the type itself.
 DOCS = {
     "Node": {
         "": "A machine of the cluster, registered by its agent.",
@@ -60,7 +51,7 @@ _SECTIONS: tuple[RequestsOrLimits, ...] = ("requests", "limits")
 
 
 class NodeStrategy(Strategy[core.Node]):
-    """The strategy for Nodes. A create keeps the status, because an agent registers its node with one."""
+    """A create keeps the status, because an agent registers its node with one."""
 
     keeps_status_on_create = True
     has_generation = False
@@ -111,7 +102,6 @@ class NodeStrategy(Strategy[core.Node]):
             # Kubernetes reports these errors at `metadata.taints`, although the field is in the spec. REST
             # clients get that path here too.
             taint_errors = errors.with_kubernetes_path(path, f"metadata.taints[{index}]")
-            # `check` adds a violation if its last argument, a syntax check, rejects the value.
             taint_errors.check(f"{path}.key", taint.key, names.qualified_name)
             taint_errors.check(f"{path}.value", taint.value, names.label_value)
             taint_errors.one_of(
@@ -169,11 +159,10 @@ class NodeStrategy(Strategy[core.Node]):
         ]
 
     def related_queries(self, obj: core.Node) -> RelatedQuery:
-        """Returns the query for the node's pods, which `describe` receives as `related`."""
+        """Returns the query for the node's pods."""
         return RelatedQuery(POD, fields=f"spec.nodeName={obj.metadata.name}")
 
     def describe(self, out: Description, obj: core.Node, related: Sequence[core.Pod]) -> None:
-        """Writes the text of `orchestra describe node` to `out`. `level` is a line's depth of indentation."""
         from orchestra.objects.printers.containers import describe_resources
 
         out.name_and_namespace(obj.metadata)
@@ -215,10 +204,8 @@ def _validate_status(errors: FieldErrors, status: core.NodeStatus) -> None:
     for field, amounts in (("capacity", status.capacity), ("allocatable", status.allocatable)):
         for name, quantity in sorted(amounts.items()):
             path = f"status.{field}[{name}]"
-            # This parses the quantity. If it is invalid or negative, it adds a violation and returns None.
             amount = errors.quantity(path, quantity.string)
-            # `nanos` is the quantity in billionths, and NANO is one whole unit. Pods and extended resources
-            # are counted in whole units.
+            # Pods and extended resources are counted in whole units.
             if amount and amount.nanos % NANO and (name == "pods" or "/" in name):
                 errors.lenient.invalid(path, quantity.string, "must be an integer")
     seen = set[tuple[str, str]]()
@@ -316,7 +303,6 @@ def _describe_pods(out: Description, node: core.Node, pods: Sequence[core.Pod]) 
 def _pod_quantity(pod: core.Pod, name: str, section: RequestsOrLimits) -> Quantity:
     """Returns a pod's effective request or limit for a resource, computed as the scheduler does."""
     spec = pod.spec
-    # An integer: millicores for cpu, and whole units (such as bytes) for all other resources.
     amount = pod_amounts(spec, section).get(name, 0)
     # Print it in the same `format` as the pod's own quantities: binary (`Mi`) or decimal (`M`).
     sources = [getattr(each.resources, section) for each in (*spec.containers, *spec.initContainers)]

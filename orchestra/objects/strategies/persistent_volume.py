@@ -1,13 +1,4 @@
-"""The API strategy for PersistentVolume: its rules for writes, and how it is printed.
-
-A PersistentVolume is storage that outlives the pods that use it. The base class in `strategy.py` documents
-each attribute and hook of a strategy.
-
-An error that is added to `errors.lenient` rejects only writes through Kubernetes' REST API. Writes through
-Orchestra's own gRPC API just get a warning, because Orchestra 0.4.0 accepted such objects.
-`errors.with_kubernetes_path(our_path, kubernetes_path)` makes REST clients see an error under the field path
-that Kubernetes reports for it.
-"""
+"""The strategy for PersistentVolume."""
 
 from collections.abc import Iterator, Sequence
 
@@ -30,7 +21,6 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.volumes import node_of, storage_class_name_of
 from orchestra.pb import storage
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "PersistentVolume": {
         "": "Storage with a lifetime independent of pods.",
@@ -71,12 +61,8 @@ _MOUNTABLE_TYPES = ("csi", "hostPath", "local", "nfs")
 
 
 class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
-    """The strategy for PersistentVolumes.
+    """Source: Kubernetes' ValidatePersistentVolume and ValidatePersistentVolumeUpdate."""
 
-    Source: Kubernetes' ValidatePersistentVolume and ValidatePersistentVolumeUpdate.
-    """
-
-    # The kind does not use metadata.generation.
     has_generation = False
     columns = (
         "NAME", "CAPACITY", "ACCESS MODES", "RECLAIM POLICY", "STATUS", "CLAIM", "STORAGECLASS",
@@ -113,7 +99,6 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         )
 
         spec = obj.spec
-        # An empty list is reported as a missing required value, with no further explanation (`detail`).
         validate_access_modes(errors, spec.accessModes, "spec.accessModes", detail="")
         if not spec.capacity:
             errors.required("spec.capacity")
@@ -135,7 +120,6 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
                 errors.required("spec.nodeAffinity.required", "must specify required node constraints")
         _validate_source(errors, spec)
         if spec.HasField("volumeAttributesClassName"):
-            # The name has to be a DNS subdomain. An empty name is reported as missing, with `detail`.
             errors.check_required(
                 "spec.volumeAttributesClassName",
                 spec.volumeAttributesClassName,
@@ -163,8 +147,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
                 "spec.volumeMode", new.spec.volumeMode
             )
         # Unlike Kubernetes, Orchestra itself provisions volumes on a node's disk, and can move them to
-        # another node, which changes their nodeAffinity. `node_of` returns the name of such a volume's node,
-        # and "" for any other volume.
+        # another node, which changes their nodeAffinity. `node_of` is "" for any other volume.
         may_move = node_of(old) and node_of(new)
         if (
             old.spec.HasField("nodeAffinity")
@@ -186,7 +169,6 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         )
         from orchestra.objects.validation.storage import class_annotation_warnings
 
-        # Warns if the StorageClass is named in the deprecated beta annotation.
         yield from class_annotation_warnings(obj.metadata)
         if _MOUNT_OPTIONS in obj.metadata.annotations:
             message = 'deprecated since v1.31; use "mountOptions" attribute instead'
@@ -218,7 +200,6 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         ]
 
     def describe(self, out: Description, obj: storage.PersistentVolume, related: Sequence[ApiObject]) -> None:
-        """Writes the text of the `describe` command to `out`. This kind needs no `related` objects."""
         from orchestra.objects.printers.fields import describe_message
 
         spec = obj.spec

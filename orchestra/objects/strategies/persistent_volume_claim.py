@@ -1,12 +1,4 @@
-"""The API strategy for PersistentVolumeClaim: its rules for writes, and how it is printed.
-
-A PersistentVolumeClaim is a request for storage, which pods refer to in their volumes. The base class in
-`strategy.py` documents each attribute and method of a strategy.
-
-Orchestra has its own gRPC API besides the Kubernetes REST API. A violation that is added to `errors` rejects
-a write through either. One that is added to `errors.lenient` rejects a REST write, but is only a warning for
-a gRPC write, so that manifests that Orchestra 0.4.0 accepted keep working.
-"""
+"""The strategy for PersistentVolumeClaim."""
 
 from collections.abc import Iterator, Sequence
 
@@ -27,7 +19,6 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.volumes import CLASS_ANNOTATION, claim_names, storage_bytes, storage_class_name_of
 from orchestra.pb import core, storage
 
-# The texts for `kubectl explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "PersistentVolumeClaim": {
         "": "A request for storage, which pods name in their volumes.",
@@ -55,12 +46,8 @@ _IMMUTABLE = (
 
 
 class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
-    """The strategy for PersistentVolumeClaims.
+    """Source: Kubernetes' ValidatePersistentVolumeClaim and ValidatePersistentVolumeClaimUpdate."""
 
-    Source: Kubernetes' ValidatePersistentVolumeClaim and ValidatePersistentVolumeClaimUpdate.
-    """
-
-    # metadata.generation is not maintained for this kind.
     has_generation = False
     columns = (
         "NAME", "STATUS", "VOLUME", "CAPACITY", "ACCESS MODES", "STORAGECLASS", "VOLUMEATTRIBUTESCLASS", "AGE"
@@ -100,7 +87,6 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
         for field in ("volumeName", "storageClassName"):
             if old is not None and getattr(old.spec, field) and not obj.spec.HasField(field):
                 why = f"{_IMMUTABLE}: repeat the value {getattr(old.spec, field)}"
-                # REST clients see this error at the path `spec`, as in Kubernetes.
                 errors.with_kubernetes_path(f"spec.{field}", "spec").forbidden(f"spec.{field}", why)
 
     def validate(self, errors: FieldErrors, obj: storage.PersistentVolumeClaim) -> None:
@@ -140,7 +126,6 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
                 reverted.resources.requests["storage"].CopyFrom(old.spec.resources.requests["storage"])
         if reverted != old.spec:
             errors.forbidden("spec", _IMMUTABLE)
-        # The annotation is volume.beta.kubernetes.io/storage-class, the predecessor of storageClassName.
         new_class = new.metadata.annotations.get(CLASS_ANNOTATION, "")
         old_class = old.metadata.annotations.get(CLASS_ANNOTATION, "")
         # The deprecated annotation may only be removed, and only if storageClassName takes over its value.
@@ -161,7 +146,6 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
     ) -> None:
         for field in ("capacity", "allocatedResources"):
             for name, quantity in sorted(getattr(new.status, field).items()):
-                # Reports a value that is not a valid quantity, or is negative.
                 errors.lenient.quantity(f"status.{field}[{name}]", quantity.string)
         for _, state in sorted(new.status.allocatedResourceStatuses.items()):
             errors.lenient.one_of("status.allocatedResourceStatuses", state, _RESIZE_STATES)
@@ -171,7 +155,6 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
         from orchestra.objects.validation.storage import class_annotation_warnings
 
         yield from class_annotation_warnings(obj.metadata)
-        # Warns of sizes such as `100m` (a tenth of a byte), where `100M` is meant.
         yield from fractional_byte_warnings(obj.spec.resources, "spec.resources")
 
     def table_row(self, obj: storage.PersistentVolumeClaim, now_ns: int) -> list[str]:
@@ -189,7 +172,7 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
         ]
 
     def related_queries(self, obj: storage.PersistentVolumeClaim) -> RelatedQuery:
-        """Asks for the pods of the claim's namespace, which `describe` then receives as `related`."""
+        """Returns the query for the pods of the claim's namespace."""
         return RelatedQuery(POD, obj.metadata.namespace)
 
     def describe(

@@ -1,12 +1,4 @@
-"""The API strategy for Pod: its rules for writes, and how it is printed.
-
-A Pod is a group of containers that run together on one node. The base class in `strategy.py` documents each
-attribute and hook of a strategy.
-
-A violation that is added to `errors.lenient` rejects only writes through the REST API. Writes through
-Orchestra's own gRPC API just get a warning, because Orchestra 0.4.0 accepted such objects, and existing
-programs must keep working. All violations from `validate_before_defaults` are of this kind.
-"""
+"""The strategy for Pod."""
 
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
@@ -25,7 +17,6 @@ if TYPE_CHECKING:
     from orchestra.objects.printers.description import Description
     from orchestra.objects.validation.violations import FieldErrors
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "Pod": {
         "": "Containers that run together on one node and share its network and their volumes.",
@@ -81,13 +72,10 @@ SUBRESOURCES = {"resize": Resize(), "ephemeralcontainers": EphemeralContainers()
 
 
 class PodStrategy(Strategy[core.Pod]):
-    """The strategy for Pods.
-
-    Pod templates share the defaults, validation and field documentation of a pod's spec, so those are in
+    """Pod templates share the defaults, validation and field documentation of a pod's spec, so those are in
     other modules.
     """
 
-    # A pod whose name is not a DNS label gets the warning "this is used in the Pod's hostname, ...".
     name_is_used_in = "the Pod's hostname"
     metadata_writable_via_status = ("labels", "annotations", "finalizers")
     subresources = SUBRESOURCES
@@ -129,9 +117,8 @@ class PodStrategy(Strategy[core.Pod]):
             )
 
     def prepare_update(self, new: core.Pod, old: core.Pod, now_ns: int) -> None:
-        # Orchestra's admission adds the annotation CONFINED if the pod's namespace enforces the Pod Security
-        # level baseline or restricted. The node isolates such a pod from the host's files and network, so an
-        # update must not remove or change the annotation.
+        # The node isolates a confined pod from the host's files and network, so an update must not remove or
+        # change the annotation CONFINED.
         if is_confined(old):
             new.metadata.annotations[CONFINED] = old.metadata.annotations[CONFINED]
         if new.spec != old.spec:
@@ -182,7 +169,6 @@ class PodStrategy(Strategy[core.Pod]):
             if len(container.resizePolicy) < len(known.resizePolicy):
                 why = "pod updates may not change fields such as this one: repeat the stored policies"
                 path = f"spec.containers[{index}].resizePolicy"
-                # REST clients get the field path "spec" in the error, as they do from Kubernetes.
                 errors.with_kubernetes_path(path, kubernetes_path="spec").forbidden(path, why)
 
     def validate(self, errors: "FieldErrors", obj: core.Pod) -> None:
@@ -211,7 +197,6 @@ class PodStrategy(Strategy[core.Pod]):
     def warnings(self, obj: core.Pod) -> "Iterable[Violation]":
         from orchestra.objects.validation.pod.warnings import template_warnings
 
-        # `path` is the field path of a pod template, or "" for a pod.
         return template_warnings(obj, path="")
 
     def update_warnings(self, new: core.Pod, old: core.Pod) -> "Iterable[Violation]":
@@ -250,7 +235,6 @@ class PodStrategy(Strategy[core.Pod]):
         ]
 
     def describe(self, out: "Description", obj: core.Pod, related: Sequence[ApiObject]) -> None:
-        """Writes the text of `describe` to `out`. `related` is used only by other kinds."""
         from orchestra.objects.pods.qos import qos_class
         from orchestra.objects.printers.containers import describe_containers, toleration_texts
         from orchestra.objects.printers.description import timestamp_text

@@ -1,8 +1,4 @@
-"""The API strategy for PodDisruptionBudget: its rules for writes, and how it is printed.
-
-A PodDisruptionBudget limits how many of the selected pods may be evicted at a time. `strategy.py` documents
-each attribute and hook of the base class, and finds this strategy through the variable `STRATEGY` below.
-"""
+"""The strategy for PodDisruptionBudget."""
 
 from collections.abc import Sequence
 from typing import cast
@@ -19,7 +15,6 @@ from orchestra.objects.validation.metadata import validate_conditions, validate_
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import meta, policy
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "PodDisruptionBudget": {
         "": "Limits how many of a set of pods may be evicted at a time, for example by a drain.",
@@ -56,10 +51,7 @@ _COUNT_TITLES = {
 
 
 class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
-    """The strategy for PodDisruptionBudgets."""
-
     update_requires_resource_version = True
-    # A name may be any text that is valid as one segment of a URL path.
     name_syntax = "path_segment"
     columns = ("NAME", "MIN AVAILABLE", "MAX UNAVAILABLE", "ALLOWED DISRUPTIONS", "AGE")
     docs = DOCS
@@ -76,7 +68,6 @@ class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
             if not intstr.is_string(value):
                 errors.at_least(f"spec.{field}", value.intVal, minimum=0)
                 continue
-            # This is 25 for "25%", and None for a string of any other form.
             percent = intstr.percent(value)
             if percent is None or percent > 100:
                 errors.invalid(f"spec.{field}", value.strVal, "must be a number, or a percentage up to 100%")
@@ -91,8 +82,6 @@ class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
         for field in _COUNT_TITLES:
             errors.at_least(f"status.{field}", getattr(new.status, field), minimum=0)
         if new.status.conditions != old.status.conditions:
-            # Errors in `errors.lenient` fail a write through Kubernetes' REST API. Orchestra also has a gRPC
-            # API, where by default they are only warnings, because earlier releases accepted such values.
             validate_conditions(errors.lenient, new.status.conditions, "status.conditions")
 
     def table_row(self, obj: policy.PodDisruptionBudget, now_ns: int) -> list[str]:
@@ -103,7 +92,6 @@ class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
     def describe(
         self, out: Description, obj: policy.PodDisruptionBudget, related: Sequence[ApiObject]
     ) -> None:
-        """Writes the text of the `describe` command. It shows no other objects, so `related` is unused."""
         out.name_and_namespace(obj.metadata)
         for field, value in _bounds(obj).items():
             out.field(_BOUND_TITLES[field], str(intstr.value_of(value)))

@@ -1,8 +1,4 @@
-"""The API strategy for PodTemplate: its rules for writes, and how it is printed.
-
-A PodTemplate is a stored template for pods. No controller acts on it. The base class in `strategy.py`
-documents each attribute and hook of a strategy. The API server uses the instance `STRATEGY`.
-"""
+"""The strategy for PodTemplate. No controller acts on this kind."""
 
 from collections.abc import Iterable
 
@@ -13,7 +9,6 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
-# The texts for `orchestra explain` and OpenAPI, by type and field. The key "" describes the type itself.
 DOCS = {
     "PodTemplate": {
         "": "A stored template for pods.",
@@ -23,9 +18,6 @@ DOCS = {
 
 
 class PodTemplateStrategy(Strategy[core.PodTemplate]):
-    """The strategy for PodTemplates."""
-
-    # A PodTemplate has a metadata.generation, which by default only kinds with a field `spec` have.
     has_generation = True
     columns = ("NAME", "CONTAINERS", "IMAGES", "POD LABELS")
     docs = DOCS
@@ -50,7 +42,6 @@ class PodTemplateStrategy(Strategy[core.PodTemplate]):
         template = obj.template
         return [
             obj.metadata.name,
-            # The two cells CONTAINERS and IMAGES.
             *container_cells(template.spec.containers),
             labels_text(template.metadata.labels),
         ]

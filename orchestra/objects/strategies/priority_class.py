@@ -1,8 +1,4 @@
-"""The API strategy for PriorityClass: its rules for writes, and how it is printed.
-
-A PriorityClass gives pods a priority. Pods with a higher priority are scheduled first and evicted last. The
-base class in `strategy.py` documents each attribute and hook of a strategy.
-"""
+"""The strategy for PriorityClass."""
 
 from orchestra.objects.defaults import set_if_empty
 from orchestra.objects.pods.admission import priorities
@@ -11,7 +7,6 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import scheduling
 
-# The texts for `orchestra explain` and OpenAPI, by API type and field. The key "" describes the type itself.
 DOCS = {
     "PriorityClass": {
         "": "The priority of pods that name the class in spec.priorityClassName. Pods with a higher "
@@ -25,9 +20,8 @@ DOCS = {
 
 
 class PriorityClassStrategy(Strategy[scheduling.PriorityClass]):
-    """The strategy for PriorityClasses. The value is immutable, because each new pod copies it."""
+    """The value is immutable, because each new pod copies it."""
 
-    # The server maintains `metadata.generation` for this kind.
     has_generation = True
     columns = ("NAME", "VALUE", "GLOBAL-DEFAULT", "AGE", "PREEMPTIONPOLICY")
     docs = DOCS
@@ -71,5 +65,4 @@ class PriorityClassStrategy(Strategy[scheduling.PriorityClass]):
         return [obj.metadata.name, str(obj.value), default, age(obj.metadata, now_ns), obj.preemptionPolicy]
 
 
-# `strategy_of(kind)` imports this module and returns this object.
 STRATEGY = PriorityClassStrategy()

@@ -1,9 +1,4 @@
-"""The API strategy for PriorityLevelConfiguration: its rules for writes, and how it is printed.
-
-A PriorityLevelConfiguration is a share of an API server's concurrent requests (API Priority and Fairness).
-The base class in `strategy.py` documents each attribute and hook of a strategy.
-The functions `check_*` add an error if a value is wrong, and return whether it is valid.
-"""
+"""The strategy for PriorityLevelConfiguration."""
 
 import math
 from typing import Any
@@ -32,9 +27,6 @@ _HASH_BITS = 60
 
 
 class PriorityLevelStrategy(Strategy[Level]):
-    """The strategy for PriorityLevelConfigurations."""
-
-    # A write of the status subresource changes no metadata.
     metadata_writable_via_status = ()
     columns = ("NAME", "TYPE", "NOMINALCONCURRENCYSHARES", "QUEUES", "HANDSIZE", "QUEUELENGTHLIMIT", "AGE")
     docs = FLOW_CONTROL_DOCS
@@ -56,8 +48,7 @@ class PriorityLevelStrategy(Strategy[Level]):
         spec = obj.spec
         if (obj.metadata.name == "exempt") != (spec.type == "Exempt"):
             errors.invalid("spec.type", spec.type, "must be 'Exempt' if and only if `name` is 'exempt'")
-        # The built-in level "catch-all" must keep its default spec. Unlike `==`, `same` treats a zero field
-        # and an absent one as equal, as Kubernetes does.
+        # The built-in level "catch-all" must keep its default spec.
         if obj.metadata.name == CATCH_ALL and not same(spec, DEFAULT_PRIORITY_LEVELS[CATCH_ALL].spec):
             errors.invalid("spec", spec, f"spec of '{CATCH_ALL}' must equal the fixed value")
         if not check_supported(errors, "spec.type", spec.type, ("Exempt", "Limited")):

@@ -1,8 +1,4 @@
-"""The API strategy for ReplicaSet: its rules for writes, and how it is printed.
-
-A ReplicaSet keeps a number of identical pods running. Most are created by Deployments. The base class in
-`strategy.py` documents each attribute and hook of a strategy.
-"""
+"""The strategy for ReplicaSet."""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, TypeVar, cast
@@ -21,7 +17,6 @@ if TYPE_CHECKING:
     from orchestra.objects.kinds.families import ReplicaSetLike
     from orchestra.pb import meta
 
-# The texts for `kubectl explain` and OpenAPI, by type and field. The key "" describes the type itself.
 DOCS = {
     "ReplicaSet": {
         "": "Keeps a number of identical pods running. Most are created by Deployments.",
@@ -54,7 +49,6 @@ ReplicasT = TypeVar("ReplicasT", bound="ReplicaSetLike")
 class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
     """The base class with what the strategies for ReplicaSets and ReplicationControllers share."""
 
-    # A name that is not a DNS label gets the warning "this is used in Pod names and hostnames, ...".
     name_is_used_in = "Pod names and hostnames"
     columns = ("NAME", "DESIRED", "CURRENT", "READY", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
@@ -71,7 +65,6 @@ class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
             str(obj.status.replicas),
             str(obj.status.readyReplicas),
             age(obj.metadata, now_ns),
-            # The cells of the columns CONTAINERS and IMAGES.
             *container_cells(obj.spec.template.spec.containers),
             self._selector_text(obj),
         ]
@@ -81,7 +74,6 @@ class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
         return selector_text(cast("meta.LabelSelector", obj.spec.selector))
 
     def related_queries(self, obj: ReplicasT) -> RelatedQuery:
-        # Selects the workload's pods, which are fetched and passed to `describe` as `related`.
         return RelatedQuery(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
 
     def describe(self, out: Description, obj: ReplicasT, related: Sequence[core.Pod]) -> None:
@@ -93,7 +85,6 @@ class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
         out.annotations(obj.metadata.annotations)
         out.controlled_by(obj.metadata)
         out.field("Replicas", f"{obj.status.replicas} current / {obj.spec.replicas} desired")
-        # Orchestra can scale an idle workload to zero. For any workload not in that state, the text is "".
         if scaled_to_zero_text := sleep_text(obj):
             out.field("State", scaled_to_zero_text)
         describe_pod_counts(out, obj.metadata.uid, related)
@@ -102,8 +93,6 @@ class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
 
 
 class ReplicaSetStrategy(ReplicasStrategy[apps.ReplicaSet]):
-    """The strategy for ReplicaSets."""
-
     docs = DOCS
 
     def set_defaults(self, obj: apps.ReplicaSet) -> None:
@@ -141,5 +130,4 @@ def describe_pod_counts(out: Description, uid: str, pods: Sequence[core.Pod]) ->
     out.field("Pods Status", " / ".join(f"{phases.count(phase)} {name}" for phase, name in counts))
 
 
-# `strategy.strategy_of` imports this module and reads this variable.
 STRATEGY = ReplicaSetStrategy()

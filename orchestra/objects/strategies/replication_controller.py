@@ -1,9 +1,4 @@
-"""The strategy for ReplicationController: how the API server defaults, validates and prints this kind.
-
-A ReplicationController is the predecessor of a ReplicaSet, and has a plain map of labels as its selector.
-`ReplicasStrategy` has what the two kinds share. The base class in `strategy.py` documents each attribute and
-hook of a strategy.
-"""
+"""The strategy for ReplicationController."""
 
 from orchestra.objects.defaults import set_if_absent, set_pod_spec_defaults
 from orchestra.objects.printers.labels import labels_text
@@ -11,8 +6,6 @@ from orchestra.objects.strategies.replica_set import ReplicasStrategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
-# The descriptions for `orchestra explain` and OpenAPI, by protobuf message and field. The key "" describes
-# the message itself.
 DOCS = {
     "ReplicationController": {
         "": "Keeps a number of identical pods running. ReplicaSet is its successor.",
@@ -30,10 +23,9 @@ DOCS = {
 
 
 class ReplicationControllerStrategy(ReplicasStrategy[core.ReplicationController]):
-    """The strategy for ReplicationControllers. The selector and labels default to the template's labels."""
+    """The selector and labels default to the template's labels."""
 
-    # As in Kubernetes, a delete without a propagation policy leaves the pods running. Orchestra's own gRPC
-    # API ignores this attribute.
+    # As in Kubernetes, a delete without a propagation policy leaves the pods running.
     orphans_by_default = True
     docs = DOCS
 
@@ -75,7 +67,7 @@ class ReplicationControllerStrategy(ReplicasStrategy[core.ReplicationController]
         return str(selector_from_map(obj.spec.selector))
 
     def _selector_text(self, obj: core.ReplicationController) -> str:
-        """Returns the selector as `get` and `describe` print it. It overrides the base class's method."""
+        """Returns the selector as `get` and `describe` print it."""
         return labels_text(obj.spec.selector)
 
 

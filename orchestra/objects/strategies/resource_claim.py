@@ -1,9 +1,4 @@
-"""The API strategy for ResourceClaim: its rules for writes, and how it is printed.
-
-A ResourceClaim is a request for devices, which pods refer to in spec.resourceClaims (dynamic resource
-allocation). The base class in `strategy.py` documents each attribute and hook of a strategy. `strategy.py`
-imports this module on demand, and reads `STRATEGY`.
-"""
+"""The strategy for ResourceClaim."""
 
 from orchestra.objects.defaults import set_device_claim_defaults
 from orchestra.objects.devices import RESERVATIONS_MAX
@@ -12,7 +7,6 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import resource
 
-# The texts for `kubectl explain` and OpenAPI, by type and field. The key "" describes the type itself.
 DOCS = {
     "ResourceClaim": {
         "": "A request for devices, which pods name in spec.resourceClaims.",
@@ -39,14 +33,9 @@ def _allocated_devices(claim: resource.ResourceClaim) -> set[tuple[str, str, str
 
 
 class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
-    """The strategy for ResourceClaims.
+    """Source: Kubernetes' ValidateResourceClaim and ValidateResourceClaimStatusUpdate."""
 
-    Source: Kubernetes' ValidateResourceClaim and ValidateResourceClaimStatusUpdate.
-    """
-
-    # When a REST client writes the `status` subresource, its changes to the metadata are ignored.
     metadata_writable_via_status = ()
-    # The server does not maintain metadata.generation.
     has_generation = False
     columns = ("NAME", "STATE", "AGE")
     docs = DOCS
@@ -90,7 +79,6 @@ class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
             for field in ("resource", "name", "uid"):
                 if not getattr(consumer, field):
                     errors.required(f"{path}.{field}")
-            # Reports a uid that is in `seen` as a duplicate, and adds the uid to `seen`.
             errors.unique(f"{path}.uid", consumer.uid, seen)
         if status.reservedFor and not status.HasField("allocation"):
             errors.forbidden("status.reservedFor", "may not be specified when `allocated` is not set")

@@ -1,15 +1,10 @@
-"""The API strategy for ResourceClaimTemplate: its defaults and its validation.
-
-A ResourceClaimTemplate describes the ResourceClaim to create for each pod that refers to it. The base class
-in `strategy.py` documents each attribute and hook of a strategy.
-"""
+"""The strategy for ResourceClaimTemplate."""
 
 from orchestra.objects.defaults import set_device_claim_defaults
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import resource
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "ResourceClaimTemplate": {
         "": "The template of a ResourceClaim that is created for each pod.",
@@ -19,9 +14,8 @@ DOCS = {
 
 
 class ResourceClaimTemplateStrategy(Strategy[resource.ResourceClaimTemplate]):
-    """The strategy for ResourceClaimTemplates. The spec is immutable."""
+    """The spec is immutable."""
 
-    # Objects of this kind have no metadata.generation.
     has_generation = False
     docs = DOCS
 
@@ -32,9 +26,7 @@ class ResourceClaimTemplateStrategy(Strategy[resource.ResourceClaimTemplate]):
         from orchestra.objects.validation.devices import validate_claim_spec
         from orchestra.objects.validation.metadata import validate_template_metadata
 
-        # A problem that is recorded in `errors.lenient` is an error in the Kubernetes REST API, but only a
-        # warning in Orchestra's own gRPC API. Orchestra 0.4.0 accepted invalid metadata here, and its gRPC
-        # clients must keep working.
+        # Orchestra 0.4.0 accepted invalid metadata here.
         validate_template_metadata(errors.lenient, obj.spec.metadata, "spec.metadata")
         validate_claim_spec(errors, obj.spec.spec, "spec.spec")
 

@@ -1,18 +1,4 @@
-"""The API strategy for ResourceQuota: its rules for writes, and how it is printed.
-
-A ResourceQuota limits the total resource usage and the number of objects in a namespace. The base class in
-`strategy.py` documents each attribute and hook of a strategy.
-
-`errors` collects the violations. Its checks `one_of` and `check` also return whether the value is valid, and
-`quantity` returns the parsed value, or None if it is invalid. With `optional=False`, `one_of` rejects "" too.
-
-`errors.with_kubernetes_path` and `errors.with_kubernetes_reason` return a view of `errors`. For violations
-recorded through it, REST clients such as kubectl see the field path or reason that Kubernetes would report,
-while Orchestra's command line shows the check's own, such as a path that includes the list index.
-
-`kind_using(name)` returns the built-in kind whose objects consume a quota resource, such as Pod for
-`requests.cpu`, or None if there is none.
-"""
+"""The strategy for ResourceQuota."""
 
 from collections.abc import Iterable, Sequence
 
@@ -28,7 +14,6 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import INVALID, REQUIRED, FieldErrors
 from orchestra.pb import core
 
-# The texts for `explain` and OpenAPI, by protobuf message and field. The key "" describes the message itself.
 DOCS = {
     "ResourceQuota": {
         "": "Limits the total resource usage and the number of objects in a namespace.",
@@ -63,12 +48,8 @@ _EXAMPLES = "pods, requests.cpu, limits.memory, requests.example.com/gpu or coun
 
 
 class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
-    """The strategy for ResourceQuotas."""
-
-    # Objects of this kind have no metadata.generation.
     has_generation = False
     columns = ("NAME", "REQUEST", "LIMIT", "AGE")
-    # The output of `describe` ends with a section for Events only if the object has any.
     describes_events = "if any"
     docs = DOCS
 
@@ -79,7 +60,6 @@ class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
 
     def validate(self, errors: FieldErrors, obj: core.ResourceQuota) -> None:
         for name, quantity in sorted(obj.spec.hard.items()):
-            # `string` is the text of a Quantity message, such as "500m".
             _validate_hard_limit(errors, name, quantity.string)
         # This list has the entries of spec.scopes first, each as a requirement with the operator Exists, and
         # then those of spec.scopeSelector.
@@ -150,7 +130,6 @@ def _validate_hard_limit(errors: FieldErrors, name: str, text: str) -> None:
     if errors.check(path, name, names.qualified_name) and "/" not in name and kind_using(name) is None:
         errors.invalid(path, name, f"must be a resource of quotas, such as {_EXAMPLES}")
     amount = errors.quantity(path, text)
-    # `nanos` is the quantity in billionths, so a remainder means that it is fractional.
     if amount is not None and amount.nanos % NANO and not name.endswith(("cpu", "memory", "storage")):
         errors.invalid(path, text, "must be an integer")
 
@@ -164,8 +143,7 @@ def _validate_scope(
     name = requirement.scopeName
     operator = requirement.operator
     scope = SCOPES[name]
-    # `has_names` marks the scopes that select by the name of a class, such as a PriorityClass. Only these
-    # take values.
+    # Only the scopes that select by the name of a class, such as a PriorityClass, take values.
     operators = ("DoesNotExist", "Exists", "In", "NotIn") if scope.has_names else ("Exists",)
     errors.with_kubernetes_reason(INVALID).one_of(f"{path}.operator", operator, operators, optional=False)
     if bool(requirement.values) != (operator in ("In", "NotIn")):
@@ -177,7 +155,7 @@ def _validate_scope(
         # A BestEffort pod has no requests or limits for cpu and memory.
         is_never_used = name == "BestEffort" and resource.endswith(("cpu", "memory"))
         # Reject a standard resource that objects in this scope never consume, because its usage would always
-        # be 0. `scope.kind` is the kind that the scope applies to: Pod or PersistentVolumeClaim.
+        # be 0.
         if "/" not in resource and (is_never_used or kind_using(resource) not in (scope.kind, None)):
             errors.invalid(path, name, f"the scope does not apply to {resource}")
 

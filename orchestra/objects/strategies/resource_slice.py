@@ -1,14 +1,4 @@
-"""How the API server validates and prints ResourceSlices: its "strategy" for this kind.
-
-A ResourceSlice lists devices that a driver offers on one node or on several (dynamic resource allocation).
-The base class in `strategy.py` documents each attribute and hook of a strategy.
-
-A violation that is added to `errors.lenient` rejects only writes through the REST API. Orchestra's own gRPC
-API accepts such a write with a warning, because release 0.4.0 accepted it.
-
-`errors.check` applies a syntax check from `names` to a value, and returns whether it passes.
-`errors.check_if_set` applies one to the named field of a message, unless that field is unset.
-"""
+"""The strategy for ResourceSlice."""
 
 from collections.abc import Iterator
 
@@ -20,7 +10,6 @@ from orchestra.objects.times import time_from_ns
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import resource
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "ResourceSlice": {
         "": "Devices that a driver publishes, which are available on one node or on several.",
@@ -58,7 +47,7 @@ def _validate_device_nodes(
 
 
 class ResourceSliceStrategy(Strategy[resource.ResourceSlice]):
-    """The strategy for ResourceSlices. The driver, the pool's name and nodeName are immutable."""
+    """The driver, the pool's name and nodeName are immutable."""
 
     columns = ("NAME", "NODE", "DRIVER", "POOL", "AGE")
     docs = DOCS
@@ -143,5 +132,4 @@ class ResourceSliceStrategy(Strategy[resource.ResourceSlice]):
         return [obj.metadata.name, spec.nodeName, spec.driver, spec.pool.name, age(obj.metadata, now_ns)]
 
 
-# `strategy_of` in `strategy.py` looks up this variable by its name.
 STRATEGY = ResourceSliceStrategy()

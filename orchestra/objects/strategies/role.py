@@ -1,8 +1,4 @@
-"""The API strategy for Role: how it is validated, documented and printed.
-
-A Role is a set of RBAC permissions in one namespace. The base class in `strategy.py` documents each attribute
-and hook of a strategy.
-"""
+"""The strategy for Role."""
 
 from collections.abc import Iterable, Sequence
 from typing import TypeVar
@@ -16,7 +12,6 @@ from orchestra.pb import rbac
 
 RULE_COLUMNS = ("Resources", "Non-Resource URLs", "Resource Names", "Verbs")
 
-# The texts for `explain` and OpenAPI, by protobuf message and field. The key "" describes the message itself.
 DOCS = {
     "Role": {
         "": "A set of permissions in one namespace. A RoleBinding grants them.",
@@ -57,10 +52,8 @@ class RoleStrategy(Strategy[RoleT]):
     """The strategy for Roles, and the base class of the strategy for ClusterRoles."""
 
     allows_create_on_update = True
-    # The name need only be valid as one segment of a URL path, so it may be "system:viewer", for example.
     name_syntax = "path_segment"
     columns = ("NAME", "CREATED AT")
-    # The output of `describe` has no section of Events.
     describes_events = "never"
     docs = DOCS
 

@@ -1,9 +1,4 @@
-"""The API strategy for RoleBinding: its rules for writes, and how it is printed.
-
-A RoleBinding grants a Role or a ClusterRole to users, groups and ServiceAccounts in one namespace. The base
-class in `strategy.py` documents each attribute and hook of a strategy. `RoleBindingLike` is a RoleBinding or
-a ClusterRoleBinding.
-"""
+"""The strategy for RoleBinding."""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
@@ -23,7 +18,6 @@ if TYPE_CHECKING:
 _SUBJECT_KINDS = ("User", "Group", "ServiceAccount")
 _RBAC_API_GROUP = ROLE.group
 
-# The texts for `explain` and OpenAPI, by type name and then field name. The key "" describes the type itself.
 DOCS = {
     "RoleBinding": {
         "": "Gives a Role or a ClusterRole to its subjects, in its own namespace.",
@@ -48,11 +42,9 @@ class RoleBindingStrategy(Strategy["RoleBindingLike"]):
     """The strategy for RoleBindings, and the base class of the strategy for ClusterRoleBindings."""
 
     allows_create_on_update = True
-    # The function in `names` that checks metadata.name.
     name_syntax = "path_segment"
     columns = ("NAME", "ROLE", "AGE")
     wide_columns = ("USERS", "GROUPS", "SERVICEACCOUNTS")
-    # The output of `describe` has no section for Events.
     describes_events = "never"
     docs = DOCS
 
@@ -68,7 +60,6 @@ class RoleBindingStrategy(Strategy["RoleBindingLike"]):
         errors.one_of("roleRef.apiGroup", obj.roleRef.apiGroup, (_RBAC_API_GROUP,))
         if obj.roleRef.kind not in role_kinds:
             errors.not_supported("roleRef.kind", obj.roleRef.kind, role_kinds)
-        # Reports an empty name as missing, and checks the syntax of any other.
         errors.check_required("roleRef.name", obj.roleRef.name, names.path_segment)
         for index, subject in enumerate(obj.subjects):
             path = f"subjects[{index}]"
@@ -101,7 +92,6 @@ class RoleBindingStrategy(Strategy["RoleBindingLike"]):
         ]
 
     def describe(self, out: Description, obj: "RoleBindingLike", related: Sequence[ApiObject]) -> None:
-        """Writes the text of `orchestra describe` to `out`, from `obj` alone. `level` is the indentation."""
         out.metadata(obj.metadata)
         out.line("Role:")
         out.field("Kind", obj.roleRef.kind, level=1)

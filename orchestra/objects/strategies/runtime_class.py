@@ -1,11 +1,4 @@
-"""The API strategy for RuntimeClass: its rules for writes, and how it is printed.
-
-A RuntimeClass is a container runtime configuration, which a pod selects in spec.runtimeClassName. The base
-class in `strategy.py` documents each attribute and hook of a strategy.
-
-A violation that is added to `errors.lenient` rejects only writes through Kubernetes' REST API. Writes through
-Orchestra's own gRPC API succeed with a warning, because Orchestra 0.4.0 accepted such objects.
-"""
+"""The strategy for RuntimeClass."""
 
 from collections.abc import Iterator
 
@@ -18,7 +11,6 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import node
 
-# The texts for `orchestra explain` and OpenAPI, by type and field. The key "" describes the type itself.
 DOCS = {
     "RuntimeClass": {
         "": "A configuration of the runtime, which pods select with spec.runtimeClassName.",
@@ -42,7 +34,7 @@ DOCS = {
 
 
 class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
-    """The strategy for RuntimeClasses. The handler is immutable."""
+    """The handler is immutable."""
 
     allows_create_on_update = True
     update_requires_resource_version = True
@@ -57,13 +49,11 @@ class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
         errors.check("handler", obj.handler, names.dns_label)
         validate_resource_list(errors, obj.overhead.podFixed, "overhead.podFixed")
         validate_labels(errors, obj.scheduling.nodeSelector, "scheduling.nodeSelector")
-        # REST clients get the same field paths as from Kubernetes, which repeats a word in them:
-        # scheduling.tolerations.tolerations[0] where our own path is scheduling.tolerations[0].
+        # Kubernetes repeats a word in these paths: scheduling.tolerations.tolerations[0].
         toleration_errors = errors.with_kubernetes_path(
             path="scheduling", kubernetes_path="scheduling.tolerations"
         )
         validate_tolerations(toleration_errors, obj.scheduling, path="scheduling")
-        # `unique` reports a toleration that is already in `seen`, and otherwise adds it there.
         seen = set[tuple[str, ...]]()
         for index, each in enumerate(obj.scheduling.tolerations):
             identity = (each.key, each.operator, each.value, each.effect)
@@ -78,7 +68,6 @@ class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
 
         for key in sorted(WARNING_BY_DEPRECATED_LABEL.keys() & obj.scheduling.nodeSelector):
             yield Violation("scheduling.nodeSelector", WARNING_BY_DEPRECATED_LABEL[key])
-        # This warns if Orchestra's container runtime does not support the handler.
         if warning := handler_warning(obj.handler):
             yield Violation("handler", warning)
         # Agents do not read RuntimeClasses. They know only the name in the pod.

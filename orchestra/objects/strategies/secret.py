@@ -1,8 +1,4 @@
-"""The API strategy for Secret: its rules for writes, and how it is printed.
-
-A Secret holds passwords, keys or certificates for pods. The base class in `strategy.py` documents each
-attribute and hook of a strategy.
-"""
+"""The strategy for Secret."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -17,7 +13,6 @@ from orchestra.objects.validation.config_data import BYTES_MAX, check_immutable,
 from orchestra.objects.validation.violations import FieldErrors, WarningWithoutPath
 from orchestra.pb import core
 
-# The texts for `orchestra explain` and OpenAPI, by type and field. The key "" describes the type itself.
 DOCS = {
     "Secret": {
         "": "Confidential data for pods: passwords, keys, certificates.",
@@ -45,13 +40,12 @@ _REQUIRED_KEYS: Mapping[str, tuple[str, ...]] = {
 
 
 class SecretStrategy(Strategy[core.Secret]):
-    """The strategy for Secrets. Tables, descriptions and error messages never contain a secret value.
+    """Tables, descriptions and error messages never contain a secret value.
 
     Source: Kubernetes' ValidateSecret and ValidateSecretUpdate.
     """
 
     columns = ("NAME", "TYPE", "DATA", "AGE")
-    # The output of `describe` has a section of Events only if there are any.
     describes_events = "if any"
     docs = DOCS
 
@@ -68,7 +62,6 @@ class SecretStrategy(Strategy[core.Secret]):
     def validate_update(self, errors: FieldErrors, new: core.Secret, old: core.Secret) -> None:
         if new.type != old.type:
             errors.immutable("type", new.type)
-        # `changed` tells which fields differ. A change is rejected if `old` has `immutable: true`.
         check_immutable(errors, new, old, changed={"data": new.data != old.data})
 
     def warnings(self, obj: core.Secret) -> Iterator[Violation]:
@@ -126,7 +119,6 @@ def _validate_required_keys(errors: FieldErrors, secret: core.Secret) -> None:
 
 def _is_json_object_or_null(value: bytes) -> bool:
     try:
-        # Like `json.loads`, but if the caller is a worker thread, a large value does not hog the GIL.
         return isinstance(large_json.loads(value), dict | None)
     except (ValueError, RecursionError):
         return False

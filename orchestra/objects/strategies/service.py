@@ -1,11 +1,4 @@
-"""The API strategy for Service: its rules for writes, and how it is printed.
-
-The base class in `strategy.py` documents each attribute and hook of a strategy. Other code gets this module's
-`STRATEGY` through `strategy.strategy_of`.
-
-NODE_PORT_TYPES are NodePort and LoadBalancer. `is_external(spec)` is true for these types, and for a
-ClusterIP Service with externalIPs. `has_health_check(spec)` is true if it needs a healthCheckNodePort.
-"""
+"""The strategy for Service."""
 
 from collections.abc import Iterable, Iterator, Sequence
 
@@ -40,7 +33,6 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads.scale_to_zero import are_connections_held
 from orchestra.pb import core, discovery
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "Service": {
         "": "A stable address for a changing set of pods. Connections are balanced over the ready ones.",
@@ -89,15 +81,12 @@ _AFFINITY_SECONDS_DEFAULT = 10_800
 
 
 class ServiceStrategy(Strategy[core.Service]):
-    """The strategy for Services.
-
-    Cluster IPs and node ports are allocated later in the write, by `orchestra.store.objects.allocators`. An
-    update that omits them keeps the allocated values.
+    """Cluster IPs and node ports are allocated later in the write, by `orchestra.store.objects.allocators`.
+    An update that omits them keeps the allocated values.
     """
 
     allows_create_on_update = True
     name_syntax = "dns_1035_label"
-    # The objects have no metadata.generation.
     has_generation = False
     columns = ("NAME", "TYPE", "CLUSTER-IP", "EXTERNAL-IP", "PORT(S)", "AGE")
     wide_columns = ("SELECTOR",)
@@ -124,7 +113,6 @@ class ServiceStrategy(Strategy[core.Service]):
             spec.allocateLoadBalancerNodePorts = True
 
     def prepare_create(self, obj: core.Service, now_ns: int) -> None:
-        # This puts the cluster IPs in canonical form, and clears the IP families for type ExternalName.
         normalize_addresses(obj.spec)
 
     def prepare_update(self, new: core.Service, old: core.Service, now_ns: int) -> None:
@@ -133,7 +121,6 @@ class ServiceStrategy(Strategy[core.Service]):
         The allocated values are the cluster IPs, the IP families, the node ports and healthCheckNodePort.
         Source: Kubernetes' patchAllocatedValues and dropTypeDependentFields.
         """
-        # The cluster IPs and the IP families.
         keep_addresses(new.spec, old.spec)
         _keep_load_balancer(new, old)
         _keep_node_ports(new.spec, old.spec)
@@ -207,7 +194,7 @@ class ServiceStrategy(Strategy[core.Service]):
         ]
 
     def related_queries(self, obj: core.Service) -> RelatedQuery:
-        """Returns the query for the EndpointSlices that `describe` receives as `related`."""
+        """Returns the query for the Service's EndpointSlices."""
         labels = f"kubernetes.io/service-name={obj.metadata.name}"
         return RelatedQuery(ENDPOINT_SLICE, obj.metadata.namespace, labels=labels)
 
@@ -341,8 +328,8 @@ def endpoints_text(slices: Sequence[discovery.EndpointSlice], port_name: str) ->
         if not endpoint.conditions.HasField("ready") or endpoint.conditions.ready
         for address in endpoint.addresses
     ]
-    # With Orchestra's scale-to-zero feature, an idle workload has no pods ("asleep"). Nodes then delay
-    # ("hold") new connections to its Service until a pod is ready again.
+    # A workload that is scaled to zero is "asleep". Nodes then hold new connections to its Service until a
+    # pod is ready again.
     return (
         "<asleep or waking: connections are held>"
         if are_connections_held(slices)

@@ -1,9 +1,4 @@
-"""The API strategy for ServiceAccount: its rules for writes, and how it is printed.
-
-A ServiceAccount is the identity with which a pod's processes call the API. `strategy.py` documents each
-attribute and hook of the base class, and finds this strategy through the variable `STRATEGY` below. A
-`Violation` is a field path with a message, and serves for warnings as well as for errors.
-"""
+"""The strategy for ServiceAccount."""
 
 from collections.abc import Iterator
 
@@ -12,7 +7,6 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.pb import core
 
 _ENFORCE_MOUNTABLE = "kubernetes.io/enforce-mountable-secrets"
-# The descriptions for `explain` and OpenAPI: type name -> field name -> text. The field "" is the whole type.
 DOCS = {
     "ServiceAccount": {
         "": "The API identity of the pods that name it in spec.serviceAccountName. RoleBindings grant it "
@@ -25,9 +19,6 @@ DOCS = {
 
 
 class ServiceAccountStrategy(Strategy[core.ServiceAccount]):
-    """The strategy for ServiceAccounts."""
-
-    # The columns that `get -o wide` adds to NAME and AGE.
     wide_columns = ("SECRETS",)
     docs = DOCS
 

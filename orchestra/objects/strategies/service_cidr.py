@@ -1,8 +1,4 @@
-"""The API strategy for ServiceCIDR: its rules for writes, and how it is printed.
-
-A ServiceCIDR is an address range from which Services get their cluster IPs. The base class in `strategy.py`
-documents each attribute and hook of a strategy.
-"""
+"""The strategy for ServiceCIDR."""
 
 from collections.abc import Callable
 
@@ -13,7 +9,6 @@ from orchestra.objects.times import time_from_ns
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import networking
 
-# The texts for `orchestra explain` and OpenAPI, by API type and field. The key "" describes the type itself.
 DOCS = {
     "ServiceCIDR": {
         "": "An address range from which services get their cluster IPs. The default ServiceCIDR, named "
@@ -24,15 +19,7 @@ DOCS = {
     "ServiceCIDRSpec": {"": "The range.", "cidrs": "One range, or an IPv4 and an IPv6 range."},
 }
 # Unlike Kubernetes, Orchestra keeps the cluster's other network settings in annotations of the default
-# ServiceCIDR, which is named "kubernetes" (`ranges.KUBERNETES`). This maps each annotation to a parser that
-# raises ValueError for an invalid value. `ranges.split` splits a value at its commas.
-#   POD_CIDRS        the ranges of pod addresses, such as 10.244.0.0/16, separated by commas
-#   POD_CIDR_LIMITS  the ranges, such as 10.192.0.0/10, within which Orchestra doubles a full pod range
-#   DOMAIN           the cluster's DNS domain
-#   POOL             the address pool for LoadBalancer Services
-#   FORMER_POOL      earlier values of POOL; a controller clears them once no Service has such an address
-#   ENCRYPTION       which traffic between nodes is encrypted
-#   MESH_CIDR        the range of the addresses in the WireGuard mesh between sites
+# ServiceCIDR. This maps each annotation to a parser that raises ValueError for an invalid value.
 _ANNOTATIONS: dict[str, Callable[[str], object]] = {
     ranges.POD_CIDRS: lambda text: ranges.parse_pod_cidrs(ranges.split(text)),
     ranges.POD_CIDR_LIMITS: lambda text: (
@@ -47,13 +34,10 @@ _ANNOTATIONS: dict[str, Callable[[str], object]] = {
 
 
 class ServiceCIDRStrategy(Strategy[networking.ServiceCIDR]):
-    """The strategy for ServiceCIDRs.
-
-    Existing ranges are immutable, except in the default ServiceCIDR, because that one cannot be deleted and
+    """Existing ranges are immutable, except in the default ServiceCIDR, which cannot be deleted and
     recreated.
     """
 
-    # A write of the status subresource changes no metadata.
     metadata_writable_via_status = ()
     has_generation = False
     columns = ("NAME", "CIDRS", "AGE")

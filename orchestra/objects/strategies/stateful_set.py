@@ -1,8 +1,4 @@
-"""The API strategy for StatefulSet: its rules for writes, and how it is printed.
-
-A StatefulSet runs numbered pods that keep their names and their volumes. The base class in `strategy.py`
-documents each attribute and hook of a strategy.
-"""
+"""The strategy for StatefulSet."""
 
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
@@ -24,7 +20,6 @@ from orchestra.pb import apps, storage
 if TYPE_CHECKING:
     from orchestra.pb import core
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "StatefulSet": {
         "": "Runs numbered pods that keep their names and their volumes. At most one pod with each number "
@@ -89,8 +84,6 @@ _NAME_LENGTH_MAX = 52
 
 
 class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
-    """The strategy for StatefulSets."""
-
     name_syntax = "dns_label"
     columns = ("NAME", "READY", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES")
@@ -136,8 +129,6 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
     def validate_update(self, errors: FieldErrors, new: apps.StatefulSet, old: apps.StatefulSet) -> None:
         from orchestra.objects.codec import to_json
 
-        # Kubernetes reports these errors at the field path "spec". `with_kubernetes_path` records both paths:
-        # REST clients get "spec", and Orchestra's command line gets the path of the changed field.
         for field in ("selector", "serviceName", "podManagementPolicy"):
             if getattr(new.spec, field) != getattr(old.spec, field):
                 errors.with_kubernetes_path(f"spec.{field}", "spec").forbidden(
@@ -169,7 +160,6 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
 
     def update_warnings(self, new: apps.StatefulSet, old: apps.StatefulSet) -> Iterator[Violation]:
         if new.spec != old.spec:
-            # These are the warnings about the pod template.
             yield from super().warnings(new)
         # The capital S is no typo: Kubernetes spells the field path this way in its warnings for an update.
         yield from self._claim_and_history_warnings(new, resources_path="Spec.resources")
@@ -193,7 +183,6 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         ]
 
     def related_queries(self, obj: apps.StatefulSet) -> RelatedQuery:
-        # The pods that this query lists are passed to `describe` as `related`.
         return RelatedQuery(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
 
     def describe(self, out: Description, obj: apps.StatefulSet, related: "Sequence[core.Pod]") -> None:
@@ -207,7 +196,6 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         out.labels("Labels", obj.metadata.labels)
         out.annotations(obj.metadata.annotations)
         out.field("Replicas", f"{spec.replicas} desired | {obj.status.replicas} total")
-        # Orchestra can scale an idle workload to zero. `sleep_text` describes that state, or returns "".
         if state := sleep_text(obj):
             out.field("State", state)
         out.field("Update Strategy", update.type)
@@ -215,7 +203,6 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
             out.field("Partition", update.rollingUpdate.partition, level=1)
         if update.rollingUpdate.HasField("maxUnavailable"):
             out.field("MaxUnavailable", intstr.value_of(update.rollingUpdate.maxUnavailable), level=1)
-        # Writes the line "Pods Status", which counts the set's pods by phase.
         describe_pod_counts(out, obj.metadata.uid, related)
         describe_template(out, spec.template)
         _describe_claims(out, spec.volumeClaimTemplates)
@@ -233,5 +220,4 @@ def _describe_claims(out: Description, claims: Sequence[storage.PersistentVolume
         out.field("Access Modes", f"[{' '.join(claim.spec.accessModes)}]", level=1)
 
 
-# `strategy.py` finds a kind's strategy under this name in the kind's module.
 STRATEGY = StatefulSetStrategy()

@@ -1,11 +1,4 @@
-"""The API strategy for StorageClass: its rules for writes, and how it is printed.
-
-A StorageClass describes how volumes are provisioned. PersistentVolumeClaims select one by name. The base
-class in `strategy.py` documents each attribute and hook of a strategy.
-
-A violation that is added to `errors.lenient` is an error in the Kubernetes-compatible REST API. In
-Orchestra's own gRPC API it is by default only a warning, because release 0.4.0 accepted such objects.
-"""
+"""The strategy for StorageClass."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -31,7 +24,6 @@ from orchestra.objects.volumes import (
 )
 from orchestra.pb import storage
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "StorageClass": {
         "": "A way to provision volumes, which claims select by name.",
@@ -50,8 +42,6 @@ _BINDING_MODES = ("Immediate", "WaitForFirstConsumer")
 
 
 class StorageClassStrategy(Strategy[storage.StorageClass]):
-    """The strategy for StorageClasses."""
-
     columns = ("NAME", "PROVISIONER", "RECLAIMPOLICY", "VOLUMEBINDINGMODE", "ALLOWVOLUMEEXPANSION", "AGE")
     docs = DOCS
 
@@ -68,20 +58,14 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
     def validate(self, errors: FieldErrors, obj: storage.StorageClass) -> None:
         from orchestra.objects.validation.storage import validate_parameters
 
-        # `qualified_name` returns an error message, or None if the text is valid.
         errors.check_required("provisioner", obj.provisioner, lambda text: names.qualified_name(text.lower()))
         validate_parameters(errors, obj.parameters)
-        # PROVISIONER is Orchestra's built-in provisioner. Its parameter FOLDER_PARAMETER is the directory on
-        # the nodes in which it creates volumes.
         folder = obj.parameters.get(FOLDER_PARAMETER, "/")
         if obj.provisioner == PROVISIONER and (not folder.startswith("/") or ".." in folder.split("/")):
             errors.invalid(f"parameters[{FOLDER_PARAMETER}]", folder, "must be an absolute path without '..'")
         if obj.provisioner == PROVISIONER and SOURCE_PARAMETER in obj.parameters:
             source = obj.parameters[SOURCE_PARAMETER]
             errors.one_of(f"parameters[{SOURCE_PARAMETER}]", source, SOURCE_TYPES, optional=False)
-        # This annotation of Orchestra's selects whether a claim must fit into the free space of a node's
-        # disk, and how existing volumes count. `space_rule` returns its value, or the default if it is
-        # missing. With `optional=False`, "" is invalid.
         errors.one_of(
             f"metadata.annotations[{SPACE_ANNOTATION}]", space_rule(obj), SPACE_RULES, optional=False
         )
@@ -123,7 +107,6 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
         ]
 
     def describe(self, out: Description, obj: storage.StorageClass, related: Sequence[ApiObject]) -> None:
-        """Writes the output of `orchestra describe`."""
         out.name_and_namespace(obj.metadata)
         out.field("IsDefaultClass", "Yes" if is_default(obj) else "No")
         out.annotations(obj.metadata.annotations)

@@ -6,8 +6,8 @@ describer. `orchestra.objects.generic` calls the hooks during writes, and the co
 `get` and `describe`.
 
 A *strict* write follows Kubernetes' rules exactly. Writes through the REST API are always strict. A write
-through Orchestra's own gRPC API is strict only if it asks for that. Otherwise it keeps the more tolerant
-behavior of Orchestra 0.4.0, so that existing programs continue to work.
+through Orchestra's own gRPC API is strict only if it writes a custom resource. The others keep the more
+tolerant behavior of Orchestra 0.4.0, so that existing programs continue to work.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -154,10 +154,7 @@ class Strategy(Generic[ObjectT]):
         """Checks a write of the `status` subresource."""
 
     def warnings(self, obj: ObjectT) -> "Iterable[Violation]":
-        """Returns warnings about settings that are valid, but may not work as the user expects.
-
-        A `Violation` is a field's path with a message. The same class serves for errors and for warnings.
-        """
+        """Returns warnings about settings that are valid, but may not work as the user expects."""
         return ()
 
     def update_warnings(self, new: ObjectT, old: ObjectT) -> "Iterable[Violation]":

@@ -1,14 +1,4 @@
-"""The API strategy for ValidatingAdmissionPolicy: its rules for writes, and how it is printed.
-
-A ValidatingAdmissionPolicy holds CEL rules that API writes must satisfy. The base class in `strategy.py`
-documents each attribute and hook of a strategy. The API server uses the instance `STRATEGY`.
-
-`errors.check(path, text, check)` calls a function such as `kind_name_problem`, and reports the message that
-it returns, if any. `check_required` also reports an empty text as missing. `check_not_empty` reports an empty
-or false value as missing, and returns whether the value is set. `with_paths` yields each item of a list with
-its path, `PATH[INDEX]`. The module `webhooks` is not only for admission webhooks: it also has defaults and
-checks for admission policies.
-"""
+"""The strategy for ValidatingAdmissionPolicy."""
 
 import re
 
@@ -57,13 +47,9 @@ _CEL_RESERVED_WORDS = [
 
 
 class PolicyStrategy(Strategy[Policy]):
-    """The strategy for ValidatingAdmissionPolicies."""
-
     update_requires_resource_version = True
-    # A write of the `status` subresource through the REST API changes no labels or other metadata.
     metadata_writable_via_status = ()
     columns = ("NAME", "VALIDATIONS", "PARAMKIND", "AGE")
-    # The field descriptions for `explain` and OpenAPI.
     docs = ADMISSION_DOCS
 
     def set_defaults(self, obj: Policy) -> None:
@@ -96,7 +82,6 @@ class PolicyStrategy(Strategy[Policy]):
         for path, validation in with_paths("spec.validations", spec.validations):
             _validate_validation(errors, validation, path)
         _validate_audit_annotations(errors, obj)
-        # This compiles the policy's CEL expressions.
         webhooks.validate_expressions(errors, obj)
 
     def validate_status_update(self, errors: FieldErrors, new: Policy, old: Policy) -> None:

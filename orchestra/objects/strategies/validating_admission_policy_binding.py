@@ -1,10 +1,7 @@
-"""The API strategy for ValidatingAdmissionPolicyBinding: its rules for writes, and how it is printed.
+"""The strategy for ValidatingAdmissionPolicyBinding.
 
-A ValidatingAdmissionPolicyBinding activates a policy for a set of requests, and supplies its parameters. The
-base class in `strategy.py` documents each attribute and hook of a strategy.
-
-Admission webhooks select requests by the same rules as `matchResources`, so this file reuses the functions of
-the module `webhooks` for that field. The module `names` has syntax checks, such as for a DNS subdomain.
+Admission webhooks select requests by the same rules as `matchResources`, so this module reuses the functions
+of `webhooks` for that field.
 """
 
 from orchestra.objects import names
@@ -26,11 +23,8 @@ Binding = admission.ValidatingAdmissionPolicyBinding
 
 
 class PolicyBindingStrategy(Strategy[Binding]):
-    """The strategy for ValidatingAdmissionPolicyBindings."""
-
     update_requires_resource_version = True
     columns = ("NAME", "POLICYNAME", "PARAMREF", "AGE")
-    # The descriptions of the fields, for `orchestra explain`.
     docs = ADMISSION_DOCS
 
     def set_defaults(self, obj: Binding) -> None:
@@ -46,10 +40,8 @@ class PolicyBindingStrategy(Strategy[Binding]):
         path = "spec.validationActions"
         actions = set[str]()
         check_not_empty(errors, path, spec.validationActions, "at least one validation action is required")
-        # `with_paths` yields ("spec.validationActions[0]", the first action), and so on.
         for action_path, action in with_paths(path, spec.validationActions):
             check_supported(errors, action_path, action, ("Audit", "Deny", "Warn"))
-            # This reports an action that is already in `actions`, and adds it to that set.
             errors.unique(action_path, action, actions)
         if {"Deny", "Warn"} <= actions:
             errors.invalid(path, list(spec.validationActions), "must not contain both Deny and Warn")
@@ -65,7 +57,6 @@ class PolicyBindingStrategy(Strategy[Binding]):
 def _validate_param_ref(errors: FieldErrors, reference: admission.ParamRef, path: str) -> None:
     has_selector = reference.HasField("selector")
     if reference.name:
-        # The name only has to be valid as one segment of a URL path.
         errors.check(f"{path}.name", reference.name, names.path_segment)
     validate_label_selector(errors, reference.selector, f"{path}.selector")
     if reference.name and has_selector:

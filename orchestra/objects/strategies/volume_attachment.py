@@ -1,8 +1,4 @@
-"""The API strategy for VolumeAttachment: its rules for writes, and how it is printed.
-
-A VolumeAttachment asks a CSI driver to attach a volume to a node. The base class in `strategy.py` documents
-each attribute and hook of a strategy.
-"""
+"""The strategy for VolumeAttachment."""
 
 from orchestra.objects import names
 from orchestra.objects.docs.csi import CSI_DOCS
@@ -16,20 +12,17 @@ _MESSAGE_BYTES_MAX = 1024
 
 
 class VolumeAttachmentStrategy(Strategy[storage.VolumeAttachment]):
-    """The strategy for VolumeAttachments. The spec is immutable."""
+    """The spec is immutable."""
 
     update_requires_resource_version = True
-    # A write of the status subresource changes no field of `metadata`.
     metadata_writable_via_status = ()
     has_generation = False
     columns = ("NAME", "ATTACHER", "PV", "NODE", "ATTACHED", "AGE")
-    # The field descriptions for `orchestra explain` and OpenAPI.
     docs = CSI_DOCS
 
     def validate(self, errors: FieldErrors, obj: storage.VolumeAttachment) -> None:
         spec = obj.spec
         source = obj.spec.source
-        # The functions from `names` check the syntax. `check_required` also rejects an empty value.
         errors.check_required("spec.attacher", spec.attacher, names.driver_name)
         errors.check("spec.nodeName", spec.nodeName, names.dns_subdomain)
         exactly_one = "must specify exactly one of inlineVolumeSpec and persistentVolumeName"

@@ -1,9 +1,4 @@
-"""The API strategy for VolumeAttributesClass: its rules for writes, and how it is printed.
-
-A VolumeAttributesClass holds settings of volumes, such as throughput, that can change while a volume is in
-use. The base class `Strategy` documents the members that are overridden here. The API server uses the
-instance `STRATEGY`.
-"""
+"""The strategy for VolumeAttributesClass."""
 
 from orchestra.objects import names
 from orchestra.objects.printers.ages import age
@@ -11,7 +6,6 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import storage
 
-# The texts for `kubectl explain` and OpenAPI, by type and field. The key "" describes the type itself.
 DOCS = {
     "VolumeAttributesClass": {
         "": "Attributes of volumes that can change while they are in use, such as their throughput.",
@@ -22,7 +16,7 @@ DOCS = {
 
 
 class VolumeAttributesClassStrategy(Strategy[storage.VolumeAttributesClass]):
-    """The strategy for VolumeAttributesClasses. driverName and parameters are immutable."""
+    """driverName and parameters are immutable."""
 
     columns = ("NAME", "DRIVERNAME", "AGE")
     docs = DOCS
@@ -30,7 +24,6 @@ class VolumeAttributesClassStrategy(Strategy[storage.VolumeAttributesClass]):
     def validate(self, errors: FieldErrors, obj: storage.VolumeAttributesClass) -> None:
         from orchestra.objects.validation.storage import validate_parameters
 
-        # driverName must not be empty. In lower case, it must have the syntax of a label key.
         errors.check_required("driverName", obj.driverName, lambda text: names.qualified_name(text.lower()))
         if not obj.parameters:
             errors.required("parameters", "must contain at least one key/value pair")

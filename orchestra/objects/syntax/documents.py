@@ -1,11 +1,8 @@
 """Parses the bytes of a manifest, a patch or a similar file into documents, whether it is YAML or JSON.
 
 Time and memory are bounded for any input. Its size is checked before parsing. During parsing, a `Budget`
-limits the number of values in each document: `budget.values` is how many more are allowed. It also limits the
-data that YAML aliases (`*name`) expand to, as in a "billion laughs" attack: `is_used_up` is true beyond that.
-
-A `Document` has its syntax errors (`problems`), and the `root` of its tree of values. The root is None if the
-document cannot be parsed at all.
+limits the number of values in each document, and the data that YAML aliases expand to, as in a "billion
+laughs" attack.
 """
 
 from collections.abc import Iterator
@@ -30,7 +27,6 @@ def read_documents(data: bytes, budget: Budget) -> Iterator[Document]:
             f"the text is longer than the {BYTES_MAX} bytes ({BYTES_MAX // 2**20} MiB) "
             "that a manifest may be: split it into several files",
         )
-    # The data may be in UTF-8, UTF-16 or UTF-32.
     text = decode_text(data)
     if not looks_like_json(text):
         yield from read_yaml(text, budget)

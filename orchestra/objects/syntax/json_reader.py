@@ -1,8 +1,7 @@
 """Parses JSON manifests into trees in which every value has its line number, which json.loads cannot do.
 
-`documents.py` calls it. A text may have several top-level values, each of which becomes a document. The
-parser does not recurse, so deep nesting causes an error and not a stack overflow. It passes each key and
-value to a `TreeBuilder`, which assembles the tree. A `Budget` limits the number of values.
+A text may have several top-level values, each of which becomes a document. The parser does not recurse, so
+deep nesting causes an error and not a stack overflow.
 """
 
 import json
@@ -139,12 +138,9 @@ class _Reader:
     def _invalid_token_message(self) -> str:
         """Returns the error message for the text at the current position, which is not a valid token."""
         rest = self._text[self._next_non_space_position() :][:16]
-        # `first_anywhere` returns the first character that an editor does not show, such as a zero-width
-        # space, or else "".
         is_invisible_character = bool(invisible.first_anywhere(rest[:1]))
         if is_invisible_character:
             return invisible.error_message(rest[0])
-        # `explain_foreign_syntax` returns a message for a C-style comment or a Markdown fence, or else "".
         return explain_foreign_syntax(rest) or f"{rest.partition(chr(10))[0]!r} is unexpected"
 
     def _next_non_space_position(self) -> int:

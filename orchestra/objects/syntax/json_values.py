@@ -30,7 +30,7 @@ class _DictWithDuplicates(dict[str, Any]):
 def load_json(data: bytes, subject: str, values_max: int = DOCUMENT_VALUES_MAX) -> tuple[Any, list[TreePath]]:
     """Returns the parsed value, and the paths of its duplicate keys. `subject` names the text in errors.
 
-    A path is a tuple of keys and list indexes. At most 100 (PROBLEMS_MAX) are returned, sorted by length.
+    At most PROBLEMS_MAX paths are returned, sorted by length.
 
     Raises: NotJson, and BadRequest beyond DEPTH_MAX levels or `values_max` values.
     """
@@ -55,7 +55,6 @@ def load_json(data: bytes, subject: str, values_max: int = DOCUMENT_VALUES_MAX) 
     if len(data) > 2 * values_max and _count_separators(data) > values_max:
         raise too_many_values(subject, values_max)
     try:
-        # Like `json.loads`, but in a worker thread it lets other threads run while it parses a large text.
         value = large_json.loads(text, object_pairs_hook=mapping, parse_constant=_reject_constant)
     except RecursionError:
         raise _too_deep(subject) from None

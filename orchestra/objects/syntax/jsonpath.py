@@ -1,8 +1,6 @@
 """kubectl's JSONPath templates: text, `{.a.b}`, `[0]`, `[*]`, `..name`, `[?(@.a=="b")]`, `{range}` … `{end}`.
 
-The `orchestra` command uses them for `-o jsonpath=`, custom columns, `--sort-by` and `wait --for=jsonpath=`.
-The API server uses them for the printer columns of custom resources. As in Go's templates, the text between a
-pair of braces is an *action*. A missing field prints nothing.
+As in Go's templates, the text between a pair of braces is an *action*. A missing field prints nothing.
 """
 
 import json

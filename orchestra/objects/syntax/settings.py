@@ -2,7 +2,7 @@
 
 These files may contain secrets, so no error message quotes their text. An unquoted number, boolean or date
 stays a string, and the caller converts it to the setting's type. So the password `0123` is read as written.
-All errors are raised as `Unreadable`, which has a line number and a message.
+All errors are raised as `Unreadable`.
 """
 
 from collections.abc import Iterator

@@ -1,8 +1,7 @@
 """A parsed YAML or JSON document, as a tree in which every value has its line number for error messages.
 
-`yaml_reader` and `json_reader` both feed their values to a `TreeBuilder`. It enforces the limits on depth,
-number of values and expansion of YAML aliases, and finds duplicate keys. It never recurses, so no input can
-overflow the stack.
+`TreeBuilder` enforces the limits on depth, number of values and expansion of YAML aliases, and finds
+duplicate keys. It never recurses, so no input can overflow the stack.
 """
 
 from dataclasses import dataclass, field

@@ -1,8 +1,4 @@
-"""Turns PyYAML's syntax errors into messages that name the character or word at fault, and how to fix it.
-
-The readers of manifests and of configuration files call it. The result is an `Unreadable` exception with the
-line number.
-"""
+"""Turns PyYAML's syntax errors into messages that name the character or word at fault, and how to fix it."""
 
 import json
 import re
@@ -50,7 +46,7 @@ def explain(problem: yaml.MarkedYAMLError, text: str, offset: int) -> Unreadable
     line_text = lines[mark.line] if mark.line < len(lines) else ""
     # The parser often reports the line after the mistake.
     for number in range(max(min(first_line, mark.line - 1), 0), len(lines)):
-        # An invisible character, such as a zero-width space, may be the cause. `in_line` returns it, or "".
+        # An invisible character, such as a zero-width space, may be the cause.
         character = invisible.in_line(lines[number])
         message = invisible.error_message(character) if character else explain_foreign_syntax(lines[number])
         if message:

@@ -1,12 +1,9 @@
-"""Parses YAML manifests into trees in which every value has its line number. `documents.py` calls it.
+"""Parses YAML manifests into trees in which every value has its line number.
 
 Unquoted scalars have the same meaning as for kubectl (sigs.k8s.io/yaml): `yes`, `no`, `on` and `off` are
 booleans, `0777` is octal, and a date stays a string. The trees are built from PyYAML's parser events, because
-events have line numbers, and because an oversized document can then be rejected before it fills the memory.
-A `Budget` tracks how many more values a document may have, and how much more data aliases may expand to.
-
-`Unreadable` is an error after which the rest of a document cannot be parsed. That document is still yielded,
-with its errors and without a tree.
+events have line numbers, and because an oversized document can then be rejected before it fills the memory. A
+document that cannot be parsed to its end is still yielded, with its errors and without a tree.
 """
 
 import re
@@ -54,10 +51,8 @@ def read_yaml(text: str, budget: Budget) -> Iterator[Document]:
         return
     for line_offset, chunk in _chunks(without_harmless_tabs(text)):
         if chunk and not chunk.isspace():
-            # Resets the limit on the number of values, which applies to each document separately.
             budget.next_document()
             yield from _read_chunk(chunk, line_offset, budget)
-        # The budget is used up once aliases have expanded to too much data. The rest is then not read.
         if budget.is_used_up:
             break
 
@@ -118,7 +113,6 @@ def check_first_line(text: str, line_offset: int) -> None:
     YAML would read such a text as one string.
     """
     blank_lines = text[: len(text) - len(text.lstrip())].count("\n")
-    # The message is "" if the first characters begin neither a comment nor a fence.
     message = explain_foreign_syntax(text.lstrip()[:3])
     if message:
         raise Unreadable(line_offset + blank_lines + 1, f"not YAML: {message}")
@@ -140,14 +134,11 @@ def _feed(builder: TreeBuilder, event: Any, line_offset: int) -> None:
 
 
 def _scalar(builder: TreeBuilder, event: Any, line: int) -> None:
-    # In PyYAML's scalar events, `implicit[0]` is true if the scalar has neither quotes nor a tag. Such a
-    # scalar is checked for invisible characters, such as a zero-width space. A key must not contain any. In a
-    # value, `around_value` looks only at both ends, and after a leading "-", "?" or "key:".
+    # In PyYAML's scalar events, `implicit[0]` is true if the scalar has neither quotes nor a tag.
     if builder.wants_key():
         if event.anchor:
             raise Unreadable(line, f'anchor "&{event.anchor}" on a key: anchor a value instead')
         _check_visible(invisible.first_anywhere(event.value) if event.implicit[0] else "", line)
-        # `plain` means unquoted. Only such a key can be YAML's merge key `<<`.
         builder.key(event.value, line, plain=event.implicit[0])
         return
     _check_tag(event.tag, ("str", "int", "float", "bool", "null"), line)
@@ -155,7 +146,6 @@ def _scalar(builder: TreeBuilder, event: Any, line: int) -> None:
     needs_conversion = event.implicit[0] or event.tag in _NON_STRING_TAGS
     if needs_conversion:
         _check_visible(invisible.around_value(event.value) if event.implicit[0] else "", line)
-        # `text` is the scalar before the conversion: `0777`, where the value is 511.
         builder.scalar(plain_value(event.value), line, text=event.value, anchor=anchor)
     else:
         builder.scalar(event.value, line, anchor=anchor)

@@ -6,6 +6,5 @@ package has two independent uses:
 - Enforcement. In the control plane, `compiling.py` translates each policy into rules, and replaces each
   selector by a "group", the set of IP addresses that it selects. `groups.py` keeps these sets up to date.
   `node_needs.py` decides which policies and groups each node needs in order to filter its pods' traffic.
-- Explanation. `verdicts.py` evaluates the policies for a single connection. The command `orchestra can-reach`
-  uses it to tell whether the connection is allowed, and which rule decides.
+- Explanation. `verdicts.py` evaluates the policies for a single connection, for `orchestra can-reach`.
 """

@@ -1,13 +1,12 @@
 """Makes NetworkPolicy egress rules for the Kubernetes API work with whatever port the masters listen on.
 
-The masters are Orchestra's API servers. Policies are checked after a Service's address has been translated,
-so a rule must allow the API server's own port. In Kubernetes this is 443 at cloud providers and 6443
-elsewhere, so Helm charts allow those two ports. We therefore let a rule that allows either of them at a
-master's address also allow that master's real port.
+Policies are checked after a Service's address has been translated, so a rule must allow the API server's own
+port. In Kubernetes this is 443 at cloud providers and 6443 elsewhere, so Helm charts allow those two ports.
+We therefore let a rule that allows either of them at a master's address also allow that master's real port.
 
-The leading master (the one that runs the controllers) adds such rules to a copy of each policy, from which it
-computes what the nodes enforce. `verdicts.py` computes whether the policies allow a given connection without
-these extra rules. It instead treats a master's real port as 443 or 6443, and the two must agree.
+The leader adds such rules to a copy of each policy, from which it computes what the nodes enforce.
+`verdicts.py` computes whether the policies allow a given connection without these extra rules. It instead
+treats a master's real port as 443 or 6443, and the two must agree.
 """
 
 from collections.abc import Collection
@@ -30,9 +29,9 @@ ApiServer = tuple[str, int]
 def api_servers(endpoints: core.Endpoints | None) -> frozenset[ApiServer]:
     """Returns the masters that the Endpoints object `kubernetes` lists, ignoring addresses of pods.
 
-    That object is safe to trust because the leading master reverts every edit of it. EndpointSlices are not:
-    any user who may write one in the namespace `default` could label it for the Service `kubernetes`, and so
-    open the ports that it lists in the policies of every namespace.
+    That object is safe to trust because the leader reverts every edit of it. EndpointSlices are not: any user
+    who may write one in the namespace `default` could label it for the Service `kubernetes`, and so open the
+    ports that it lists in the policies of every namespace.
     """
     if endpoints is None:
         return frozenset()
@@ -66,7 +65,6 @@ def with_api_rules(
 
 
 def _has_usual_port(port: networking.NetworkPolicyPort) -> bool:
-    # This is the port's number or name, and 0 if it is unset.
     first = intstr.value_of(port.port)
     if (port.protocol or "TCP") != "TCP" or isinstance(first, str):
         return False

@@ -9,10 +9,7 @@ A compiled rule allows traffic with the addresses in its `groups` on the rule's 
 triple. An egress rule for a named port needs such a group, because the port "http" may be 80 in one
 destination pod and 8080 in another.
 
-In Orchestra, the HTTP proxy for Ingress objects and the DNS server run on every node and are not pods.
-Selectors match them as if they were pods in kube-system (SYSTEM) with the labels PROXY_LABELS and DNS_LABELS:
-the proxy only as a source, and the DNS server only as a destination. The `Role` of a connection's endpoint is
-POD, PROXY or DNS.
+Selectors match each node's proxy only as a source, and its DNS server only as a destination.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -211,7 +208,6 @@ def _ports(ports: Iterable[networking.NetworkPolicyPort]) -> tuple[list[wire.Por
 def _dns_ports(rule: wire.Rule) -> frozenset[PortName]:
     """Returns the named ports of the DNS server (53/UDP and 53/TCP) that a rule allows by their number."""
     allowed = {each.protocol for each in rule.ports if each.first <= DNS_PORT <= each.last}
-    # DNS_PORT_NAMES maps each protocol to the name of its port in CoreDNS: "dns" or "dns-tcp".
     return frozenset(each for each in DNS_PORT_NAMES.items() if rule.any_port or each[0] in allowed)
 
 

@@ -1,7 +1,7 @@
 """The message of the Event that reports packets which NetworkPolicies have dropped.
 
-A node's agent writes the message, but knows only the IP address of the remote side. The master (control plane
-server) then adds the name of the pod or node that has this address.
+A node's agent writes the message, but knows only the IP address of the remote side. The master then adds the
+name of the pod or node that has this address.
 """
 
 import re
@@ -52,9 +52,7 @@ def with_peer_name(message: str, endpoint_at: Callable[[str], TrafficEndpoint | 
     if endpoint.role is Role.POD:
         name = f"pod {endpoint.namespace}/{endpoint.name}"
     elif endpoint.role is Role.PROXY and found[1] == "from":
-        # Orchestra runs a reverse proxy for Ingresses on nodes, and the packets came from that proxy.
         name = f"the proxy of {name}"
     elif found[1] == "to" and message.startswith(f", port {DNS_PORT}/", found.end()):
-        # Each node runs its own cluster DNS server.
         name = f"the DNS server of {name}"
     return f"{message[: found.start(2)]}{name} ({found[2]}){message[found.end() :]}"

@@ -1,14 +1,7 @@
 """Keeps the members of NetworkPolicy address groups current, and sends their changes to the nodes.
 
-A *group* is the set of IP addresses that the selectors in one `from` or `to` entry of a rule match. The
-addresses belong to *endpoints*. These are pods, and also each node's ingress proxy and DNS server, which in
-Orchestra are not pods but can be selected as if they were. A node *has* a group while it enforces a policy
-that refers to the group. This module runs in the control plane. Its caller, `node_needs.py`, calls `acquire`
-and `release` to say which nodes have which groups.
-
-In a `GroupDefinition`, `scope.pods` is the pod selector, and `scope.namespaces` is a namespace's name or a
-namespace selector. A `LabelIndex` finds the objects that a selector may match, and a `SelectorIndex` finds
-the selectors that may match an object's labels. Their `candidates` may include some that do not match.
+A node *has* a group while it enforces a policy that refers to the group. The caller says with `acquire` and
+`release` which nodes have which groups.
 """
 
 from bisect import bisect_right
@@ -70,14 +63,14 @@ class _Group:
 
     def members_at(self, address: str, endpoint: TrafficEndpoint) -> list[bytes]:
         """Returns the serialized members for one address of an endpoint that the group selects."""
-        # An egress rule's named ports, as (protocol, port name). If there are any, each member is an address
-        # together with the number that the endpoint gives to one of these ports.
+        # With named ports, each member is an address together with the endpoint's number for one of these
+        # ports.
         named_ports = self.definition.names
         if not named_ports:
             # Encoded by hand for speed: the tag and length of Group.members, and then of Member.address.
             return [b"\x12%c\x0a%c%b" % (len(address) + 2, len(address), address.encode())]
         # An egress rule may combine ipBlocks with named ports. Its group then has only the endpoints whose
-        # addresses are inside the blocks. The blocks are sorted pairs of integers: (first, last address).
+        # addresses are inside the blocks.
         ip_blocks = self.definition.spans
         if ip_blocks:
             number = address_number(address)
@@ -267,5 +260,4 @@ class GroupTracker:
 def _namespace_selector(group: _Group) -> Selector | None:
     """Returns a group's namespace selector, or None if the group covers one named namespace, or all."""
     namespaces = group.definition.scope.namespaces
-    # An empty selector matches `everything`.
     return None if isinstance(namespaces, str) or namespaces.everything else namespaces

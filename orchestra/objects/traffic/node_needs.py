@@ -1,16 +1,6 @@
 """Tracks which NetworkPolicies each node needs, and produces the updates for the nodes, which enforce them.
 
-A node needs the policies that select one of its pods, and the *groups* to which those refer. A group is the
-set of IP addresses that the selectors of a `from` or `to` peer match (see `groups.py`). On the control plane
-server that is the elected leader, `control.agents.feeds.policies` passes every change of pods, nodes,
-namespaces and policies to `NodePolicyTracker`.
-
-A CompiledPolicy has a policy's protobuf message for the nodes, and the definitions of its groups by id. An
-update adds, replaces or removes a policy, a group or some of a group's members. Its protobuf message is
-`wire.Piece`. A PolicyUpdate has that message in serialized form, and a key that identifies what it is about.
-
-An *endpoint* is something that a group can contain. That is a pod, or the ingress proxy or the DNS server
-that Orchestra runs on each node, both of which have an address in the node's pod CIDR.
+A node needs the policies that select one of its pods, and the groups to which those refer.
 
 Policies with the same podSelector share one `_SelectedPods`, and these are indexed by selector. So the cost
 of a pod's change depends on the policies that select that pod, not on how many policies exist.
@@ -63,8 +53,7 @@ class _Policy:
 class NodePolicyTracker:
     """Takes the cluster's changes one at a time, and sends the resulting updates to the nodes.
 
-    Methods that return `Steps` are generators, which yield so that the caller can let other tasks run. The
-    caller must exhaust one before it makes another change. In the `set_*` methods, None removes the object.
+    In the `set_*` methods, None removes the object.
     """
 
     def __init__(self, send: Send) -> None:
@@ -112,7 +101,6 @@ class NodePolicyTracker:
     def set_pod(self, name: Name, pod: core.Pod | None) -> Steps:
         """Adds, changes or removes a pod."""
         old = self._groups.get_endpoint(name)
-        # Policies cannot select a pod that has finished or uses hostNetwork.
         new = pod_endpoint(pod) if pod is not None and pod.spec.nodeName and is_selectable(pod) else None
         if old == new:
             return
@@ -178,7 +166,6 @@ class NodePolicyTracker:
         """Returns each selection that includes a pod, paired with the pod's node."""
         if endpoint is None:
             return []
-        # The index returns a superset of the matches.
         selections = self._index.candidates(endpoint.namespace, endpoint.labels)
         return [
             (selection, endpoint.node)
@@ -189,7 +176,6 @@ class NodePolicyTracker:
     def _add_selection(self, namespace: str, selector: Selector) -> Steps:
         selection = self._selections[namespace, selector] = _SelectedPods(namespace, selector)
         self._index.add(selection, namespace, selector)
-        # `candidates` returns a superset of the namespace's endpoints that match the selector.
         for endpoint in self._groups.candidates(namespace, selector):
             if endpoint.role is Role.POD and selector.matches(endpoint.labels):
                 selection.pod_counts[endpoint.node] = selection.pod_counts.get(endpoint.node, 0) + 1

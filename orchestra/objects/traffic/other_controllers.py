@@ -1,8 +1,7 @@
 """Recognizes NetworkPolicies that were written for ingress-nginx or Traefik, and so block Orchestra's proxy.
 
 Such a policy admits the pods of that ingress controller, by their labels or their namespace. Orchestra serves
-the controller's Ingresses while it is not installed, but its proxy has other labels. Admission and the
-diagnosis of routes use this module to explain that to the user.
+the controller's Ingresses while it is not installed, but its proxy has other labels.
 """
 
 from collections.abc import Iterator

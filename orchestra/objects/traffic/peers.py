@@ -1,12 +1,8 @@
 """The endpoints of connections as NetworkPolicies see them: pods, nodes, and addresses outside the cluster.
 
-In Orchestra, the ingress proxy (which serves Ingresses) and the cluster's DNS server run on every node. Each
-uses a reserved address of the node's pod CIDR, and not the IP of a Pod object. So that policies can select
-them anyway, they count as pods in kube-system with the labels PROXY_LABELS and DNS_LABELS. `Role` says for
-which connections they do.
-
-`compiling.py` uses this module to turn policies into rules for the nodes, and `verdicts.py` to tell whether
-they allow a given connection.
+The proxy and the cluster's DNS server run on every node. Each uses a reserved address of the node's pod CIDR,
+and not the IP of a Pod object. So that policies can select them anyway, they count as pods in kube-system
+with the labels PROXY_LABELS and DNS_LABELS. `Role` says for which connections they do.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -93,7 +89,6 @@ def canonical_address(address: str) -> str:
 def named_ports(pod: core.Pod) -> dict[PortName, int]:
     """Returns the named ports of a pod's containers and sidecars. The first one of a name counts."""
     found: dict[PortName, int] = {}
-    # "Long-running" excludes the init containers that are not sidecars.
     for port in long_running_ports(pod.spec):
         if port.name:
             found.setdefault((port.protocol or "TCP", port.name), port.containerPort)

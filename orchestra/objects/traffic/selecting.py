@@ -1,7 +1,7 @@
 """Finds the names of the NetworkPolicies that select a pod, without evaluating their rules.
 
-Not every Orchestra node can enforce NetworkPolicies. The scheduler uses this module to keep a pod that a
-policy selects off such nodes.
+Not every node can enforce NetworkPolicies, so the scheduler keeps a pod that a policy selects off those that
+cannot.
 """
 
 from collections.abc import Iterable, Iterator
@@ -17,8 +17,6 @@ class PolicySelections:
     def __init__(self, policies: Iterable[networking.NetworkPolicy] = ()) -> None:
         # The pod selector of each policy, by the policy's (namespace, name).
         self._selectors: dict[tuple[str, str], Selector] = {}
-        # Narrows down the policies to test: its `candidates` returns the (namespace, name) of each policy
-        # that may select a pod with the given namespace and labels.
         self._index = SelectorIndex[tuple[str, str]]()
         for policy in policies:
             self.policy_changed(None, policy)

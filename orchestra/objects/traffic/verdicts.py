@@ -1,13 +1,7 @@
 """Decides whether NetworkPolicies allow a connection, and reports which rule is responsible.
 
-`orchestra can-reach` uses it, as does the code that explains why an Ingress or a Service is unreachable. It
-plays no part in enforcement. It shares no logic with `traffic/compiling.py`, which converts policies to the
-form that nodes enforce, so tests can compare the two implementations. Start with `PolicyEvaluator`.
-
-An endpoint is either end of a connection. Its `Role` says whether it is a pod, a node, an address outside the
-cluster, or a node's ingress proxy or DNS server. In Orchestra, the proxy and the DNS server are built into
-every node. Selectors match them as if they were pods in kube-system, where policies written for Kubernetes
-expect them.
+It plays no part in enforcement. It shares no logic with `traffic/compiling.py`, which converts policies to
+the form that nodes enforce, so tests can compare the two implementations. Start with `PolicyEvaluator`.
 
 Source: Kubernetes, "Network Policies".
 """
@@ -101,7 +95,6 @@ class RuleMatch:
 
     @property
     def allows(self) -> bool:
-        """Whether both a peer and a port match."""
         return self.fit is PeerFit.MATCH and self.has_port
 
 
@@ -117,20 +110,16 @@ class SideVerdict:
 
     @property
     def passes(self) -> bool:
-        """Whether this direction lets the connection pass."""
         return self.reason is not Reason.DENIED
 
 
 @dataclass(frozen=True, slots=True)
 class ConnectionVerdict:
-    """The verdicts of both directions."""
-
     egress: SideVerdict
     ingress: SideVerdict
 
     @property
     def passes(self) -> bool:
-        """Whether both directions let the connection pass."""
         return self.egress.passes and self.ingress.passes
 
 
@@ -138,7 +127,7 @@ class PolicyEvaluator:
     """Evaluates a set of policies.
 
     `pods` and `nodes` are needed only by `endpoint_at` and `between`, which take IP addresses. `api_servers`
-    has the IP address and the port of the API of each master (control plane server).
+    has the IP address and the port of the API of each master.
     """
 
     def __init__(
@@ -151,9 +140,7 @@ class PolicyEvaluator:
     ) -> None:
         self._api_servers = api_servers
         self._policies = sorted(policies, key=lambda each: each.metadata.name)
-        # The labels of each namespace.
         self._labels = {each.metadata.name: dict(each.metadata.labels) for each in namespaces}
-        # A pod is selectable unless it has finished or uses hostNetwork.
         endpoints = [pod_endpoint(pod) for pod in pods if is_selectable(pod) and pod.spec.nodeName]
         for node in nodes:
             name = node.metadata.name
@@ -175,7 +162,6 @@ class PolicyEvaluator:
     def endpoint_at(self, address: str) -> TrafficEndpoint:
         """Returns the pod or node that owns an IP address. An unknown address is outside the cluster."""
         address = canonical_address(address)
-        # Of several pods that list the address, `address_owner` picks the one that has started last.
         return address_owner(self._by_address.get(address, ())) or TrafficEndpoint(
             Role.OUTSIDE, addresses=(address,)
         )
@@ -191,7 +177,6 @@ class PolicyEvaluator:
         """Returns the verdict on a connection. Replies are always allowed if the connection is."""
         source = connection.source
         destination = connection.destination
-        # DNS_PORT_NAMES is a mapping by protocol, so this tests for UDP or TCP.
         is_dns = connection.port == DNS_PORT and connection.protocol in DNS_PORT_NAMES
         # Selectors match the DNS server only as the destination of DNS queries, and the proxy only as a
         # source. Any other traffic from or to them is evaluated as traffic from or to their node.
@@ -292,7 +277,6 @@ class PolicyEvaluator:
 
 
 def peers_of(rule: Rule) -> Sequence[networking.NetworkPolicyPeer]:
-    """Returns the peers of an ingress or an egress rule."""
     peers: Sequence[networking.NetworkPolicyPeer] = rule.to if hasattr(rule, "to") else getattr(rule, "from")
     return peers
 
@@ -314,7 +298,7 @@ def _matches_port(port: networking.NetworkPolicyPort, connection: PolicyConnecti
         return True
     first = intstr.value_of(port.port)
     if isinstance(first, str):
-        # The policy gives the port by name. An endpoint's `ports` has the numbers of its named ports.
+        # The policy gives the port by name.
         return connection.destination.ports.get((connection.protocol, first)) == connection.port
     return first <= connection.port <= (port.endPort or first)
 

@@ -1,7 +1,6 @@
-"""Checks the syntax of IP addresses and CIDR blocks, for the validation of objects and for controllers.
+"""Checks the syntax of IP addresses and CIDR blocks.
 
-Each function `*_problem` returns Kubernetes' error message, or None if the text is valid. Each function
-`*_warnings` yields warnings for the client, as a `Violation` with the field's `path` and a message.
+Each function `*_problem` returns Kubernetes' error message, or None if the text is valid.
 """
 
 import re
@@ -26,17 +25,14 @@ def family_of(address: str) -> str:
 
 
 def ip_problem(text: str) -> str | None:
-    """Checks for an IPv4 or IPv6 address."""
     return None if _ip_version(text) else "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)"
 
 
 def ipv4_problem(text: str) -> str | None:
-    """Checks for an IPv4 address."""
     return None if _ip_version(text) == 4 else "must be a valid IPv4 address, (e.g. 10.9.8.7)"
 
 
 def ipv6_problem(text: str) -> str | None:
-    """Checks for an IPv6 address."""
     return None if _ip_version(text) == 6 else "must be a valid IPv6 address, (e.g. 2001:db8::ffff)"
 
 
@@ -77,7 +73,6 @@ def _ip_version(text: str) -> int:
 
 
 def cidr_problem(text: str) -> str | None:
-    """Checks for a CIDR block, such as 10.0.0.0/8."""
     # Kubernetes rejects a bare address, a netmask (/255.0.0.0) and a zone (%eth0), which Python accepts.
     if "/" in text and text.rpartition("/")[2].isdigit() and "%" not in text:
         with suppress(ValueError):

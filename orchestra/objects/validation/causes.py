@@ -1,17 +1,11 @@
 """Lets a validation error carry a second field path and reason: those that Kubernetes reports for it.
 
-A `Violation` is one validation error: the named tuple (path, message, reason). Its path leads to the
-offending value, so that the command line can show its line in a manifest. Kubernetes often names the
-enclosing list or map instead, or a path that does not exist in the object. Client programs expect Kubernetes'
-paths and reasons in an error's `details.causes`. So REST clients get "Kubernetes' version" of a violation:
-the same error with Kubernetes' path and reason.
+A violation's path leads to the offending value, so that the command line can show its line in a manifest.
+Kubernetes often names the enclosing list or map instead, or a path that does not exist in the object. Client
+programs expect Kubernetes' paths and reasons in an error's `details.causes`. So REST clients get "Kubernetes'
+version" of a violation: the same error with Kubernetes' path and reason.
 
-A validation rule states both paths where it creates the violation (`FieldErrors.with_kubernetes_path`). The
-write path in `orchestra.store.objects` selects Kubernetes' version with `as_in_kubernetes`.
-
-A violation is *lenient* if the earlier release Orchestra 0.4.0 accepted such objects. So that old clients
-still work, Orchestra's own gRPC API only warns about a lenient violation in a built-in kind. The Kubernetes
-REST API rejects it like any other.
+A validation rule states both paths where it creates the violation (`FieldErrors.with_kubernetes_path`).
 """
 
 from orchestra.base.errors import LenientViolation, Violation

@@ -1,7 +1,5 @@
 """Warnings about deprecated labels, annotations and volume types, with the same texts as in Kubernetes.
 
-The modules in `objects/strategies`, which have each kind's rules for writes, call these functions. Each
-warning is a `Violation`, which has a field's path and a message.
 Source: Kubernetes' pkg/api/{pod,node,storage}.
 """
 
@@ -13,7 +11,6 @@ from orchestra.objects.pods.restrictions import APP_ARMOR_ANNOTATION_PREFIX
 from orchestra.objects.validation.pod.known_annotations import CONTAINER_SECCOMP_PREFIX, POD_SECCOMP
 from orchestra.pb import core, meta
 
-# The warning for each deprecated label of nodes.
 WARNING_BY_DEPRECATED_LABEL = {
     "beta.kubernetes.io/arch": 'deprecated since v1.14; use "kubernetes.io/arch" instead',
     "beta.kubernetes.io/os": 'deprecated since v1.14; use "kubernetes.io/os" instead',
@@ -40,10 +37,8 @@ _DEPRECATED_ANNOTATIONS = {
     "security.alpha.kubernetes.io/unsafe-sysctls": ("non-functional in v1.11+", "sysctls"),
     POD_SECCOMP: ("non-functional in v1.27+", "seccompProfile"),
     CONTAINER_SECCOMP_PREFIX: ("non-functional in v1.27+", "seccompProfile"),
-    # This is the prefix `container.apparmor.security.beta.kubernetes.io/`.
     APP_ARMOR_ANNOTATION_PREFIX: ("deprecated since v1.30", "appArmorProfile"),
 }
-# The warning for each volume type that Kubernetes has removed.
 _REMOVED_VOLUMES = {
     "photonPersistentDisk": "deprecated in v1.11, non-functional in v1.16+",
     "gitRepo": "deprecated in v1.11, and disabled by default in v1.33+",
@@ -130,7 +125,6 @@ def _key_warning(key: str, path: str) -> Iterator[Violation]:
 def _invalid_value_warnings(term: core.NodeSelectorTerm, path: str) -> Iterator[Violation]:
     for index, expression in enumerate(term.matchExpressions):
         for number, value in enumerate(expression.values):
-            # `label_value` returns an error message if the value is invalid.
             if problem := names.label_value(value):
                 value_path = f"{path}.matchExpressions[{index}].values[{number}]"
                 yield Violation(value_path, f"{value} is invalid, {problem}")

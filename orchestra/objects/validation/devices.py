@@ -1,13 +1,6 @@
 """Validation rules for dynamic resource allocation (DRA), which the kinds of resource.k8s.io share.
 
-They cover ResourceClaims and their templates, DeviceClasses, ResourceSlices and DeviceTaintRules.
 Source: Kubernetes' pkg/apis/resource/validation.
-
-Each rule adds its findings to `errors`. A syntax check, such as `names.dns_label`, returns an error message,
-or None for a valid value. `errors.check` runs one, and returns whether the value has passed.
-
-`errors.lenient` collects errors that Orchestra's release 0.4.0 did not check for. Over the Kubernetes REST
-API, such an error fails the write. Over Orchestra's own gRPC API it only warns, so old manifests still work.
 """
 
 import ipaddress
@@ -48,7 +41,6 @@ _UNKNOWN_REQUEST_ERROR = (
 
 
 def validate_taint(errors: FieldErrors, taint: resource.DeviceTaint, path: str) -> None:
-    """Checks a device taint."""
     errors.check_required(f"{path}.key", taint.key, names.qualified_name)
     errors.check(f"{path}.value", taint.value, names.label_value)
     errors.one_of(f"{path}.effect", taint.effect, _EFFECTS, optional=False)
@@ -62,7 +54,7 @@ def validate_claim_spec(errors: FieldErrors, spec: resource.ResourceClaimSpec, p
         errors.too_many(f"{devices_path}.requests", len(devices.requests), _REQUESTS_MAX)
     for field in ("constraints", "config"):
         errors.lenient.max_items(f"{devices_path}.{field}", len(getattr(devices, field)), _REQUESTS_MAX)
-    # The names that constraints and configurations may refer to. `errors.unique` adds each name to the set.
+    # The names that constraints and configurations may refer to.
     request_names = set[str]()
     for index, request in enumerate(devices.requests):
         item_path = f"{devices_path}.requests[{index}]"
@@ -282,7 +274,6 @@ def slice_warnings(spec: resource.ResourceSliceSpec) -> Iterator[Violation]:
 
 
 def validate_driver(errors: FieldErrors, path: str, name: str) -> None:
-    """Checks the name of a driver."""
     errors.check_required(path, name, names.driver_name)
 
 

@@ -1,6 +1,6 @@
 """Reports the CEL expressions of an admission policy or of webhooks that do not compile.
 
-It is a separate module because loading CEL is slow. `webhooks.validate_expressions` imports it on demand.
+It is a separate module because loading CEL is slow.
 """
 
 from collections.abc import Sequence
@@ -34,6 +34,5 @@ def _report_compile_errors(
     errors: FieldErrors, expressions: Sequence[Expression], path: str, field: str
 ) -> None:
     for index, compiled in enumerate(expressions):
-        # `problem` is the message of the compile error, or "".
         if compiled.problem:
             errors.invalid(f"{path}[{index}].{field}", compiled.text, compiled.problem)

@@ -1,7 +1,6 @@
 """Small validation helpers for webhooks, autoscalers, FlowSchemas, CustomResourceDefinitions and the like.
 
-The functions `*_problem` here, and `dns_*` in `names`, return an error message, or None for a valid text.
-`FieldErrors` collects the errors of an object, each with the path of its field.
+The functions `*_problem` return an error message, or None for a valid text.
 """
 
 import re
@@ -71,6 +70,5 @@ def validate_condition_types(errors: FieldErrors, conditions: Iterable[_Conditio
     """Checks that each condition in `status.conditions` has a type, and that the types are unique."""
     seen: set[str] = set()
     for path, condition in with_paths("status.conditions", conditions):
-        # `unique` reports a duplicate if the type is in `seen`, and adds it to `seen`.
         errors.unique(f"{path}.type", condition.type, seen)
         check_not_empty(errors, f"{path}.type", condition.type)

@@ -1,18 +1,6 @@
 """Validates what objects of many kinds have: metadata, label selectors and standard conditions.
 
-`orchestra.objects.generic.validation` checks the metadata of every object with it, and the validation of
-specific kinds calls it for selectors and templates. Source: Kubernetes' apimachinery/pkg/api/validation.
-
-`FieldErrors` collects the errors, each with a field path. Orchestra serves both Kubernetes' REST API and a
-gRPC API of its own. An error in `errors.lenient` does not reject a built-in kind that is written through
-gRPC. It is then only a warning, so that manifests which the earlier release 0.4.0 accepted keep working.
-
-Orchestra's field paths lead to the offending value, so that the command line can show its line in a manifest.
-Kubernetes often reports only the enclosing map or list, and REST clients normally get that path.
-`errors.with_kubernetes_path(ours, theirs)` returns a collector that records both paths for each error.
-
-A `Check`, such as each function in `names`, returns a description of the problem, or None for a valid text.
-`errors.check` records that problem, and `errors.check_required` also reports an empty text as missing.
+Source: Kubernetes' apimachinery/pkg/api/validation.
 """
 
 import re
@@ -33,7 +21,7 @@ _REASON = re.compile(r"[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?")
 
 
 def validate_metadata(errors: FieldErrors, metadata: meta.ObjectMeta, kind: Kind, name_check: Check) -> None:
-    """Checks the metadata of an object. `name_check` is the kind's rule for the syntax of names."""
+    """`name_check` is the kind's rule for the syntax of names."""
     path = "metadata"
     if metadata.generateName:
         errors.check(
@@ -196,7 +184,6 @@ def validate_metadata_update(errors: FieldErrors, new: meta.ObjectMeta, old: met
 
 
 def validate_label_selector(errors: FieldErrors, selector: meta.LabelSelector, path: str) -> None:
-    """Checks a selector with matchLabels and matchExpressions."""
     validate_labels(errors, selector.matchLabels, f"{path}.matchLabels")
     for index, requirement in enumerate(selector.matchExpressions):
         item_path = f"{path}.matchExpressions[{index}]"

@@ -1,8 +1,4 @@
-"""Validates port numbers and references to ports, for pods, Services, endpoints and network policies.
-
-The functions `port_number` and `port_name` of the module `names` return an error message, or None for a valid
-value. `errors.check` calls such a function, and records its message.
-"""
+"""Validates port numbers and references to ports."""
 
 from orchestra.objects import intstr, names
 from orchestra.objects.validation.violations import FieldErrors

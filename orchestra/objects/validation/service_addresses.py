@@ -1,13 +1,7 @@
-"""Normalizes and validates a Service's cluster IPs and IP families, whenever the Service is written.
+"""Normalizes and validates a Service's cluster IPs and IP families.
 
 These rules hold in every cluster. Those that depend on the cluster's address ranges are in
 `orchestra.objects.network.cluster_ips`.
-
-`errors` collects the violations:
-- `with_kubernetes_path(path, kubernetes_path)` gives a violation two field paths. Orchestra's command line
-  shows the first, which leads to the offending value. REST clients get the second, as from Kubernetes.
-- `unique(path, value, seen)` reports a duplicate if `value` is in `seen`, and then adds `value` to `seen`.
-- `check_required(path, value, check)` reports a value that is empty, or that `check(value)` finds invalid.
 """
 
 from ipaddress import ip_address
@@ -38,7 +32,6 @@ def normalize_addresses(spec: core.ServiceSpec) -> None:
 
 
 def _canonical(text: str) -> str:
-    # `ip_problem` returns why a text is not an IP address, or None if it is one.
     return text if ip_problem(text) else str(ip_address(text))
 
 

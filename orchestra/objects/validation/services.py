@@ -1,17 +1,6 @@
 """Validates Services when they are created or updated, and warns of settings that have no effect.
 
 Source: Kubernetes' validateService, ValidateLoadBalancerStatus and GetWarningsForService.
-
-An error that is added through `errors.lenient` rejects only writes through Kubernetes' REST API. Writes
-through Orchestra's own gRPC API succeed with a warning, because the earlier release 0.4.0 accepted them.
-
-Functions such as `ip_problem` and `names.dns_label` return an error message for an invalid text.
-`errors.check` calls such a function, records its message, and returns whether the text is valid.
-`errors.one_of` checks a value against the supported ones, and also accepts "" unless `optional=False`. The
-variants `*_if_set` take a parent's path, the parent and a field name, and skip a field that is unset.
-
-A `Violation` is a field path with a message, and is printed with both. A `WarningWithoutPath` has both too,
-but only its message is printed. Its path serves to find the line in the user's YAML file.
 """
 
 from collections.abc import Iterator
@@ -60,7 +49,6 @@ def validate_service(errors: FieldErrors, service: core.Service) -> None:
     errors.one_of("spec.type", spec.type, _TYPES, optional=False)
     if not spec.ports and spec.clusterIP != HEADLESS and spec.type != "ExternalName":
         errors.required("spec.ports", "a service needs at least one port")
-    # Checks externalName, the cluster IPs and the IP families.
     validate_addresses(errors, spec)
     _validate_load_balancer(errors, spec)
     errors.one_of_if_set("spec", spec, "trafficDistribution", _TRAFFIC_DISTRIBUTIONS)
@@ -76,7 +64,6 @@ def validate_service(errors: FieldErrors, service: core.Service) -> None:
         policy_errors.invalid("spec.externalTrafficPolicy", spec.externalTrafficPolicy, why)
     for index, address in enumerate(spec.externalIPs):
         if errors.check(f"spec.externalIPs[{index}]", address, ip_problem):
-            # `endpoint_problem` rejects unspecified, loopback and link-local addresses.
             errors.lenient.check(f"spec.externalIPs[{index}]", address, endpoint_problem)
     _validate_annotations(errors.lenient, service)
 
@@ -220,7 +207,6 @@ def service_warnings(service: core.Service) -> Iterator[Violation]:
                 yield WarningWithoutPath(
                     f"spec.{field[0].lower()}{field[1:]}", f"spec.{field} is ignored for headless services"
                 )
-    # `ip_warnings` and `cidr_warnings` warn of values that are valid, but ambiguous or not canonical.
     for field in ("clusterIPs", "externalIPs"):
         for index, address in enumerate(getattr(spec, field)):
             yield from ip_warnings(address, f"spec.{field}[{index}]")

@@ -1,9 +1,8 @@
 """Limits the number of labels, selectors, tolerations and similar items in one object.
 
 Controllers, the scheduler and caches process these items one by one whenever the object changes, and
-meanwhile block the event loop of the control plane server. Kubernetes has no such limits. Ours are several
-times higher than any known workload needs. The store's `check_size_limits` calls this module, but only for
-objects above about 32 KiB. It rejects a write that exceeds a limit with "Request entity too large".
+meanwhile block the master's event loop. Kubernetes has no such limits. Ours are several times higher than any
+known workload needs. The store checks them only for objects above about 32 KiB.
 """
 
 from collections import Counter

@@ -1,13 +1,6 @@
 """Validation rules that PersistentVolumes, their claims and the kinds of storage.k8s.io share.
 
 Source: Kubernetes' pkg/apis/{core,storage}/validation.
-
-The rules add what they find to `errors`. `errors.check(path, value, function)` adds an error if the function,
-such as `names.dns_subdomain`, rejects the value.
-
-Orchestra serves both Kubernetes' REST API and a gRPC API of its own. An error that is added to
-`errors.lenient` rejects a REST write, but is only a warning for other writes. It is for rules that Orchestra
-0.4.0 did not enforce yet, so that manifests which that release accepted keep working.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -35,7 +28,6 @@ def validate_claim_spec(errors: FieldErrors, spec: core.PersistentVolumeClaimSpe
     if "storage" not in spec.resources.requests:
         errors.required(f"{path}.resources[storage]")
     else:
-        # `string` is the text of a Quantity message, such as "10Gi".
         validate_positive(errors, f"{path}.resources[storage]", spec.resources.requests["storage"].string)
     _validate_other_amounts(errors.lenient, spec.resources, f"{path}.resources")
     validate_class_name(errors, f"{path}.storageClassName", spec.storageClassName)
@@ -107,7 +99,6 @@ def _validate_other_amounts(
 
 def validate_positive(errors: FieldErrors, path: str, text: str) -> None:
     """Checks for a quantity above 0."""
-    # `errors.quantity` parses the text, and rejects a negative amount. `nanos` is the amount times 10^9.
     amount = errors.quantity(path, text)
     if amount is not None and not amount.nanos:
         errors.invalid(path, text, "must be greater than zero")

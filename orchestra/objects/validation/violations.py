@@ -27,7 +27,6 @@ Check = Callable[[str], str | None]
 VIOLATIONS_MAX = 1_000
 _VALUE_LENGTH_MAX = 128
 
-# The two reasons that other modules import, as arguments for `FieldErrors.with_kubernetes_reason`.
 INVALID: Final = "FieldValueInvalid"
 REQUIRED: Final = "FieldValueRequired"
 # The words with which a message begins, for each of Kubernetes' reasons.
@@ -89,7 +88,8 @@ class FieldErrors:
 
     def __init__(self, *, compiles: bool = True) -> None:
         self.violations: list[Violation] = []
-        # Whether validation also checks that the object's CEL expressions compile.
+        # Whether validation also checks that the object's CEL expressions compile. It is False when a client
+        # checks a manifest locally.
         self.compiles = compiles
 
     def _view(self) -> "FieldErrors":
@@ -148,7 +148,6 @@ class FieldErrors:
             self._append(with_path_prefix(f"{path}." if path else "", violation))
 
     def required(self, path: str, detail: str = "") -> None:
-        """Reports that a required field is missing."""
         self._add(path, REQUIRED, detail)
 
     def invalid(self, path: str, value: object, detail: str) -> None:
@@ -156,20 +155,16 @@ class FieldErrors:
         self._add(path, INVALID, f"{format_value(value)}: {detail}")
 
     def immutable(self, path: str, value: object) -> None:
-        """Reports that an update changes an immutable field."""
         self.invalid(path, value, "field is immutable")
 
     def not_supported(self, path: str, value: str, supported: Iterable[str]) -> None:
-        """Reports that a value is not among the supported ones."""
         listed = ", ".join(format_value(word) for word in supported)
         self._add(path, "FieldValueNotSupported", f"{format_value(value)}: supported values: {listed}")
 
     def duplicate(self, path: str, value: object) -> None:
-        """Reports that a value occurs twice."""
         self._add(path, "FieldValueDuplicate", format_value(value))
 
     def forbidden(self, path: str, detail: str) -> None:
-        """Reports that a field may not be set or changed."""
         self._add(path, "FieldValueForbidden", detail)
 
     def not_found(self, path: str, value: str) -> None:
@@ -177,11 +172,9 @@ class FieldErrors:
         self._add(path, "FieldValueNotFound", format_value(value))
 
     def too_long(self, path: str, limit_bytes: int) -> None:
-        """Reports that a field has too many bytes."""
         self._add(path, "FieldValueTooLong", f"may not be more than {limit_bytes} bytes")
 
     def too_many(self, path: str, count: int, limit: int) -> None:
-        """Reports that a list has too many items."""
         self._add(path, "FieldValueTooMany", f"{count}: must have at most {limit} items")
 
     def check(self, path: str, value: str, check: Check, prefix: str = "") -> bool:
@@ -250,7 +243,6 @@ class FieldErrors:
             self.invalid(path, value, f"must be between {minimum} and {maximum}, inclusive")
 
     def max_items(self, path: str, count: int, limit: int) -> None:
-        """Checks that a list with `count` items has no more than `limit`."""
         if count > limit:
             self.too_many(path, count, limit)
 
@@ -268,7 +260,6 @@ class FieldErrors:
         except ValueError as problem:
             self.invalid(path, text, str(problem))
             return None
-        # `nanos` is the whole amount, in billionths of a unit.
         if amount.nanos < 0:
             self.invalid(path, text, "must be greater than or equal to 0")
             return None

@@ -2,14 +2,6 @@
 
 Orchestra's nodes can mount only a few of these types. The others are checked too, so that Orchestra accepts
 and rejects the same manifests as Kubernetes. Source: Kubernetes' validateVolumeSource.
-
-A *lenient* error is for a value that Orchestra 0.4.0 accepted. Such an error fails a write through the REST
-API, but a write through Orchestra's own gRPC API, or from inside the control plane, succeeds with a warning.
-`errors.with_kubernetes_path` makes REST clients see an error under the field path that Kubernetes reports,
-where that differs from the field's path in the manifest.
-
-`errors.check` passes a string to a function that returns an error message or None. Among those functions,
-`names.no_backsteps` rejects a path with a `..` component, and `names.local_path` also an absolute path.
 """
 
 import re
@@ -22,7 +14,6 @@ from orchestra.objects import names
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core, storage
 
-# The required fields of each volume type.
 _REQUIRED_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     "hostPath": ("path",),
     "local": ("path",),

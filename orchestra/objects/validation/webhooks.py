@@ -1,14 +1,6 @@
 """Defaults and validation for admission webhooks, and for the match fields of admission policies.
 
 The match fields (rules, selectors and match conditions) select the requests that a webhook or a policy sees.
-The API server calls this module for the kinds of admissionregistration.k8s.io. CustomResourceDefinitions (for
-conversion webhooks) and APIServices reuse the checks of client configurations and Service references.
-
-A `path` is a field's path in error messages, and `with_paths` pairs each item of a list with its path. Each
-function of the module `names` checks one syntax, and returns an error message or None.
-`errors.check_required` and `check_not_empty` add an error for a bad value, and return True for a good one.
-`check_supported` accepts only the given values, and `errors.one_of_if_set` also accepts an unset field.
-`errors.unique` reports a value that is already in `seen`, and then adds it to that set.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -78,7 +70,6 @@ def set_resources_defaults(match: admission.MatchResources) -> None:
 def set_client_defaults(client: "WebhookClientConfig | apiregistration.APIServiceSpec") -> None:
     """Sets the default port in the `service` of a webhook's client configuration or an APIService's spec."""
     if client.HasField("service"):
-        # This works like `default_if_unset`, but for an integer field.
         set_if_absent(client.service, "port", 443)
 
 
@@ -185,7 +176,6 @@ def validate_expressions(errors: FieldErrors, obj: "ApiObject") -> None:
     """Checks that the CEL expressions of an admission policy or a webhook configuration compile."""
     # A policy, which has no `webhooks` field, always has expressions.
     has_expressions = not hasattr(obj, "webhooks") or any(hook.matchConditions for hook in obj.webhooks)
-    # `errors.compiles` says whether to compile CEL. It is False when a client checks a manifest locally.
     if errors.compiles and has_expressions:
         # Import the CEL library only when there is something to compile.
         from orchestra.objects.validation.expressions import validate_cel_expressions
@@ -214,7 +204,6 @@ def _validate_match_fields(
 
 
 def _validate_rule(errors: FieldErrors, rule: admission.RuleWithOperations, path: str) -> None:
-    # Each list that `check_wildcard_list` checks must not be empty, and may have "*" only as its sole item.
     check_wildcard_list(errors, f"{path}.operations", rule.operations, what="operations")
     for item_path, operation in with_paths(f"{path}.operations", rule.operations):
         check_supported(errors, item_path, operation, ("*", "CONNECT", "CREATE", "DELETE", "UPDATE"))

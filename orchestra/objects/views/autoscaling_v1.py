@@ -87,7 +87,6 @@ _COMMON_STATUS_FIELDS: Final = ("observedGeneration", "lastScaleTime", "currentR
 class AutoscalersView(View[v2.HorizontalPodAutoscaler, v1.HorizontalPodAutoscaler]):
     """The conversion to and from v1. As in Kubernetes, a malformed annotation is ignored."""
 
-    # The protobuf class that this API version serves, and the descriptions of its fields.
     message = v1.HorizontalPodAutoscaler
     docs = AUTOSCALER_V1_DOCS
 
@@ -263,11 +262,9 @@ def _decode_annotation(
     Returns an empty message if the annotation is missing or malformed.
     """
     try:
-        # `large_json.loads` has the same result as `json.loads`. `strict=False` ignores unknown fields.
         decoded = decode(message, reshape(large_json.loads(annotations.get(key, ""))), strict=False)
     except (ValueError, TypeError, AttributeError, RecursionError):
         return message()
-    # `problems` lists the fields that could not be decoded.
     return message() if decoded.problems else decoded.message
 
 

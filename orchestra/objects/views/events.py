@@ -1,9 +1,6 @@
 """Serves the stored Events of the core group as events.k8s.io/v1.
 
-That API version is called a view of the stored Events. It renames some fields, and validates more strictly.
-
-`same` compares two messages as Kubernetes would, for example without telling an unset string from an empty
-one. `is_unset` is true for a time that is empty or Go's zero time.
+That API version renames some fields, and validates more strictly.
 """
 
 from collections.abc import Mapping
@@ -45,7 +42,6 @@ class EventsView(View[core.Event, events.Event]):
     is how the substitute is told from a real eventTime.
     """
 
-    # The view's protobuf message, and the descriptions of its fields for `explain` and OpenAPI.
     message = events.Event
     docs = EVENT_DOCS
 

@@ -1,23 +1,16 @@
-"""Annotations and rules of PersistentVolumes and their claims, for the control plane and the node agents.
+"""Annotations and rules of PersistentVolumes and their claims.
 
 Orchestra has a built-in provisioner, which stores each volume in a folder on one node. A volume that it has
 created (a *provisioned* volume) is a `local` PersistentVolume with the annotation PROVISIONED_BY. Its node
 affinity names that node. Unlike Kubernetes, Orchestra can move the data to another node, and then changes the
 affinity.
 
-A provisioned volume has a *home folder*, and its `data_path` is the subfolder `data` of that. The path
-is relative to the node agent's data directory, unless the StorageClass has the parameter `folder`. The rest
-of the home folder, such as snapshots, belongs to the volume too, and is erased with it.
+A provisioned volume has a *home folder*, and its `data_path` is the subfolder `data` of that. The path is
+relative to the agent's data directory, unless the StorageClass has the parameter `folder`. The rest of the
+home folder, such as snapshots, belongs to the volume too, and is erased with it.
 
 The *holders* of a volume are the nodes that have its data or a copy. The control plane sends a
 PersistentVolume object to the agents of its holders, and of the nodes whose pods use it.
-
-In the submodules, `matching` binds claims to volumes. `copies` describes a volume's snapshots and its replica
-(a periodic copy on another node), and `failover_readiness` says whether that replica is up to date. `backups`
-selects the volumes of a cluster backup. `versions` detects PersistentVolume objects that are outdated because
-the cluster was restored from a backup. `snapshots` is about VolumeSnapshots and clones.
-`mirrors` describes the volumes that are replicated synchronously. `csi` has the names and rules of volumes
-that a CSI driver provides.
 """
 
 from collections.abc import Mapping
@@ -26,7 +19,6 @@ from typing import Final
 from orchestra.objects.quantity import parse_quantity
 from orchestra.pb import core, meta, storage
 
-# The name of the built-in provisioner.
 PROVISIONER: Final = "orchestra.dev/local"
 # The built-in StorageClass whose volumes have only one copy.
 LOCAL_CLASS: Final = "local"
@@ -44,11 +36,10 @@ FOLDER_PARAMETER: Final = "folder"
 SOURCE_PARAMETER: Final = "volumeSource"
 SOURCE_TYPES: Final = ("local", "csi")
 CSI_DRIVER: Final = "local.orchestra.dev"
-# The default parent of the home folders, in the node agent's data directory.
+# The default parent of the home folders, in the agent's data directory.
 VOLUMES_FOLDER: Final = "volumes"
 DATA_FOLDER: Final = "data"
 
-# This annotation marks a StorageClass as the default.
 DEFAULT_CLASS: Final = "storageclass.kubernetes.io/is-default-class"
 # This annotation of a StorageClass selects how a claim's size is checked against a node's disk, by one of
 # SPACE_RULES. It is an annotation so that users can change it: a StorageClass's parameters are immutable.
@@ -112,7 +103,6 @@ _PATH: Final = "path"
 
 
 def is_default(storage_class: "storage.StorageClass") -> bool:
-    """Whether the StorageClass is marked as the default."""
     return storage_class.metadata.annotations.get(DEFAULT_CLASS) == "true"
 
 
@@ -134,7 +124,6 @@ def checked_folder(storage_class: "storage.StorageClass") -> str | None:
 
 
 def is_mirrored_class(storage_class: "storage.StorageClass") -> bool:
-    """Whether the volumes of a class are replicated synchronously."""
     is_synchronous = storage_class.parameters.get(REPLICATION_PARAMETER) == SYNCHRONOUS
     return is_synchronous and storage_class.provisioner == PROVISIONER
 
@@ -297,7 +286,6 @@ def storage_bytes(amounts: Mapping[str, meta.Quantity]) -> int:
 
 
 def has_unlimited_size(obj: storage.PersistentVolumeClaim | storage.PersistentVolume) -> bool:
-    """Whether a claim or a volume has the annotation UNLIMITED_SIZE."""
     return obj.metadata.annotations.get(UNLIMITED_SIZE) == "true"
 
 

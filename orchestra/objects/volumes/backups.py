@@ -147,8 +147,6 @@ def backup_entry_for(volume: storage.PersistentVolume) -> SavedVolume | None:
     It is left out if Orchestra does not store its data. It is also left out if it is marked for erasure:
     a user has deleted the volume or its claim, and the reclaim policy is Delete.
     """
-    # Orchestra's built-in provisioner keeps a volume's data in a folder on one node, which `node_of` names.
-    # The annotation PROVIDED is set once that node has created the folder.
     exists_on_node = volumes.node_of(volume) and volumes.PROVIDED in volume.metadata.annotations
     if not exists_on_node or volumes.is_marked_for_erasure(volume):
         return None

@@ -1,12 +1,10 @@
 """The record of a volume's snapshots and replica, and of the operation that is running on the volume.
 
-Orchestra's built-in provisioner stores a PersistentVolume on one node, in a folder of its own, the *home
-folder*. The volume can be moved to another node, and can have snapshots. A replicated volume also has a
-*replica*: a periodic copy on another node, to which the volume fails over if its node is lost.
+A replicated volume has a *replica*: a periodic copy on another node, to which the volume fails over if its
+node is lost.
 
-The command line requests an operation by writing a `Task` into the record, and the controller
-(`control.controllers.storage.volume_copies`) carries it out. During the last stages of a task the volume is
-*on hold*, which means that no pod may start with it.
+The command line requests an operation by writing a `Task` into the record, and the controller carries it out.
+During the last stages of a task the volume is on hold.
 
 The record is one JSON annotation of the PersistentVolume, so it changes atomically with the volume's node and
 its hold. The field names of the dataclasses here are the keys of that JSON.
@@ -22,7 +20,6 @@ from orchestra.pb import storage
 
 T = TypeVar("T")
 
-# The key of the annotation with the record.
 COPIES: Final = "orchestra.dev/copies"
 # The name of the built-in StorageClass with replicated volumes. It has REPLICATED_PARAMETERS.
 REPLICATED_CLASS: Final = "replicated"
@@ -39,8 +36,7 @@ SET_ASIDE: Final = "set-aside-"
 # The prefix of the snapshot that a conversion makes of the volume's plain folder.
 BEFORE_CONVERSION: Final = "before-conversion-"
 SNAPSHOTS_MAX: Final = 64
-# The controller recognizes by this text in a node agent's error that the node lacks the disk space for a
-# copy.
+# The controller recognizes by this text in an agent's error that the node lacks the disk space for a copy.
 NO_ROOM: Final = "the copy does not fit"
 
 # Subfolders of a volume's home folder, beside its data. COPY_FOLDER receives the data for a replica or a
@@ -150,7 +146,6 @@ class Copies:
     """The whole record of one volume: its copies, its current task, and its nodes' pending clean-ups."""
 
     task: Task | None = None
-    # The outcome of the last task that has ended.
     ended: TaskOutcome | None = None
     snapshots: list[Copy] = field(default_factory=list)
     replica: Copy | None = None
@@ -211,11 +206,7 @@ def read_copies(volume: storage.PersistentVolume) -> Copies:
 
 
 def write_copies(volume: storage.PersistentVolume, copies: Copies) -> None:
-    """Stores the record in the volume, and updates the annotations HOLD and COPY_NODES to match it.
-
-    HOLD has the reason for the hold. COPY_NODES lists the nodes that may have files of the volume, except the
-    node that the volume is on.
-    """
+    """Stores the record in the volume, and updates the annotations HOLD and COPY_NODES to match it."""
     annotations = volume.metadata.annotations
     was_held = _hold_reason(read_copies(volume).task)
     fields = {name: value for name, value in asdict(copies).items() if value}
@@ -224,7 +215,6 @@ def write_copies(volume: storage.PersistentVolume, copies: Copies) -> None:
         if copies.task and not fields["task"][name]:
             del fields["task"][name]
     annotations[COPIES] = json.dumps(fields)
-    # `node_of` returns the node with the volume's home folder.
     values = {volumes.COPY_NODES: ",".join(sorted(copies.nodes() - {volumes.node_of(volume)}))}
     # Other code may set HOLD too, so it is changed only if the old or the new task puts the volume on hold.
     if was_held or _hold_reason(copies.task):

@@ -1,15 +1,14 @@
-"""Names and rules of CSI volumes and their VolumeAttachments, for the control plane and the node agents.
+"""Names and rules of CSI volumes and their VolumeAttachments.
 
-The attach/detach controller (`control/controllers/attachments`) creates and deletes VolumeAttachments, a
-driver's external-attacher carries them out, and the node's agent then mounts the volume.
+The attach/detach controller creates and deletes VolumeAttachments, a driver's external-attacher carries them
+out, and the agent then mounts the volume.
 
 A volume is identified by its driver and its handle, not by its PersistentVolume: several PersistentVolumes
 may name one volume. The *unique name* joins the two, as in Node.status.volumesInUse.
 
 A VolumeAttachment is *fenced* if it has the annotation `orchestra.dev/at-most-one: "true"`. Only pods that
-stop when their node's lease expires (see `objects/pods/fencing.py`) may use it, so the controller can detach
-the volume from an unreachable node as soon as that lease is over. With the annotation LONG_LEASE instead,
-pods with either lease may use it.
+stop when their node's lease expires may use it, so the controller can detach the volume from an unreachable
+node as soon as that lease is over. With the annotation LONG_LEASE instead, pods with either lease may use it.
 """
 
 from collections.abc import Sequence

@@ -1,13 +1,10 @@
 """Reports whether the replica of a replicated volume is up to date, and why the volume cannot fail over.
 
-Unlike Kubernetes, Orchestra can replicate a PersistentVolume: it periodically copies the data to a replica on
-another node. To fail over is to continue with the replica when the volume's node has failed. When the
-volume's pods have stopped, one *last copy* makes the replica complete. Node drains, reboots and shutdowns use
-this module to wait for that copy.
+When the volume's pods have stopped, one *last copy* makes the replica complete. A node that is going down
+waits for that copy.
 
-The control plane writes two annotations on the volume, REPLICA_STATE and NO_FAILOVER. A third annotation has
-a JSON record of the volume's copies, which `read_copies` parses. The first two are not fields of that record,
-because Orchestra 0.4.0 rejects a record with unknown fields.
+The control plane writes two annotations on the volume, REPLICA_STATE and NO_FAILOVER. They are not fields of
+the record in `copies`, because Orchestra 0.4.0 rejects a record with unknown fields.
 """
 
 from collections.abc import Iterable
@@ -35,7 +32,6 @@ NO_FAILOVER: Final = "orchestra.dev/no-failover"
 def lacks_last_copy(volume: storage.PersistentVolume) -> bool:
     """Whether a replicated volume may have data that is missing from its replica."""
     state = volume.metadata.annotations.get(REPLICA_STATE, WHOLE)
-    # Once a user has deleted a volume or its claim, the data may be marked for erasure, and needs no copy.
     return state != WHOLE and not volumes.is_marked_for_erasure(volume)
 
 
@@ -45,11 +41,9 @@ def why_no_last_copy(volume: storage.PersistentVolume) -> str:
         copies = read_copies(volume)
     except BadRequest as error:
         return error.message
-    # `copies.problem` says why the replica is not being updated, or is "".
     if copies.problem:
         return copies.problem
-    # `why_held` returns why the volume is blocked (it is on hold, or being erased), or "". A task, such as a
-    # move to another node, blocks it only until the task ends, so then it is still worth waiting.
+    # A task, such as a move, holds the volume only until the task ends, so then it is still worth waiting.
     return "" if copies.task else volumes.why_held(volume)
 
 

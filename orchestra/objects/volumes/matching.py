@@ -1,10 +1,6 @@
 """Decides which PersistentVolumes can be bound to a PersistentVolumeClaim, and which nodes can use them.
 
-The scheduler and the binder (the controller that binds claims to volumes) must agree, so both use these
-functions. So does admission, to assign the default StorageClass.
-
-`volumes.names_class(claim)` is true if the claim specifies a StorageClass. `storageClassName: ""` counts,
-since it asks for a volume without a class. Orchestra has a built-in provisioner, named `volumes.PROVISIONER`.
+The scheduler and the binder must agree, so both use these functions.
 """
 
 from collections.abc import Iterable, Mapping
@@ -33,8 +29,8 @@ def claim_key(claim: storage.PersistentVolumeClaim) -> str:
 def claim_keys(pod: core.Pod) -> list[str]:
     """Returns the keys of the claims that a pod uses.
 
-    The list is empty for a mirror pod (the API object of a static pod). A node creates its mirror pods
-    itself, and could otherwise gain access to any claim by naming it in one.
+    The list is empty for a mirror pod. A node creates its mirror pods itself, and could otherwise gain access
+    to any claim by naming it in one.
     """
     is_mirror_pod = bool(mirrored_hash(pod))
     return [f"{pod.metadata.namespace}/{name}" for name in volumes.claim_names(pod) if not is_mirror_pod]
@@ -92,7 +88,6 @@ def mismatch(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
         return f"belongs to the claim {reference.namespace}/{reference.name}"
     if reference.uid not in ("", claim.metadata.uid):
         return "has the data of an earlier claim: remove its spec.claimRef.uid to use that"
-    # Orchestra sets the annotation ERASE on a volume to make the nodes erase its data.
     if volume.metadata.HasField("deletionTimestamp") or volumes.ERASE in volume.metadata.annotations:
         return "is being deleted"
     # The classes may differ if the volume names the claim, or if the claim names a volume but no class.
@@ -141,7 +136,6 @@ def awaits_restore(claim: storage.PersistentVolumeClaim) -> bool:
 
 def why_not_provisioned(claim: storage.PersistentVolumeClaim, storage_class: storage.StorageClass) -> str:
     """Returns why no volume can be provisioned for a claim, or "" if there is no known obstacle."""
-    # A class is external unless its provisioner is the built-in one or kubernetes.io/no-provisioner.
     if volumes.is_external(storage_class):
         return ""
     if storage_class.provisioner != volumes.PROVISIONER:

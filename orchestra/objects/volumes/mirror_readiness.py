@@ -1,8 +1,7 @@
 """Tells whether a node can go down without taking a mirrored volume with it.
 
-Drains, reboots, `orchestra fleet` and `orchestra agent --reset` use these pure functions. Only a volume's
-primary has to wait for redundancy, since a volume that loses its peer stays available. `mirrors.py` defines
-the terms.
+Only a volume's primary has to wait for redundancy, since a volume that loses its peer stays available.
+`mirrors.py` defines the terms.
 """
 
 from collections.abc import Iterable, Sequence

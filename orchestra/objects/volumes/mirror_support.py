@@ -1,7 +1,6 @@
 """Tells from Node objects where a mirrored volume can have its copies.
 
-Each agent reports what its machine lacks in the Node condition `volumes.MIRRORS_SUPPORTED`. The scheduler,
-the PersistentVolume controller, the controller of mirrored volumes and `orchestra doctor` read it here.
+Each agent reports what its machine lacks in the Node condition `volumes.MIRRORS_SUPPORTED`.
 """
 
 from collections.abc import Sequence

@@ -2,7 +2,7 @@
 
 The *primary* is the volume's node (`volumes.node_of`), where its pods run. The *peer* has the second copy.
 With only two copies, neither node can tell a dead partner from a broken network. So this record, an
-annotation of the PersistentVolume that only the leading master changes, is the arbiter between them.
+annotation of the PersistentVolume that only the leader changes, is the arbiter between them.
 
 A *link* is one DRBD connection between the two copies. Links are numbered, and each passes through the states
 ALONE, LINKING and IN_SYNC. If it breaks, the next one begins in ALONE. Four rules prevent a second writer and

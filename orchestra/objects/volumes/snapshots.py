@@ -1,11 +1,11 @@
-"""Names and rules for VolumeSnapshots and clones of the volumes of Orchestra's built-in provisioner.
+"""Names and rules for VolumeSnapshots and clones of the volumes of the built-in provisioner.
 
 A VolumeSnapshot outlives its claim, so its data is a provisioned PersistentVolume of its own, a *snapshot
 volume*, which no claim uses. The name of that volume is the snapshot's handle.
 
 Taking a snapshot, restoring one into a new claim and cloning a claim are thus the same operation: a new
 volume is *filled* with a copy of a source volume. Until it is filled, it has the annotation COPY_SOURCE, and
-is on hold. `control/controllers/storage/snapshots` does the work.
+is on hold.
 """
 
 from typing import Final

@@ -1,9 +1,9 @@
 """Version counters that show whether a PersistentVolume object is newer in the store or on a node's disk.
 
-Orchestra can keep a volume's data on the disks of nodes. When the cluster's store is restored from a backup,
-it goes back in time, and so do its resourceVersions, but that data does not. Each PersistentVolume therefore
-counts its own changes in an annotation, and a node with its data saves the newest copy of the object that it
-has received. `control.agents.reports.volume_recovery` repairs the store if a node's copy is newer.
+When the cluster's store is restored from a backup, it goes back in time, and so do its resourceVersions, but
+the volumes' data on the nodes does not. Each PersistentVolume therefore counts its own changes in an
+annotation, and a node with its data saves the newest copy of the object that it has received.
+`control.agents.reports.volume_recovery` repairs the store if a node's copy is newer.
 """
 
 import re

@@ -1,7 +1,7 @@
 """Reads and writes ControllerRevisions, which hold the template history of StatefulSets and DaemonSets.
 
 A ControllerRevision's data is a strategic merge patch that restores the workload's pod template, as kubectl
-expects. The controllers of these kinds and the `orchestra rollout` commands use this module.
+expects.
 """
 
 from collections.abc import Iterable
@@ -26,7 +26,6 @@ def revision_data(template: core.PodTemplateSpec) -> meta.RawExtension:
     The bytes must equal those that Kubernetes' Go code produces. kubectl encodes a workload's template
     itself, and finds the matching revision by comparing the bytes.
     """
-    # `served_json` converts a message to a dictionary, and omits the same empty fields as kube-apiserver.
     patch = {"spec": {"template": {"$patch": "replace", **served_json(template)}}}
     text = _encode_json(patch)
     return meta.RawExtension(raw=text.translate(_ESCAPED_BY_GO).encode())
@@ -48,7 +47,6 @@ def template_in(revision: apps.ControllerRevision) -> core.PodTemplateSpec | Non
     if not isinstance(template, dict):
         return None
     template.pop("$patch", None)
-    # `strict=False` ignores unknown fields. `problems` lists the values that could not be decoded.
     decoded = decode(core.PodTemplateSpec, template, strict=False)
     return None if decoded.problems else decoded.message
 

@@ -1,6 +1,6 @@
 """Sets of completion indexes of an Indexed Job, written as in `status.completedIndexes`: `1,3-5,7`.
 
-The Job controller and the validation of Jobs use them. A range such as `0-99999` is never expanded in memory.
+A range such as `0-99999` is never expanded in memory.
 """
 
 import re
@@ -24,7 +24,6 @@ class Indexes:
 
     @classmethod
     def of(cls, indexes: Iterable[int]) -> "Indexes":
-        """Builds a set from single numbers."""
         return cls(range(index, index + 1) for index in indexes)
 
     @classmethod
@@ -57,7 +56,6 @@ class Indexes:
         return Indexes(self._ranges + other._ranges)
 
     def overlap_count(self, other: "Indexes") -> int:
-        """Returns how many numbers are in both sets."""
         return len(self) + len(other) - len(self | other)
 
     def below(self, limit: int) -> "Indexes":

@@ -1,4 +1,4 @@
-"""The labels, annotations and conditions of Jobs, shared by validation, controllers and the command line."""
+"""The labels, annotations and conditions of Jobs."""
 
 from typing import Final
 
@@ -50,7 +50,6 @@ def is_indexed(spec: batch.JobSpec) -> bool:
 
 
 def has_built_in_controller(job: batch.Job) -> bool:
-    """Whether the built-in controller runs the Job."""
     return job.spec.managedBy in ("", "kubernetes.io/job-controller")
 
 

@@ -1,7 +1,4 @@
-"""Lists the kinds whose objects create pods from a template, directly or through other workloads.
-
-The dashboard uses the list, as does `orchestra why`, the command that explains an object's state.
-"""
+"""Lists the kinds whose objects create pods from a template, directly or through other workloads."""
 
 from typing import TYPE_CHECKING, Final
 
@@ -11,7 +8,6 @@ from orchestra.objects.kinds import Kind
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import WorkloadOrCronJob
 
-# `WorkloadOrCronJob` is a union of protobuf classes, which includes those of all these kinds.
 WORKLOADS: "Final[tuple[Kind[WorkloadOrCronJob], ...]]" = (
     kinds.DEPLOYMENT,
     kinds.STATEFUL_SET,

@@ -1,8 +1,5 @@
-"""Reports how far a workload has come in replacing its evicted pods.
-
-Node drains, node reboots, the node autoscaler and the rebalancer (like Kubernetes' descheduler) evict pods
-step by step. They use this module to wait until the replacements are ready, and to tell the user what they
-are waiting for.
+"""Reports how far a workload has come in replacing its evicted pods, so that pods can be evicted step by
+step.
 """
 
 from collections.abc import Iterable
@@ -73,7 +70,6 @@ class Workload:
             and not is_silent_original(pod)
         ]
         active = [pod for pod in self.pods if not pod.metadata.HasField("deletionTimestamp")]
-        # `is_healthy` is true for the pods that a PodDisruptionBudget counts as ready.
         self.ready = [pod for pod in active if is_healthy(pod)]
         # A message about a pod that cannot be scheduled, or "" if there is none.
         self.unschedulable_message: str = next(filter(None, map(_unschedulable_message, active)), "")

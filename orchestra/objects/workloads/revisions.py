@@ -1,7 +1,4 @@
-"""Reads a Deployment's revisions from its ReplicaSets, and reports the status of its rollout.
-
-The `rollout` commands, `describe` and the dashboard use it.
-"""
+"""Reads a Deployment's revisions from its ReplicaSets, and reports the status of its rollout."""
 
 from collections.abc import Sequence
 

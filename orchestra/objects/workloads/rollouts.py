@@ -1,7 +1,4 @@
-"""Computes from a workload's status how far its rollout has come.
-
-It is used by `orchestra rollout status`, by client code that waits for a workload, and by the dashboard.
-"""
+"""Computes from a workload's status how far its rollout has come."""
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -12,7 +9,7 @@ from orchestra.pb import apps
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import RevisionedObject, ScalableObject
 
-# The kinds that replace their pods when the template changes. `RevisionedObject` is the union of their types.
+# The kinds that replace their pods when the template changes.
 ROLLOUT_KINDS: "Final[tuple[Kind[RevisionedObject], ...]]" = (DEPLOYMENT, DAEMON_SET, STATEFUL_SET)
 
 
@@ -27,7 +24,7 @@ class RolloutProgress(NamedTuple):
 
 def keeps_pods_running(kind: Kind) -> bool:
     """Whether objects of this kind keep a number of pods running. Jobs do not, because their pods finish."""
-    # A scalable kind has the subresource `scale`. A custom resource may have it without running any pods.
+    # A custom resource may have the subresource `scale` without running any pods.
     return (kind.scalable and kind.is_built_in) or kind is DAEMON_SET
 
 
@@ -49,7 +46,6 @@ def progress_of(obj: "ScalableObject | apps.DaemonSet") -> RolloutProgress:
         available = min(available, obj.status.updatedReplicas)
         replaced = obj.status.replicas == obj.status.updatedReplicas
     elif isinstance(obj, apps.StatefulSet):
-        # The second element of `_stateful_set_status` is whether the rollout is done.
         replaced = obj.status.replicas <= wanted and (
             not _has_rolling_update(obj) or _stateful_set_status(obj)[1]
         )

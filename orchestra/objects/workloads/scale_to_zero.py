@@ -1,11 +1,8 @@
-"""The annotations of scale to zero, an Orchestra feature, and helpers to read them.
-
-See docs/how-to/scale-to-zero.md.
+"""The annotations of scale to zero, and helpers to read them. See docs/how-to/scale-to-zero.md.
 
 A workload that opts in is scaled to zero replicas when its Services have been idle for a while. It is then
-said to sleep. When a client connects, the node's agent (Orchestra's kubelet and kube-proxy) *holds* the
-connection: the client waits until a pod is ready. Meanwhile the workload wakes: it gets its replicas back.
-The controllers, the agents, the APIs and the command line share this module.
+said to sleep. When a client connects, the agent *holds* the connection: the client waits until a pod is
+ready. Meanwhile the workload wakes: it gets its replicas back.
 """
 
 from collections.abc import Iterable, Sequence

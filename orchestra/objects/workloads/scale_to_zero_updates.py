@@ -1,10 +1,4 @@
-"""Decides what a user's update does to a workload that was scaled to zero because it was idle.
-
-Such a workload is said to sleep (docs/how-to/scale-to-zero.md). It has 0 replicas, and the next connection to
-it
-"wakes" it: scales it up again. The annotation ASLEEP holds the number of replicas for that, which
-`waking_replicas` reads. The object store calls this module for updates and for server-side apply.
-"""
+"""Decides what a user's update or server-side apply does to a sleeping workload."""
 
 import json
 from contextlib import suppress
@@ -42,8 +36,7 @@ def update_sleep_state(new: "ScalableObject", old: "ScalableObject") -> None:
     """
     annotations = new.metadata.annotations
     # Setting 0 replicas on a sleeping workload leaves its spec unchanged. So the code for the scale
-    # subresource and for server-side apply marks such a request: it sets the annotation ASLEEP of `new`
-    # to the special value STAYS_DOWN.
+    # subresource and for server-side apply marks such a request with STAYS_DOWN.
     if new.spec.replicas or annotations.get(ASLEEP) == STAYS_DOWN or _applies_zero_replicas(new, old):
         annotations.pop(ASLEEP, None)
     elif new.spec.template != old.spec.template:

@@ -1,4 +1,4 @@
-"""The ordinals and names of a StatefulSet's pods and volume claims, for controllers and validation."""
+"""The ordinals and names of a StatefulSet's pods and volume claims."""
 
 import re
 from collections.abc import Sequence
@@ -9,7 +9,6 @@ from orchestra.pb import apps, core, storage
 POD_NAME_LABEL: Final = "statefulset.kubernetes.io/pod-name"
 POD_INDEX_LABEL: Final = "apps.kubernetes.io/pod-index"
 
-# A name that ends in an ordinal.
 _NUMBERED: Final = re.compile(r"(.+)-(0|[1-9][0-9]{0,9})")
 
 

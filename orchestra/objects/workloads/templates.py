@@ -1,7 +1,6 @@
 """Compares pod templates, ignoring what the server has added to them.
 
-The workload controllers use the comparison to decide whether a template is a new revision. The API server
-calls `forget_copied_requests` when a user applies a manifest to an existing workload.
+The comparison decides whether a template is a new revision.
 """
 
 from collections.abc import Iterator
@@ -29,8 +28,6 @@ def same_template(one: core.PodTemplateSpec, other: core.PodTemplateSpec) -> boo
 def _have_same_pods(templates: tuple[bytes, bytes]) -> tuple[bool, int]:
     """Returns whether two serialized templates result in equal pods, and their size."""
     one, other = map(core.PodTemplateSpec.FromString, templates)
-    # Unlike `==`, `same` treats an unset field as equal to 0, "" or false, except where Kubernetes tells them
-    # apart, as for `runAsUser: 0`.
     return same(comparable_pod(one), comparable_pod(other)), sum(map(len, templates))
 
 

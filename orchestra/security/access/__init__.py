@@ -1,4 +1,4 @@
-"""Access control of a master (a control plane server): authentication, authorization, keys and credentials.
+"""Access control of a master: authentication, authorization, keys and credentials.
 
 Start with `filters/guard.py`, which authenticates, throttles, authorizes and audits every call to a master.
 The modules are layered: each may import those that are listed below it, but none that is listed above it.

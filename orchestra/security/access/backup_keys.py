@@ -1,18 +1,14 @@
 """Saves and restores the key file that accompanies a backup. A backup's Secrets are unreadable without it.
 
-The file holds the keyring: the private keys of the cluster's certificate authorities (CAs), and the keys that
-sign tokens and encrypt Secrets. The backup itself holds the Trust record, which has the CAs' certificates,
-the keyring's version, and the resources that are `encrypted` besides Secrets. An "open" cluster, which
-enforces no access control, has no keyring and no Trust record.
+The file holds the keyring, and the backup itself holds the Trust record. An open cluster has neither.
 
 A key file is a `MasterKeys` message. There are two sorts:
 
-- A master (control plane server) keeps its own in its data directory, under the name NAME ("master.keys").
-  Besides the keyring, it has the master's private key and a copy of the Trust record.
-- A backup's key file has only the field `keyring`. The CAs' certificates are stored inside that field:
-  `export_keyring` copies them from the Trust record to `keyring.authorities`.
+- A master keeps its own in its data directory. Besides the keyring, it has the master's private key and a
+  copy of the Trust record.
+- A backup's key file has only the field `keyring`. `export_keyring` copies the CAs' certificates from the
+  Trust record to `keyring.authorities`.
 
-The `orchestra snapshot` commands call this module, and so do masters when they test a backup by restoring it.
 All functions do blocking I/O.
 """
 
@@ -42,7 +38,6 @@ def save_keyring(
     before = load_keys(path, remedy) or pb.MasterKeys()
     if before.private_key:
         raise OrchestraError(f"{path}: is a master's own key file, and is not overwritten: {remedy}")
-    # `secret_keys` lists the keys that encrypt Secrets. `authority_keys` maps a CA's id to its private key.
     old_keys = {*before.keyring.secret_keys, *before.keyring.authority_keys}
     new_keys = {*keyring.secret_keys, *keyring.authority_keys}
     if is_shared and old_keys - new_keys:
@@ -66,7 +61,6 @@ def prefixes_needing_keyring(trust: pb.Trust) -> tuple[bytes, ...]:
 
 def keys_without_keyring() -> pb.MasterKeys:
     """Returns the keys of a master that is restored without a key file. It creates a new CA at its start."""
-    # `stage` is how far the cluster has got in enabling access control. At SECURE, it is fully enforced.
     return pb.MasterKeys(private_key=new_key(), trust=pb.Trust(stage=pb.SECURE))
 
 

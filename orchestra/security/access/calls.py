@@ -1,9 +1,8 @@
-"""The interface between access control and the APIs of a master (a control plane server).
+"""The interface between access control and the APIs of a master.
 
 Each method of an API has an `AccessRule`, which returns the rights that a request needs. A right is a
-permission such as "get this pod", expressed as `Attributes`. The Gate (`filters/gate.py`), through which
-every call passes, checks those rights before the handler runs. The handler then finds its caller in the
-context variable `CALLER`.
+permission such as "get this pod", expressed as `Attributes`. The gate checks those rights before the handler
+runs. The handler then finds its caller in the context variable `CALLER`.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -52,9 +51,7 @@ def no_credentials(request: object) -> Sequence[Attributes]:
 class Caller:
     """The client whose request the current task handles.
 
-    This base class may do everything and records nothing. Its user, UNSECURED, is the superuser that stands
-    for anonymous callers in a cluster without access control. `filters/guard.py` has the subclass for real
-    calls.
+    This base class may do everything and records nothing. Its user is the superuser UNSECURED.
     """
 
     __slots__ = ()
@@ -75,11 +72,7 @@ class Caller:
 
     @property
     def credential(self) -> str:
-        """The ID of the stored `Credential` that authenticated `user`, or "" if none did.
-
-        A `Credential` is Orchestra's record of a token or certificate that it has issued, for example to a
-        node or a user.
-        """
+        """The ID of the stored `Credential` that authenticated `user`, or "" if none did."""
         return ""
 
     @property
@@ -130,7 +123,7 @@ class Caller:
 class MasterCaller(Caller):
     """The caller of a master's own background work. Its user is the superuser `system:apiserver`.
 
-    When that work calls the API of the leader (the master that runs the controllers), it acts as this user.
+    When that work calls the API of the leader, it acts as this user.
     """
 
     @property

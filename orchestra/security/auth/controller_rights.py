@@ -103,7 +103,6 @@ _RIGHTS_BY_CONTROLLER: Final[Mapping[str, Mapping[str, str]]] = {
 
 def allows_controller(user: User, attributes: Attributes) -> bool:
     """Whether the user is one of Kubernetes' controllers, and its role in Kubernetes allows the request."""
-    # `attributes` describes the request. It has a `path` only for a non-resource URL.
     if attributes.path or not user.name.startswith(_CONTROLLER_USER_PREFIX):
         return False
     resource = ".".join(filter(None, (attributes.resource, attributes.group)))

@@ -1,4 +1,4 @@
-"""The default RBAC roles and bindings, which the controller in `control/controllers/auth` keeps in the store.
+"""The default RBAC roles and bindings.
 
 The rules also name Kubernetes resources that Orchestra does not serve. A user can grant only permissions that
 they hold, so without these rules an `admin` could not create the roles in common manifests.
@@ -95,7 +95,6 @@ def _role(name: str, *rules: rbac.PolicyRule, part_of: str = "") -> rbac.Cluster
 
 
 def default_roles() -> list[rbac.ClusterRole]:
-    """Returns the default ClusterRoles."""
     editable = (*_WITH_STATUS.items(), *_WITHOUT_STATUS.items())
     return [
         _role("cluster-admin", _rule("*", "*", "*"), rbac.PolicyRule(verbs=["*"], nonResourceURLs=["*"])),
@@ -108,7 +107,6 @@ def default_roles() -> list[rbac.ClusterRole]:
         ),
         *_roles_for_addons(),
         *_roles_for_components(),
-        # ISSUER_PATHS are the URLs of the OpenID configuration and the keys for ServiceAccount tokens.
         _role(
             _ISSUER_DISCOVERY, _path_rule(*ISSUER_PATHS), _path_rule(*(f"{path}/" for path in ISSUER_PATHS))
         ),
@@ -334,7 +332,6 @@ def default_bindings() -> list[rbac.ClusterRoleBinding]:
             subjects=[rbac.Subject(kind="Group", apiGroup=_GROUP, name=group) for group in groups],
             roleRef=rbac.RoleRef(apiGroup=_GROUP, kind="ClusterRole", name=role),
         )
-        # SUPERUSERS is the group system:masters, and SERVICE_ACCOUNTS is system:serviceaccounts.
         for role, *groups in (
             ("cluster-admin", SUPERUSERS),
             ("system:discovery", AUTHENTICATED),

@@ -1,7 +1,7 @@
 """Per-caller limits on the request rate and on open streams, so that one caller cannot starve the others.
 
-`access/filters/gate.py` counts every API call here, against one or two "budgets". A budget is a named token
-bucket and a count of open streams. Each user has one, and the ServiceAccounts of a namespace also share one.
+Every API call counts against one or two "budgets". A budget is a named token bucket and a count of open
+streams. Each user has one, and the ServiceAccounts of a namespace also share one.
 """
 
 import math
@@ -13,8 +13,8 @@ from orchestra.security.auth.model import SERVICE_ACCOUNT_PREFIX, User
 
 # A burst may have as many requests as the rate allows in this time.
 BURST_SECONDS: Final = 2
-# A node agent (Orchestra's kubelet) may always make this many requests per second and open this many streams,
-# even if the configured limits are lower. It needs more than other callers, because it acts for all its pods.
+# An agent may always make this many requests per second and open this many streams, even if the configured
+# limits are lower. It needs more than other callers, because it acts for all its pods.
 _NODE_LIMIT_MIN: Final = 4096
 # The shared budget of a namespace's ServiceAccounts is this many times the limit of one caller. Without a
 # shared budget, a user with the role `edit` could avoid the limits by creating more ServiceAccounts.
@@ -63,7 +63,6 @@ class CallerUsage:
                 f'"{name}" makes more than {rate} requests a second: slow down, or raise the '
                 "master's --caller-requests",
                 retry_after_ms=math.ceil(wait_seconds * 1000),
-                # The request had no effect, so the client may retry even a write.
                 not_done=True,
             )
         self._refilled_at[name] = refilled_at
@@ -83,7 +82,6 @@ class CallerUsage:
         self._streams.update(_budget_names(user))
 
     def close_stream(self, user: User) -> None:
-        """Stops counting a stream that has ended."""
         for name in _budget_names(user):
             self._streams[name] -= 1
             if not self._streams[name]:
@@ -105,5 +103,4 @@ def _budgets(user: User, limit: int) -> tuple[tuple[str, int], ...]:
         return ()
     if user.name.startswith(SERVICE_ACCOUNT_PREFIX):
         return (user.name, limit), (user.name.rpartition(":")[0] + ":*", limit * _NAMESPACE_FACTOR)
-    # `user.node` is the node's name if the user is a node's agent, and otherwise "".
     return ((user.name, max(limit, _NODE_LIMIT_MIN) if user.node else limit),)

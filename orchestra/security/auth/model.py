@@ -1,7 +1,6 @@
 """The input of authorization: the `User` that calls, and the `Attributes` of its request.
 
-Both follow Kubernetes' `user.Info` and `authorizer.Attributes`. The module also has the well-known user and
-group names, and the message for a denied request.
+Both follow Kubernetes' `user.Info` and `authorizer.Attributes`.
 """
 
 from typing import Final, NamedTuple
@@ -16,15 +15,15 @@ ANONYMOUS: Final = "system:anonymous"
 NODES: Final = "system:nodes"
 SERVICE_ACCOUNTS: Final = "system:serviceaccounts"
 
-# User names begin with these prefixes. A master is a control plane server. A local user calls a master from
-# the same machine without credentials, as root or as the Unix user that runs the master.
+# User names begin with these prefixes. A local user calls a master from the same machine without credentials,
+# as root or as the Unix user that runs the master.
 NODE_PREFIX: Final = "system:node:"
 MASTER_PREFIX: Final = "system:master:"
 LOCAL_PREFIX: Final = "system:local:"
 SERVICE_ACCOUNT_PREFIX: Final = "system:serviceaccount:"
 
 # The API group that RBAC rules use for Orchestra's own resources, such as `members` (of the masters' Raft
-# group) and `keys` (the entries of the etcd-compatible key-value API that masters serve).
+# group) and `keys` (the entries of etcd's API).
 ORCHESTRA_API_GROUP: Final = "orchestra.dev"
 READ_VERBS: Final = frozenset(("get", "list", "watch"))
 # The paths at which masters publish the public keys that verify ServiceAccount tokens.
@@ -68,12 +67,10 @@ API_SERVER: Final = User("system:apiserver", (SUPERUSERS, AUTHENTICATED))
 
 
 def node_user(name: str) -> User:
-    """The user of a node's agent."""
     return User(NODE_PREFIX + name, (NODES, AUTHENTICATED))
 
 
 def service_account_user(namespace: str, name: str) -> User:
-    """The user of a ServiceAccount."""
     groups = (SERVICE_ACCOUNTS, f"{SERVICE_ACCOUNTS}:{namespace}", AUTHENTICATED)
     return User(f"{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}", groups)
 
@@ -110,8 +107,7 @@ def denial_message(user: User, attributes: Attributes) -> str:
     if attributes.path:
         return f'forbidden: User "{user.name}" cannot {attributes.verb} path "{attributes.path}"'
     if not {AUTHENTICATED, UNAUTHENTICATED}.intersection(user.groups):
-        # The caller has a join token, since every other user is in one of these two groups. A new machine
-        # uses such a token to join the cluster as a master, which adds a Raft member, or as a node's agent.
+        # The caller has a join token, since every other user is in one of these two groups.
         role = "master" if attributes.resource == "members" else "agent"
         return (
             f"this join token is not for that: `orchestra token create --role {role}` makes one for {role}s"
@@ -129,5 +125,4 @@ def denial_message(user: User, attributes: Attributes) -> str:
         f'User "{user.name}" cannot {attributes.verb} resource "{resource}" '
         f'in API group "{attributes.group}" {scope}'
     )
-    # This gives `SUBJECT is forbidden: WHY`.
     return errors.refusal(subject, why)

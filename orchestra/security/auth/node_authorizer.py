@@ -1,11 +1,9 @@
 """The fixed permissions of nodes and of join tokens. They need no role, and no role can remove them.
 
 A node has the permissions that Kubernetes' Node authorizer gives a kubelet. Many of them cover every object
-of a kind, and admission (`security/access/authz/node_restriction.py`) then confines the node to its own
-objects. `security/access/authz/authorizer.py` calls this module.
+of a kind, and admission (NodeRestriction) then confines the node to its own objects.
 
-A join token, like a kubeadm bootstrap token, only lets a new machine join the cluster. It joins as an agent
-(the node daemon, like the kubelet) or as a master (a control plane server).
+A join token only lets a new machine join the cluster, as an agent or as a master.
 
 Source: Kubernetes, "Using Node Authorization".
 """
@@ -20,12 +18,11 @@ from orchestra.security.auth.model import ORCHESTRA_API_GROUP, Attributes, User
 AGENT_JOINERS: Final = "system:bootstrappers:agents"
 MASTER_JOINERS: Final = "system:bootstrappers:masters"
 
-# An `Attributes` describes an action: its verb, API group, resource and so on. A "right" is the permission
-# for an action, written in the same way. The resource `members` stands for the masters (the Raft members).
+# The resource `members` stands for the masters (the Raft members).
 JOIN_AGENT: Final = Attributes("join", ORCHESTRA_API_GROUP, "agents")
 JOIN_MASTER: Final = Attributes("join", ORCHESTRA_API_GROUP, "members")
-# The right to open an agent's long-lived stream to a master. If the request's `Attributes.name` is set, it
-# names the node whose agent the caller claims to be.
+# The right to open an agent's session. If the request's `Attributes.name` is set, it names the node whose
+# agent the caller claims to be.
 CONNECT_AGENT: Final = Attributes("connect", ORCHESTRA_API_GROUP, "agents")
 # The right to make the calls that masters make to each other.
 CONNECT_PEER: Final = Attributes("connect", ORCHESTRA_API_GROUP, "members")
@@ -80,7 +77,7 @@ _RELATED: Final = {
 
 
 def image_right(verb: str, repository: str = "") -> Attributes:
-    """Returns a right in Orchestra's built-in image registry. The verb `get` pulls, and `create` pushes."""
+    """Returns a right in the image registry. The verb `get` pulls, and `create` pushes."""
     return Attributes(verb, ORCHESTRA_API_GROUP, "images", name=repository)
 
 
@@ -91,7 +88,6 @@ def allows_node_or_join_token(
 
     `is_bound(node, attributes)` returns whether the object is bound to the node, or used by one of its pods.
     """
-    # The node's name, or "" if the user is not a node.
     node = user.node
     if not node:
         # `[:3]` is the verb, the API group and the resource.

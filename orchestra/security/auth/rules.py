@@ -1,9 +1,7 @@
 """Matches requests against RBAC rules, and computes the keys by which bindings are indexed.
 
-`security/access/authz/authorizer.py` uses it to authorize requests. The admission plugin `NoEscalation` uses
-it to keep users from granting rights that they do not have. A "right" is a single permission, such as `get`
-on `pods`. It is represented by the `Attributes` (verb, resource, name and so on) of the request it permits.
-`Attributes.path` is set only for a non-resource URL, such as /healthz.
+A "right" is a single permission, such as `get` on `pods`. It is represented by the `Attributes` of the
+request it permits.
 
 Source: Kubernetes, "Using RBAC Authorization".
 """

@@ -2,7 +2,6 @@
 
 A client may connect to a Service if its owner may `create` the Service's subresource `proxy`. The verb `get`
 would not do: roles that may read everything have it, and a TCP connection is not limited to reading.
-`control/agents/feeds/vpn_config.py` calls this module.
 """
 
 from collections.abc import Iterable

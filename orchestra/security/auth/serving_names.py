@@ -5,9 +5,6 @@ client that trusts the CA tells them apart only by their subject alternative nam
 address, and the source address of its request proves little: a node can take over another machine's address
 on its network, or connect through a proxy on a master's machine. So no rule that protects the masters relies
 on the source address alone.
-
-`api/grpc/security/serving_certificates.py` collects the facts. `master_nodes.py` beside it uses the same
-facts to recognize the nodes on the masters' machines.
 """
 
 from collections.abc import Collection, Iterable
@@ -59,7 +56,6 @@ def canonical(host: str) -> str:
 
 
 def canonical_set(hosts: Iterable[str]) -> set[str]:
-    """Returns the canonical spellings of hosts."""
     return set(map(canonical, hosts))
 
 

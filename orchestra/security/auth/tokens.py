@@ -3,10 +3,8 @@
     token         ID.SECRET
     join string   orc1.ID.SECRET.PIN@HOST:PORT,HOST:PORT
 
-A join string is what a user gives to a new machine so that it can join the cluster. It has a token, a pin and
-the addresses of the masters (the control plane servers). The pin is the public key of the cluster's
-certificate authority, with which the machine verifies the masters. The ID, the secret and the pin are
-lower-case base32, so that no shell or chat program alters them.
+The pin is the public key of the cluster's certificate authority, with which the machine verifies the masters.
+The ID, the secret and the pin are lower-case base32, so that no shell or chat program alters them.
 """
 
 import base64

@@ -1,13 +1,12 @@
 """Issues and reads the X.509 certificates of the cluster's certificate authority (CA), masters and clients.
 
-A master is a control plane server. Certificates and private keys are passed as PEM bytes, unless named `der`.
-Public keys given as bytes are compressed P-256 points. A `signer` is the private key of the issuing CA.
+Certificates and private keys are passed as PEM bytes, unless named `der`. Public keys given as bytes are
+compressed P-256 points. A `signer` is the private key of the issuing CA.
 
 The certificates are valid from 1970 to 9999, so that neither a wrong clock nor a long shutdown locks a
-machine out. Access ends by revocation instead: the cluster stores each client's public key in a record called
-a "credential", and masters reject a client whose credential was revoked. Two kinds of certificates have a
-shorter validity: those for a CertificateSigningRequest, as in Kubernetes, and the nodes' serving
-certificates.
+machine out. Access ends by revocation instead: the cluster stores each client's public key in a credential,
+and masters reject a client whose credential was revoked. Two kinds of certificates have a shorter validity:
+those for a CertificateSigningRequest, as in Kubernetes, and the nodes' serving certificates.
 """
 
 import hashlib
@@ -71,8 +70,7 @@ def reproducible_authority(key: bytes) -> bytes:
 def pinned_authority(pin: bytes) -> bytes:
     """Returns a CA certificate for the public key that a join string pins. Raises: UsageError.
 
-    A join string is the line that `orchestra token create` prints, with which a machine joins the cluster.
-    That machine knows only the CA's public key, but TLS needs a certificate as its trust root. So this
+    A joining machine knows only the CA's public key, but TLS needs a certificate as its trust root. So this
     function builds one, and signs it with a random key. That works because TLS does not check a trust root's
     signature: it uses only the public key and the subject name, and the name is derived from that key.
     """
@@ -188,7 +186,6 @@ def _x509_name(text: str) -> x509.Name:
 
 
 def _authority_name(public_key: bytes) -> x509.Name:
-    # `key_id` is a hash of the key.
     return _x509_name(f"orchestra authority {key_id(public_key)}")
 
 

@@ -1,7 +1,6 @@
 """Encrypts stored values, such as Secrets, with AES-256-GCM.
 
-Masters (the control plane servers) use it for their store of API objects. Agents (the node daemons) use it
-for the Secrets that they save on disk. An encrypted value is a random nonce followed by the ciphertext.
+An encrypted value is a random nonce followed by the ciphertext.
 """
 
 import os

@@ -1,8 +1,8 @@
 """Creates the front proxy certificates of Kubernetes' aggregation layer.
 
-A master (control plane server) passes requests on to aggregated API servers, and names the caller in HTTP
-headers. Such a server trusts those headers only from a client with a front proxy certificate. These
-certificates have their own certificate authority (CA), so that no user's certificate is accepted as one.
+A master passes requests on to aggregated API servers, and names the caller in HTTP headers. Such a server
+trusts those headers only from a client with a front proxy certificate. These certificates have their own
+certificate authority (CA), so that no user's certificate is accepted as one.
 
 That CA's key is derived from `cluster_key`, the private key of the cluster's CA. So nothing extra is stored,
 and both CAs are rotated and restored together. Private keys are P-256 keys in PEM.
@@ -27,7 +27,6 @@ def _authority_key(cluster_key: bytes) -> bytes:
 @lru_cache(16)
 def front_proxy_authority(cluster_key: bytes) -> bytes:
     """Returns the certificate of the front proxy's CA. Every master computes the same bytes."""
-    # The certificate is self-signed, and depends only on the key.
     return reproducible_authority(_authority_key(cluster_key))
 
 

@@ -51,10 +51,7 @@ def key_id(public_key: bytes) -> str:
 
 
 def wrap(data: bytes, public_key: bytes) -> bytes:
-    """Encrypts data for the holder of a key, with HPKE (RFC 9180). Raises: BadRequest.
-
-    For example, the CA's private key is encrypted this way for each master (control plane server).
-    """
+    """Encrypts data for the holder of a key, with HPKE (RFC 9180). Raises: BadRequest."""
     return _SUITE.encrypt(data, load_public_key(public_key), info=_PURPOSE)
 
 

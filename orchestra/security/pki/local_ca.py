@@ -1,10 +1,9 @@
 """A certificate authority (CA) for the HTTPS sites that a cluster serves under private DNS names.
 
-It is meant for a home network, for example, and is separate from the CA of the Kubernetes API.
-`control/edge/certificates` issues the sites' certificates from it. Users install its root certificate in
-their browsers, so the root is restricted by name constraints and an extended key usage. Clients reject
-anything that its key signs for a name outside its domains, for an IP address, or for a purpose other than a
-TLS server.
+It is meant for a home network, for example, and is separate from the CA of the Kubernetes API. Users install
+its root certificate in their browsers, so the root is restricted by name constraints and an extended key
+usage. Clients reject anything that its key signs for a name outside its domains, for an IP address, or for a
+purpose other than a TLS server.
 
 Keys and certificates are PEM. A parameter named `key` is the CA's private key.
 """
@@ -39,7 +38,6 @@ def _x509_name(common_name: str) -> x509.Name:
 
 
 def _root_name(key: bytes) -> x509.Name:
-    # `key_id` is a hash of the public key, in hexadecimal.
     return _x509_name(f"Orchestra home authority {key_id(public_key_of(key))[:8]}")
 
 
@@ -64,7 +62,6 @@ def root_certificate(key: bytes, domains: Iterable[str]) -> bytes:
 
     Raises: BadRequest for an invalid key.
     """
-    # `base_certificate` starts a builder with the fields that all certificates have, except the issuer.
     builder = base_certificate(_root_name(key), load_private(key).public_key(), is_authority=True)
     constraints = x509.NameConstraints(
         permitted_subtrees=list(map(x509.DNSName, dict.fromkeys(domains))), excluded_subtrees=_ALL_ADDRESSES

@@ -1,7 +1,6 @@
 """Checks the certificates of a webhook or an aggregated API against its caBundle, as Go's crypto/tls does.
 
-`api/requests/outbound/tls.py` calls this after each handshake. `go_x509` reimplements Go's crypto/x509.
-`read_bundle`, which parses a caBundle into the trusted certificates, is re-exported for callers.
+`read_bundle` is re-exported for callers.
 """
 
 from collections.abc import Sequence
@@ -28,7 +27,6 @@ def verify_server(chain: Sequence[bytes], trusted: Sequence[Certificate], host: 
     A trusted certificate may be a root, an intermediate or the server's own. Raises: Untrusted.
     """
     try:
-        # `encoded_certificates` yields the DER bytes of each certificate in a PEM text.
         certificates = [parse_certificate(each) for pem in chain for each in encoded_certificates(pem)]
     except Malformed as error:
         raise Untrusted(f"failed to parse certificate from server: {error}") from None

@@ -1,7 +1,6 @@
 """Signs and verifies ServiceAccount tokens, which are JSON Web Tokens with Kubernetes' claims.
 
-`api/requests/tokens.py` issues tokens, and `access/authn/authenticator.py` checks them. The library joserfc
-is imported lazily, because it has 55 modules and many masters (control-plane servers) never verify a token.
+The library joserfc is imported lazily, because it has 55 modules and many masters never verify a token.
 """
 
 import base64
@@ -26,7 +25,7 @@ if TYPE_CHECKING:
     from joserfc.jwk import ECKey, GuestProtocol
 
 # This URL is both the tokens' issuer (`iss`) and an audience (`aud`) of the cluster's API. Masters of release
-# 0.4.0 accept no other audience. CLUSTER_TLS_NAME is a fixed DNS name in every master's TLS certificate.
+# 0.4.0 accept no other audience.
 AUDIENCE: Final = f"https://{CLUSTER_TLS_NAME}"
 # The audiences of a token whose request names none. The first is kubeadm's default, which programs that were
 # written for Kubernetes expect.
@@ -113,7 +112,6 @@ def verify(token: str, keys: Mapping[str, bytes]) -> Claims:
     from joserfc.errors import JoseError
 
     def key_of(signed: "GuestProtocol") -> "ECKey":
-        # `GuestProtocol` is joserfc's type for the parsed token that it passes to this callback.
         # `keys` may be a protobuf map, in which `keys[…]` would create an entry for an unknown ID.
         return _json_web_key(keys.get(signed.headers()["kid"], b""))
 

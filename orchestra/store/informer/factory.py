@@ -1,11 +1,8 @@
 """Creates and runs the informers that all parts of a process share, like client-go's SharedInformerFactory.
 
-The set of kinds is not fixed: CustomResourceDefinitions add kinds to the kind registry (`ObjectStore.kinds`)
-and remove them again. The factory follows that registry, and stops the informer of a kind that is removed.
-The same objects may be served in several API versions, as Events are in `v1` and `events.k8s.io/v1`. They are
-stored as one kind, the "stored kind", and have one informer.
-
-A `Supervisor` runs named tasks and restarts those that crash. An `ActorStatus` is the state of one such task.
+The set of kinds is not fixed: CustomResourceDefinitions add kinds to the kind registry and remove them again.
+The factory follows that registry, and stops the informer of a kind that is removed. A kind that is served in
+several API versions has one informer, that of its stored kind.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -22,9 +19,8 @@ from orchestra.store.objects import ObjectStore
 class Informers:
     """The shared informers of the process: one for each kind in use.
 
-    To save memory, some objects are trimmed before they are cached: custom resources keep only their
-    metadata, and CustomResourceDefinitions lose their schemas. `outline_of(kind)` returns the function that
-    does this, or None. `on_unreadable` is called for each stored object that cannot be decoded.
+    To save memory, some objects are trimmed before they are cached (see `outline_of`). `on_unreadable` is
+    called for each stored object that cannot be decoded.
     """
 
     def __init__(self, objects: ObjectStore, on_unreadable: UnreadableHandler = log_unreadable) -> None:
@@ -103,7 +99,6 @@ class Informers:
         for kind in dict.fromkeys((*self._informers, *self._objects.kinds.stored())):
             if not kind.is_built_in:
                 self._kind_changed(kind)
-        # The random generator adds jitter to the delays before restarts.
         async with Supervisor("informers", rng=self._objects.rng) as supervisor:
             self._supervisor = supervisor
             unsubscribe = self._objects.kinds.follow(self._kind_changed)
@@ -120,7 +115,6 @@ class Informers:
         return iter(tuple(self._informers.values()))
 
     def status(self) -> list[ActorStatus]:
-        """The state of the informers' tasks."""
         return self._supervisor.status() if self._supervisor is not None else []
 
     async def wait_synced(self) -> None:

@@ -1,11 +1,7 @@
 """The informer of one kind: it lists and watches the store, caches the objects, and calls handlers.
 
 The model is client-go's SharedIndexInformer, but handlers are called synchronously, right after the cache has
-changed. Controllers, the scheduler and other readers get their informers from `factory.Informers`.
-
-The store is the cluster's database of API objects, like etcd. A "revision" is its global change counter,
-which objects show as their resourceVersion. The "parts" of an object are its metadata, spec and status, as a
-bit mask from `orchestra.store.change_detection`.
+changed.
 """
 
 import asyncio
@@ -56,7 +52,6 @@ def latest(old: ObjectT | None, new: ObjectT | None) -> ObjectT:
 
 
 def owner_uids(obj: ApiObject) -> Iterable[str]:
-    """The uids of an object's owners."""
     # `[:]` copies the protobuf field to a list, which is faster to iterate over.
     return [owner.uid for owner in obj.metadata.ownerReferences[:]]
 
@@ -103,16 +98,13 @@ class Informer(ObjectCache[ObjectT_co]):
         decoded_max: int = DECODED_MAX,
     ) -> None:
         def decode(stored: bytes, revision: int) -> ObjectT_co:
-            # This sets the resourceVersion. Orchestra stores metadata.managedFields compressed, and `packed`
-            # leaves them so. The object's key in the store is needed only for error messages, and is omitted.
+            # The object's key in the store is needed only for error messages, and is omitted.
             encoded = with_revision(kind, key=b"", value=stored, revision=revision, packed=True)
             return kind.message.FromString(encoded)
 
         fields = kind.message.DESCRIPTOR.fields_by_name
         super().__init__(
             is_namespaced=kind.namespaced,
-            # To find the changed parts, the cache compares protobuf bytes. It expects the metadata, the spec
-            # and the status in the fields 1, 2 and 3. Without `has_spec`, it reports all parts as changed.
             has_spec="spec" in fields and fields["spec"].number == 2,
             decode=None if trim else decode,
             decoded_max=decoded_max,
@@ -146,7 +138,6 @@ class Informer(ObjectCache[ObjectT_co]):
         # Holds back a burst of watch events, and keeps only each object's newest, for a few seconds at most.
         # `flush` releases them early. None unless `set_coalescing` has turned this on.
         self._coalescer: Coalescer | None = None
-        # `of_metadata` lets the cache skip the index function for updates that leave the metadata unchanged.
         self.add_index(BY_OWNER, owner_uids, of_metadata=True)
         self.add_index(BY_CONTROLLER, controller_uids, of_metadata=True)
         self._part_names = [name for name in ("metadata", "spec", "status") if name in fields]
@@ -159,7 +150,6 @@ class Informer(ObjectCache[ObjectT_co]):
         return self._revision
 
     def status(self) -> InformerStatus:
-        """Counts for monitoring."""
         return InformerStatus(len(self), self._revision, self._lists, self._handler_errors, self.index_errors)
 
     def subscribe(
@@ -211,8 +201,8 @@ class Informer(ObjectCache[ObjectT_co]):
     def set_coalescing(self, *, is_on: bool) -> None:
         """Turns on or off the merging of bursts of changes.
 
-        It saves CPU on a standby control plane server, which keeps informers but runs no controllers. While
-        it is on, the cache may lag by seconds, and skips intermediate states of objects.
+        It saves CPU on a standby master, which keeps informers but runs no controllers. While it is on, the
+        cache may lag by seconds, and skips intermediate states of objects.
         """
         if self._coalescer is not None:
             self._coalescer.flush()
@@ -332,12 +322,9 @@ class Informer(ObjectCache[ObjectT_co]):
         was_empty = not unlisted
         async for batch in watch:
             for event in batch.events:
-                # This yields to the event loop if informers have used up their time in this iteration of it.
-                # `for_cache` selects their time budget, which is separate from that of the controllers.
                 await yield_if_due(for_cache=True)
                 if (obj := self._decode_event(event)) is None:
-                    # An unreadable object still exists, so its last good state stays cached. `name_only`
-                    # builds an empty object with the namespace and name from the key in the store.
+                    # An unreadable object still exists, so its last good state stays cached.
                     unlisted.pop(self._key(name_only(self.kind, event.key)), None)
                 elif was_empty:
                     self._apply_change(self._key(obj), obj, event)
@@ -382,7 +369,6 @@ class Informer(ObjectCache[ObjectT_co]):
             # decode. So cut large schemas out of the bytes first. Other objects are not changed.
             value = without_large_crd_schemas(self.kind, event.value)
             if value is not event.value:
-                # `with_object` copies the event, with `value` as the object's bytes.
                 event = event.with_object(event.type, value)
             return self._trim(event.obj)
         except UnreadableObject as error:
@@ -407,8 +393,6 @@ class Informer(ObjectCache[ObjectT_co]):
             # Deleted and created again since the last list: two changes, not an update.
             self._apply_change(key, None, None)
             old = None
-        # `put` updates the cache and its indexes, and removes the object if `new` is None. It returns the
-        # mask of the parts that may have changed.
         parts = self.put(key, new) if event is None else self.put(key, new, event.value, event.revision)
         self._call_handlers(self._handlers, old, new, parts)
         del submessages

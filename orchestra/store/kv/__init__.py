@@ -1,7 +1,7 @@
 """`Store`, the etcd-like key-value interface on which Kubernetes objects are stored, and its implementations.
 
     contract               the `Store` protocol, which all higher layers use; start here
-    local                  a Store on a master's (control plane server's) own replica, kept in sync by Raft
+    local                  a Store on a master's own replica, kept in sync by Raft
     watch_hub, lessor      the watches of a Store, and the expiry of its etcd-style leases (TTLs of keys)
     memory                 a Store without Raft or disk, for tests
     etcd/                  a Store on an external etcd cluster

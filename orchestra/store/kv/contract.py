@@ -1,9 +1,7 @@
 """The `Store` protocol: a key-value store with etcd's range, txn, watch, lease and compact operations.
 
-Informers, controllers and the code that stores API objects use only this protocol. So they work the same on
-the Raft store that is built into the control plane servers, on an external etcd cluster, and in memory.
-`orchestra.store.mvcc.model` defines the requests and results. A "revision" is the store's global counter of
-writes, as in etcd.
+Higher layers use only this protocol, so they work the same on the built-in Raft store, on an external etcd
+cluster, and in memory.
 
 If a request is invalid, the store raises a subclass of CommandRefused, and the request has no effect.
 """

@@ -1,10 +1,8 @@
-"""The interface for electing the one master (control plane server) that runs the scheduler and controllers.
+"""The interface for electing the one master that runs the scheduler and controllers.
 
 A leader's "term" begins when it wins the election, and ends as soon as another master could win. Every write
 of the leader carries the term's "guards": transaction comparisons that hold only during the term, like a
 fencing token. So the store refuses the late writes of a former leader.
-
-`store/replication/leader/election.py` implements it for the built-in store, and `etcd/election.py` for etcd.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""TLS and login settings for control plane servers that keep their data in an external etcd cluster.
+"""TLS and login settings for masters that keep their data in an external etcd cluster.
 
 This module is outside the `etcd` package so that parsing the command line does not import gRPC.
 """

@@ -64,7 +64,6 @@ class Lessor:
         self._checkpointed_ns = now_ns
         self._is_checkpoint_due = False
         for lease in machine.leases.values():
-            # The field `lease` of a record is the lease's id.
             self._deadlines.start(lease.lease, lease.remaining_seconds, now_ns + grace_ns)
 
     def granted(self, lease: Lease) -> None:
@@ -81,7 +80,6 @@ class Lessor:
         self._deadlines.forget(lease)
 
     def has_lease(self, lease: int) -> bool:
-        """Whether the lease exists in the state machine."""
         return lease in self._machine.leases
 
     async def keep_alive(self, lease: int) -> int:
@@ -112,7 +110,6 @@ class Lessor:
         Raises: StoreUnavailable. The leases then stay due.
         """
         ended = 0
-        # `take_due` returns each expired lease only once, unless `mark_due_again` puts it back.
         while taken := self._deadlines.take_due(self._clock.monotonic_ns(), BATCH_LEASES):
             due = [lease for lease in taken if lease in self._machine.leases]
             for lease in set(taken).difference(due):

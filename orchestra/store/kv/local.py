@@ -1,11 +1,8 @@
-"""Implements `Store`, the interface of an etcd-like key-value store, on the state machine in this process.
+"""Implements `Store` on the state machine in this process.
 
 Reads and watches are served from the state machine. Writes go through a `CommandProposer`, which appends them
-to the Raft log and waits until they are applied. Each control plane server has such a store, and is a
-*member* of one Raft group. Leases, alarms, revisions and serializable reads work as in etcd.
-
-`CommandRefused` is the base class of the errors for a rejected request, which has changed nothing. `NoSpace`
-means that the store's disk is full.
+to the Raft log and waits until they are applied. Leases, alarms, revisions and serializable reads work as in
+etcd.
 """
 
 from collections.abc import Awaitable, Callable
@@ -61,7 +58,6 @@ class LocalStore:
     def __init__(self, machine: KvStateMachine, proposer: CommandProposer) -> None:
         self._machine = machine
         self._proposer = proposer
-        # Holds all open watches, and wakes those that match newly applied events.
         self._watches = WatchHub(machine)
 
     @property

@@ -1,7 +1,7 @@
 """An in-memory key-value `Store` without Raft or disk, for tests.
 
 Writes are applied immediately, and are lost with the process. The state machine, the watches and the leases
-(times to live for keys, as in etcd) are the same code that a member of the Raft group runs.
+are the same code that a member of the Raft group runs.
 """
 
 from orchestra.base.clock import Clock, SystemClock
@@ -42,9 +42,7 @@ class MemoryStore(LocalStore):
         await self._log.leases.run()
 
     async def close(self) -> None:
-        """Closes the store and its watches."""
         self._log.closed = True
-        # Ends every watch with StoreUnavailable.
         self.fail("the store is closed")
 
 
@@ -55,7 +53,6 @@ class _ImmediateLog:
         self, store: LocalStore, machine: KvStateMachine, clock: Clock, retention: Retention
     ) -> None:
         self.closed = False
-        # Tracks the deadlines of the leases, and proposes their expiry.
         self.leases = Lessor(machine, clock, self.propose)
         self._store = store
         self._machine = machine
@@ -72,7 +69,6 @@ class _ImmediateLog:
             self.leases.granted(result)
         elif isinstance(decoded, LeaseRevoke):
             self.leases.revoked(decoded.lease)
-        # Notifies the watches.
         self._store.applied()
         compact = plan_compaction(self._machine, self._retention)
         if compact is not None:

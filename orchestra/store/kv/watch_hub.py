@@ -1,15 +1,11 @@
-"""The watches of the key-value store: delivers each change of a key to the watches whose range contains it.
+"""The watches of the store: delivers each change of a key to the watches whose range contains it.
 
-Both implementations of the store use it: `LocalStore` (Orchestra's own) on its state machine's history, and
-`EtcdStore` (a client of an external etcd) on its buffer of etcd's recent changes. Revisions, compaction,
-`range_end` and `prev_kv` mean the same as in etcd's API. The "hub" is the `WatchHub`, which has all watches.
+The "hub" here is the `WatchHub`, which has all watches. `machine` is the `WatchSource` that holds the
+history: the store's state machine, or a buffer of an external etcd's recent changes.
 
 A watch is a position in the history, not a queue, so slow readers use no extra memory. A write costs one
 dictionary lookup for its key and one for each distinct length of the watched prefixes, however many watches
 there are. Only watches whose range is neither a single key nor a prefix are checked one by one.
-
-A "bookmark" is a batch without events. It tells the reader up to which revision nothing matched. `machine` is
-short for the store's state machine, or whichever other `WatchSource` holds the history.
 """
 
 import asyncio
@@ -115,8 +111,7 @@ class HistoryWatch:
 
     async def __anext__(self) -> WatchBatch:
         if self._behind:
-            # Catching up on a long history must not starve other tasks. `yield_if_due` waits if this event
-            # loop iteration has used up a time budget. `for_response` picks the budget of long API responses.
+            # Catching up on a long history must not starve other tasks.
             await asyncio.sleep(0)
             await yield_if_due(for_response=True)
         while True:
@@ -309,7 +304,6 @@ class WatchHub:
         return result
 
     def remove(self, watch: HistoryWatch) -> None:
-        """Forgets a watch."""
         self._cached_prefix = None
         if not watch.range_end:
             self._drop(self._keys, watch)
@@ -345,7 +339,6 @@ class WatchHub:
             if self._cached_prefix is None:
                 self._cached_prefix = self._common_prefix()
             common = self._cached_prefix
-            # `after` returns the events with a revision above `since`.
             for event in machine.history.after(since):
                 if event.kv.key.startswith(common):
                     self._notify(event)

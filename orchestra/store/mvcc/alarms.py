@@ -1,8 +1,6 @@
-"""The alarms NOSPACE and CORRUPT of Orchestra's key-value store, which implements etcd's API.
+"""The store's alarms NOSPACE and CORRUPT.
 
-An alarm (an `AlarmMember`) is the id of a Raft member together with its problem. While any alarm is raised,
-the whole cluster refuses some or all writes, by the same rules as etcd. A Command is a write request that the
-state machine applies from the Raft log.
+While any alarm is raised, the whole cluster refuses some or all writes, by the same rules as etcd.
 """
 
 from collections.abc import Sequence
@@ -13,7 +11,6 @@ from orchestra.store.mvcc.errors import Corrupt, SpaceExceeded
 from orchestra.store.mvcc.model import AlarmMember, AlarmType, Put, Txn
 
 
-# `record` is a variant of `dataclass`, for objects that are not changed after they are created.
 @fast_frozen
 class AlarmResult:
     """The alarms that a command has raised or cleared."""
@@ -54,8 +51,7 @@ class Alarms:
     def check(self, command: Command) -> None:
         """Checks that no alarm forbids the command. Raises: SpaceExceeded, Corrupt.
 
-        LeaseRevoke ends a lease (a time to live for keys) at a client's request. The store removes expired
-        leases with another command, LeaseExpire, which is never forbidden because it frees space.
+        Unlike LeaseRevoke, LeaseExpire is never forbidden because it frees space.
         """
         types = {raised.alarm for raised in self._raised}
         if AlarmType.CORRUPT in types and isinstance(command, Txn | Compact | LeaseGrant | LeaseRevoke):

@@ -1,8 +1,7 @@
 """The commands of the key-value state machine, and their encoding as the data of Raft log entries.
 
-The store has the data model of etcd, with its transactions, leases, compaction and alarms (NOSPACE and
-CORRUPT). The format is the protobuf message `Command` in protos/orchestra/pb/store_v1.proto. It is stored on
-disk and sent between Raft members that run different releases, so it must stay compatible.
+The format is the protobuf message `Command` in protos/orchestra/pb/store_v1.proto. It is stored on disk and
+sent between Raft members that run different releases, so it must stay compatible.
 
 Nearly all commands are transactions. For speed, they are encoded by concatenating protobuf's wire format by
 hand, which takes half as long as filling in messages. The byte literals are the tags of length-delimited
@@ -74,7 +73,7 @@ class Compact:
 
 @dataclass(frozen=True, slots=True)
 class AlarmActivate:
-    """Raises an alarm. An AlarmMember has the alarm's type, and the id of the affected Raft member."""
+    """Raises an alarm."""
 
     alarm: AlarmMember
 
@@ -101,7 +100,7 @@ _RANGE_OPTIONS = tuple(field.name for field in pb.Range.DESCRIPTOR.fields if fie
 _range_options = attrgetter(*_RANGE_OPTIONS)
 _DEFAULT_RANGE_OPTIONS = _range_options(Range(b""))
 # Nested transactions up to this size are decoded through a cache. Every write by a controller contains the
-# same small one, which checks that the writing process is still the one elected to run the controllers.
+# same small one, which checks that the writer is still the leader.
 _CACHED_TXN_BYTES_MAX = 256
 # `_COMPARE_HEADS[result][target]` is the start of an encoded Compare: the fields `result` and `target`, and
 # the tag of the field `key`.
@@ -112,7 +111,6 @@ _COMPARE_HEADS = [
 
 
 def encode(command: Command) -> bytes:
-    """Encodes a command as the data of a log entry."""
     if isinstance(command, Txn):
         return _field(b"\x0a", _encoded_txn(command))
     message = pb.Command()

@@ -1,14 +1,14 @@
-"""The errors with which Orchestra's key-value store, a reimplementation of etcd, refuses a request.
+"""The errors with which the store refuses a request.
 
-They depend only on the request and the replicated state, so every member (replica) of the Raft group raises
-the same one. Their messages begin with etcd's wording for the same error. Leases and alarms work as in etcd.
+They depend only on the request and the replicated state, so every member raises the same one. Their messages
+begin with etcd's wording for the same error.
 """
 
 from orchestra.base.errors import OrchestraError
 
 
 class CommandRefused(OrchestraError):
-    """The request (a "command" to the replicated state machine) is refused and has changed nothing."""
+    """The request is refused and has changed nothing."""
 
 
 class Compacted(CommandRefused):

@@ -50,18 +50,16 @@ def prepare_hash(machine: KvStateMachine, revision: int = 0) -> Callable[[], Key
         raise FutureRevision(revision, machine.revision)
     until = revision or machine.revision
     compacted = machine.compact_revision
-    # The oldest revision whose state is still known. FIRST_REVISION is that of a new, empty store.
+    # The oldest revision whose state is still known.
     since = max(compacted, FIRST_REVISION)
     # A cheap copy-on-write copy of all current keys with their values.
     snapshot = machine.keys()
-    # The changes after `since`, oldest first. Each has the new KeyValue (`kv`) and the old one (`prev_kv`).
     events = machine.history.after(since)
 
     def compute() -> KeyspaceHash:
         digest = blake2b(digest_size=4)
         # First the state at `since`, in key order: the keys that have not changed since then, and the old
-        # versions of those that have. `drain` yields all KeyValues of the snapshot, sorted and in short
-        # lists, and empties the snapshot as it goes.
+        # versions of those that have.
         unchanged = (kv for chunk in snapshot.drain() for kv in chunk if kv.mod_revision <= since)
         previous = (event.prev_kv for event in events)
         overwritten = [kv for kv in previous if kv is not None and kv.mod_revision <= since]

@@ -7,8 +7,6 @@ old revision can be read by undoing the events after it. Keys that do not change
     revision 6: delete a     events [5 put a=1, 6 delete a (previous: a=1)]
     read a at 5              the next event of a is the delete at 6, whose previous state a=1 is the answer
     compact 6                events [6 delete a (previous: dropped)]; revision 5 can no longer be read
-
-`revision_index.py` indexes the events for such reads.
 """
 
 from bisect import bisect_left, bisect_right
@@ -21,7 +19,7 @@ _SCANS_MAX = 16
 
 
 class EventHistory:
-    """Events in the order of their revisions. It grows until it is compacted (see `retention.py`)."""
+    """Events in the order of their revisions. It grows until it is compacted."""
 
     __slots__ = ("_events", "_revisions", "value_bytes")
 
@@ -41,7 +39,6 @@ class EventHistory:
         return self._revisions[-1] if self._revisions else 0
 
     def append(self, revision: int, event: Event) -> None:
-        """Adds an event."""
         self._revisions.append(revision)
         self._events.append(event)
         self.value_bytes += len(event.kv.value)

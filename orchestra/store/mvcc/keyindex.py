@@ -37,14 +37,12 @@ class KeyIndex(Generic[V]):
         return self._size
 
     def get(self, key: bytes) -> V | None:
-        """Returns the value of a key, or None."""
         leaf = bisect_right(self._bounds, key) - 1
         keys = self._keys[leaf]
         offset = bisect_right(keys, key) - 1
         return self._values[leaf][offset] if offset >= 0 and keys[offset] == key else None
 
     def put(self, key: bytes, value: V) -> None:
-        """Adds a key, or replaces its value."""
         leaf = bisect_right(self._bounds, key) - 1
         if self._is_shared[leaf]:
             self._unshare(leaf)

@@ -1,14 +1,8 @@
-"""etcd-style leases of the key-value store: their replicated records, and the leader's deadlines.
+"""etcd-style leases of the store: their replicated records, and the leader's deadlines.
 
-A `Lease` is part of the replicated state. Its deadline is not: only the Raft leader keeps deadlines, by its
-own monotonic clock, in a component called the "lessor". When a deadline passes, the lessor proposes a Raft
-log entry that ends the lease.
-
-A new leader sets each deadline from the lease's replicated `remaining_seconds`, which begins as the full time
-to live. So that a change of leader does not extend a long lease by much, the lessor lowers that field to the
-time that is really left, if that is at least a minute less. It does so only when some lease has just expired
-or been granted, and when it shuts down, so that an idle store writes nothing. A renewal moves the deadline,
-and writes to the Raft log only if it has to raise a lowered `remaining_seconds` to the full time to live.
+A `Lease` is part of the replicated state. Its deadline is not: only the Raft leader's lessor keeps deadlines,
+by its own monotonic clock. `store/kv/lessor.py` explains how a lease's remaining time survives a change of
+leader.
 """
 
 from collections.abc import Iterable, Sequence

@@ -1,9 +1,8 @@
 """The key-value state machine: applies the Raft log's commands, and answers reads, with etcd's semantics.
 
 Its state is the current keys, the leases, the alarms, and the history of changes since the last compaction.
-The "revision" is a global counter that each command increments once if it changes any key. A refused command
-changes nothing but the applied index. `store/replication` feeds it the committed log entries, and
-`store/kv/local.py` serves reads and watches from it.
+Each command increments the revision once if it changes any key. A refused command changes nothing but the
+applied index.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -105,7 +104,6 @@ class KvStateMachine:
             command = decode(command)
         self.skip(index)
         if self.alarms:
-            # As in etcd, some commands are refused while an alarm (no space, or corruption) is active.
             self.alarms.check(command)
         if isinstance(command, Txn):
             return self._write_txn(command)
@@ -117,10 +115,8 @@ class KvStateMachine:
                     raise LeaseNotFound(command.lease)
                 self._end_leases((command.lease,))
             case LeaseExpire():
-                # The Raft leader proposes this command for leases whose TTL has run out by its clock.
                 self._end_leases([lease for lease in command.leases if lease in self.leases])
             case LeaseCheckpoint():
-                # Records the leases' remaining time, from which the next Raft leader continues to count.
                 for lease, seconds in command.remaining:
                     if lease in self.leases:
                         record = self.leases[lease]
@@ -399,7 +395,6 @@ class KvStateMachine:
         Each iteration frees a little, so that the caller can yield to the event loop in between.
         """
         while len(self.history):
-            # Drop about _DISMANTLE_EVENTS of the oldest events. `position` counts events from the oldest.
             revision = self.history.revision_of(position=_DISMANTLE_EVENTS)
             self._revision_index.drop(self.history.after(self.compact_revision, until=revision), revision)
             self.compact_revision = revision
@@ -407,11 +402,10 @@ class KvStateMachine:
             self.history.compact(revision + 1)
             yield
         keys, self._current = self._current, KeyIndex()
-        # Each step of `drain` frees a small batch of keys.
         for _ in keys.drain():
             yield
 
-    # Loading a snapshot (see snapshot.py).
+    # Loading a snapshot.
 
     def load(self, base: Iterable[KeyValue], history: Iterable[KeyValue]) -> None:
         """Adds one chunk of a snapshot. Raises: ValueError.

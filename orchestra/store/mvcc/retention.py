@@ -1,10 +1,7 @@
-"""Decides when the key-value store compacts (discards) its oldest history, and how far.
+"""Decides when the store compacts its oldest history, and how far.
 
 The decision depends on the number of revisions and the bytes in the history, never on time. The Raft leader
-calls `plan_compaction`, and proposes the resulting command to the log.
-
-The history has one event for each change of a key since `compact_revision`, the revision of the last
-compaction. `history.value_bytes` is the total size of the values in these events.
+proposes the resulting command to the log.
 """
 
 from dataclasses import dataclass
@@ -54,7 +51,7 @@ def plan_compaction(machine: KvStateMachine, retention: Retention) -> Compact | 
     is_falling_behind = kept_revisions > 1.5 * revisions or history.value_bytes > 1.25 * value_bytes
     step = _STEP_EVENTS * _CATCH_UP_FACTOR if is_falling_behind else _STEP_EVENTS
     if kept_revisions > revisions + min(max(revisions // 10, 1), _STEP_EVENTS):
-        # Free about `step` events at most. `revision_of` returns the revision of the n-th oldest event.
+        # Free about `step` events at most.
         step_end = max(history.revision_of(step), machine.compact_revision + 1)
         return Compact(min(machine.revision - revisions, step_end))
     if history.value_bytes > value_bytes:

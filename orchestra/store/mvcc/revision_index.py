@@ -1,10 +1,8 @@
-"""Lets the etcd-like key-value store read keys at older revisions, by indexing its history of events.
+"""Lets the store read keys at older revisions, by indexing its history of events.
 
 The store keeps only the newest record (`KeyValue`) of each key. An older record is the `prev_kv` of the key's
 first event after the requested revision. Each write and each compaction updates the index. So reading one
 page of a paginated list costs time only for the keys of that page, however long the history is.
-
-As in etcd, a record's `version` counts the writes of its key: it is 1 after a creation, and 0 for a deletion.
 """
 
 from bisect import bisect_left, bisect_right
@@ -70,14 +68,13 @@ class RevisionIndex:
     def __init__(self) -> None:
         # Each key's events, oldest first. No list is empty.
         self._by_key: dict[bytes, list[Event]] = {}
-        # The keys whose newest event is a deletion. A `KeyIndex` is a map that is sorted by key.
+        # The keys whose newest event is a deletion.
         self._tombstones: KeyIndex[KeyValue] = KeyIndex()
         # Every creation and every deletion of a key, to count the keys at an older revision.
         self._created = _KeyLog()
         self._deleted = _KeyLog()
 
     def add(self, event: Event) -> None:
-        """Adds the next event."""
         kv = event.kv
         changes = self._by_key.get(kv.key)
         if changes is None:

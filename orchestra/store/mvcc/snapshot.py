@@ -1,20 +1,18 @@
 """Serializes the key-value state machine as a Raft snapshot, and restores it.
 
-The state has etcd's data model: revisions, leases, alarms (NOSPACE and CORRUPT), and a "history" of the
-changes that have not been compacted yet. A snapshot is a sequence of small `SnapshotChunk` messages
-(protos/orchestra/pb/store_v1.proto), in this order:
+A snapshot is a sequence of small `SnapshotChunk` messages (protos/orchestra/pb/store_v1.proto), in this
+order:
 
     head       the index of the last applied Raft entry, the current and compacted revisions, and the alarms
     leases     sorted by id
     base       every key as it was before the oldest event of the history
     history    the changes since then, in revision order; a record whose `version` is 0 is a deletion
 
-A "record" is a `KeyValue`: a key with its value and revisions. An "event" is one change in the history, with
-the new record as `kv`, and the one that it replaced, if any, as `prev_kv`.
+A "record" is a `KeyValue`.
 
-Taking a snapshot copies only references to immutable records, and a copy-on-write map of the current keys (a
-`KeyIndex`). So it is fast, and the state machine can apply commands while the chunks are encoded. The
-references are released as the encoding proceeds.
+Taking a snapshot copies only references to immutable records, and a copy-on-write map of the current keys. So
+it is fast, and the state machine can apply commands while the chunks are encoded. The references are released
+as the encoding proceeds.
 """
 
 from collections.abc import Iterable, Iterator
@@ -44,18 +42,16 @@ def snapshot(machine: KvStateMachine) -> Iterator[bytes]:
         applied_index=machine.applied_index,
         revision=machine.revision,
         compact_revision=machine.compact_revision,
-        # An alarm consists of the id of the store member that it is about, and its type.
         alarms=[pb.Alarm(member=raised.member, alarm=raised.alarm) for raised in machine.alarms.raised()],
     )
-    # `each.lease` is the lease's id. `remaining_seconds` does not count down: it is the lease's remaining
-    # time as last recorded in the Raft log.
+    # `remaining_seconds` does not count down: it is the lease's remaining time as last recorded in the Raft
+    # log.
     leases = [
         (each.lease, each.ttl_seconds, each.remaining_seconds)
         for each in sorted(machine.leases.values(), key=lambda each: each.lease)
     ]
     events = machine.history.copy()
     base_revision = events[0].kv.mod_revision - 1 if events else machine.revision
-    # `keys()` returns a copy of the `KeyIndex`, and `drain` empties that copy while it yields its records.
     records = chain(chain.from_iterable(machine.keys().drain()), (event.prev_kv for event in events))
     # The base has each key's record as of `base_revision`. If the key has not changed since, that is its
     # current record. Otherwise it is the `prev_kv` of the key's first event. Newer records belong to the

@@ -1,7 +1,6 @@
 """Typed Kubernetes objects on top of the key-value store, with the semantics of kube-apiserver's storage.
 
-The API server, the controllers and the scheduler read and write through `ObjectStore`; start with `store.py`.
-The package is layered: each row below imports only the rows under it.
+Start with `ObjectStore` in `store.py`. The package is layered: each row below imports only the rows under it.
 
     store.py               ObjectStore: get, list and watch. It inherits its write methods from verbs/.
     verbs/                 create, update, patch, apply, delete, evict and bind
@@ -11,9 +10,6 @@ The package is layered: each row below imports only the rows under it.
     admission/, watches/   admission plugins, webhooks and policies; watches and the watch cache
     allocators/, lists/    cluster IPs and node ports; selectors and pagination
     the other modules      write options, who makes a write, the stored encoding, key-value store access
-
-`ObjectStore` lists objects in an `ObjectPage`, or without decoding them in an `EncodedPage`. An `ObjectWatch`
-delivers its events in batches (`ObjectBatch`). One transaction's events are never split between two batches.
 """
 
 from orchestra.store.objects.lists.lister import EncodedPage, ObjectPage

@@ -1,9 +1,9 @@
 """The author of a write: the user identity that admission webhooks and admission policies see.
 
 The author of an API request is the authenticated caller. Orchestra's own components (controllers, the
-scheduler, the code that writes what node agents report) call the object store directly, and declare their
-identity in the context variable `AUTHOR`. They use the user names that the same components have in
-Kubernetes, because policies and webhooks test for those names.
+scheduler, the hub) call the object store directly, and declare their identity in the context variable
+`AUTHOR`. They use the user names that the same components have in Kubernetes, because policies and webhooks
+test for those names.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -66,7 +66,7 @@ def controller_author(account: str) -> Author:
 
 
 def node_author(name: str) -> Author:
-    """Returns the identity of a node's agent, which is the identity of a kubelet in Kubernetes."""
+    """Returns the identity of an agent, which is the identity of a kubelet in Kubernetes."""
     return Author(f"system:node:{name}", (NODES_GROUP, _AUTHENTICATED))
 
 

@@ -1,15 +1,7 @@
-"""Keeps the API server's `Registry` of served kinds in sync with the CustomResourceDefinitions (CRDs).
+"""Keeps a master's `Registry` of served kinds in sync with the CustomResourceDefinitions (CRDs).
 
-Each master (control plane server) has its own registry. `DefinedKinds.run` watches the stored CRDs, so the
-registry normally lags only by moments. Code that must not see any lag, such as API discovery, calls
-`catch_up` first.
-
-A `CustomDefinition` is the parsed form of an established CRD. Its `versions` has a `CustomVersion`, with the
-schema, for each entry of `spec.versions`. A "bundled" definition comes with Orchestra (see `bundled/`), and
-is served while no CRD of its name exists.
-
-A `GuardedStore` wraps the key-value store, and puts a deadline on each call. Its `unguarded` is the wrapped
-store. `as_api_errors` converts that store's errors to API errors, such as `Expired` for a compacted revision.
+`DefinedKinds.run` watches the stored CRDs, so the registry normally lags only by moments. Code that must not
+see any lag, such as API discovery, calls `catch_up` first.
 """
 
 import asyncio
@@ -117,7 +109,6 @@ class DefinedKinds:
         """Makes the cached revision of the CRD a precondition of the write of a custom object.
 
         A master that lags therefore never writes an object with an outdated schema, or after its CRD is gone.
-        `request` describes the write to the admission plugins.
 
         Raises: NotFound if the kind no longer exists; Forbidden for a create while the CRD is being deleted;
         PreconditionsOutdated if the CRD has changed since the request was built. The write is then retried.
@@ -143,7 +134,6 @@ class DefinedKinds:
         # A bundled definition holds only while its CRD does not exist, which is what the revision 0 means.
         state = self._states.get(key, DefinitionState(0) if key in self._bundled else None)
         if state is not None:
-            # The store commits the write only if this comparison holds.
             request.preconditions[key] = (
                 Compare(key, CompareTarget.MOD, CompareResult.EQUAL, state.revision),
             )
@@ -230,7 +220,7 @@ class DefinedKinds:
                 _decode_definition, kv, before.definition, replaces_bundled=kv.key in self._bundled
             )
             is_large = len(kv.value) > _LARGE_BYTES
-            # Calls with the same `queue_name` run one after another, so large CRDs occupy only one thread.
+            # The named queue keeps large CRDs to one thread.
             state = await compute_in_thread_if(is_large, read, queue_name="definitions")
         except (UnreadableObject, BadRequest) as error:
             log.warning("a CustomResourceDefinition cannot be used", why=error)
@@ -245,7 +235,7 @@ class DefinedKinds:
             if old is not None:
                 # Breaks the old definition's reference cycles, so that it is freed at once.
                 old.retire()
-        # Decoding leaves garbage behind. This schedules a garbage collection in a few seconds.
+        # Decoding leaves garbage behind.
         release_memory_soon()
 
     def _register(self, key: bytes, definition: "CustomDefinition") -> None:
@@ -286,7 +276,6 @@ def _decode_definition(
     stored = ObjectDecoder().decode(CUSTOM_RESOURCE_DEFINITION, kv)
     if not (replaces_bundled or is_condition_true(stored, ESTABLISHED)):
         return DefinitionState(kv.mod_revision)
-    # `describes` compares the spec and the names.
     definition = before if before is not None and before.describes(stored) else CustomDefinition(stored)
     if definition_key(definition.kind) != kv.key:
         raise BadRequest(f'"{stored.metadata.name}" has the accepted plural "{definition.kind.plural}"')

@@ -5,12 +5,9 @@ object to a client without decoding it, `with_revision` inserts the revision int
 (Appending a second `metadata` field would be simpler, and protobuf merges the two. But some clients, such as
 protobuf.js, keep only the last one and lose the name.)
 
-In stored and decoded objects, metadata.managedFields is "packed", that is, compressed to save space (see
-`orchestra.objects.ownership.packing`). The serialized metadata ends with the byte MARK if and only if it is
-packed. Clients must get Kubernetes' uncompressed form: `expanded` takes and returns serialized metadata, and
-the re-exported `with_expanded_fields` does the same for a decoded object.
-
-`kind.message` is a kind's protobuf class, and `kind.prefix` is the common prefix of its objects' store keys.
+In stored and decoded objects, metadata.managedFields is packed (see `orchestra.objects.ownership.packing`).
+The serialized metadata ends with the byte MARK if and only if it is packed. Clients must get the expanded
+form.
 """
 
 from collections import OrderedDict

@@ -1,12 +1,10 @@
 """The client for servers that extend the API: admission webhooks, conversion webhooks and aggregated servers.
 
-This module does no network I/O itself. A master (a control plane server) attaches an `ExtensionTransport`
-from `api/requests/outbound`, which resolves a Service to its pods and tunnels the connection through the
-agent (Orchestra's kubelet) on the pod's node. Agents are connected to the elected leader among the masters.
+This module does no network I/O itself. A master attaches an `ExtensionTransport`, which resolves a Service to
+its pods and tunnels the connection through the agent on the pod's node.
 
-Orchestra can scale an idle workload to zero, and starts it again when a request arrives. Such a workload is
-"asleep". Periodic background calls, such as the availability checks of APIServices, are marked as "routine",
-so that they neither wake a workload nor keep it awake.
+Periodic background calls, such as the availability checks of APIServices, are marked as "routine", so that
+they neither wake a sleeping workload nor keep it awake.
 """
 
 import asyncio
@@ -112,7 +110,6 @@ class ExtensionServer(NamedTuple):
 
     @property
     def address(self) -> str:
-        """The address as HOST:PORT."""
         return host_port(self.host, self.port)
 
 
@@ -185,8 +182,8 @@ class ExtensionClient:
         limit: int = RESPONSE_BYTES_MAX,
     ) -> ExtensionResponse:
         """Calls `ExtensionTransport.send`, and adds the method and the URL to its errors."""
-        # CURRENT_FLOW_ACCOUNT belongs to the API request that has caused this call. That request gives up its
-        # seat in API Priority and Fairness, because the other server may hang, or may call the API itself.
+        # The API request that has caused this call gives up its seat, because the other server may hang, or
+        # may call the API itself.
         CURRENT_FLOW_ACCOUNT.get().release_seat()
         try:
             return await self._require_transport().send(

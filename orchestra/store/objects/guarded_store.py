@@ -1,10 +1,7 @@
 """Wraps the key-value store for the code that stores API objects, with deadlines, API errors and guards.
 
-The store has etcd's data model: revisions, ranges, transactions, and leases that make keys expire.
-
-A guard is a comparison that `GuardedStore` adds to every write. The controllers run on one elected master
-(control plane server), the leader. They write with guards that hold only while their master is the leader, so
-that the late writes of a deposed leader fail.
+A guard is a comparison that `GuardedStore` adds to every write. The controllers write with guards that hold
+only while their master is the leader, so that the late writes of a deposed leader fail.
 
 Code that uses the key-value store directly, such as a watch, converts its errors with `as_api_errors`.
 """
@@ -50,8 +47,7 @@ def _expired(error: Compacted) -> ApiError:
     )
 
 
-# How each error of the key-value store becomes an API error. The first matching class applies. An API error's
-# flag `not_done` guarantees that nothing was written, so that the request is safe to retry.
+# How each error of the key-value store becomes an API error. The first matching class applies.
 _CONVERSIONS: Mapping[type[Exception], Callable[[Any], ApiError]] = {
     Compacted: _expired,
     FutureRevision: lambda error: BadRequest(f"resource version is in the future: {error}"),
@@ -65,7 +61,6 @@ _CONVERSIONS: Mapping[type[Exception], Callable[[Any], ApiError]] = {
     StoreUnavailable: lambda error: Unavailable(
         f"the store is unavailable: {error}",
         retry_after_ms=RETRY_AFTER_MS,
-        # NotProposed means that the write never reached the Raft log.
         not_done=isinstance(error, NotProposed),
     ),
     TimeoutError: lambda error: DeadlineExceeded(
@@ -100,7 +95,6 @@ def as_api_errors() -> _ErrorConverter:
     return _ErrorConverter()
 
 
-# `record` is a variant of `@dataclass(slots=True)`.
 @fast_frozen
 class CommitResult:
     """The result of a guarded transaction."""
@@ -123,8 +117,6 @@ class GuardedStore:
     ) -> None:
         self.unguarded = store
         self.guards = tuple(guards)
-        # `with self._deadlines.start():` raises TimeoutError if the block takes longer than
-        # `timeout_seconds`.
         self._deadlines = SharedTimeout(timeout_seconds)
 
     async def range(self, request: Range) -> RangeResult:
@@ -136,7 +128,7 @@ class GuardedStore:
             with as_api_errors(), self._deadlines.start():
                 return await self.unguarded.range(request)
         except Unavailable as error:
-            # The client can safely retry. The API server reads first, and writes only as the last step of a
+            # The client can safely retry. A master reads first, and writes only as the last step of a
             # request, so nothing has been written when a read fails.
             error.not_done = True
             raise
@@ -152,7 +144,6 @@ class GuardedStore:
     async def get_all(self, keys: Sequence[bytes], revision: int) -> list[KeyValue]:
         """Reads several keys at a revision, and omits the missing ones. Raises the same errors as `range`."""
         found: list[KeyValue] = []
-        # One transaction may have at most MAX_OPERATIONS reads.
         for first in range(0, len(keys), MAX_OPERATIONS):
             reads = [Range(key, revision=revision) for key in keys[first : first + MAX_OPERATIONS]]
             with as_api_errors(), self._deadlines.start():

@@ -1,8 +1,4 @@
-"""`WriteOptions`: the parameters of a write other than the object, such as its field manager.
-
-The REST and gRPC APIs build them from a request, and pass them to the write verbs of `ObjectStore`.
-Orchestra's own controllers mostly use the defaults.
-"""
+"""`WriteOptions`: the parameters of a write other than the object, such as its field manager."""
 
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,9 +1,7 @@
 """Reservations: the node ports, IP addresses and quota that the write of an object acquires or releases.
 
 Admission plugins and allocators add reservations to a write request. They become part of the transaction that
-stores the object (`writes/commit.py`), so that nothing is allocated twice and nothing leaks.
-
-The transaction is like etcd's: it performs its operations (Op) only if all its comparisons (Compare) hold.
+stores the object, so that nothing is allocated twice and nothing leaks.
 """
 
 from collections.abc import Callable, Sequence
@@ -112,5 +110,4 @@ def none_created_after(kind: Kind, revision: int) -> Compare:
 
 
 def _key(obj: ApiObject) -> bytes:
-    """Returns the key under which an object is stored."""
     return kind_of(obj).key(obj.metadata.namespace, obj.metadata.name).encode()

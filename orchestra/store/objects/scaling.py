@@ -2,8 +2,7 @@
 
 Built-in kinds have `spec.replicas`. A custom object keeps its replicas at paths that its
 CustomResourceDefinition declares for each API version. The parameter `version` is the requested API version
-of a custom kind (a `CustomVersion`), and is ignored for built-in kinds. `version.scale` reads and writes the
-values at those paths, and `str(version.scale)` is the specReplicasPath, such as ".spec.replicas".
+of a custom kind (a `CustomVersion`), and is ignored for built-in kinds.
 """
 
 from typing import Any, Final
@@ -48,7 +47,6 @@ def scale_of(obj: Any, version: Any = None) -> autoscaling.Scale:
         setattr(scale.metadata, field, getattr(metadata, field))
     scale.metadata.creationTimestamp.CopyFrom(metadata.creationTimestamp)
     if not kind_of(obj).is_built_in:
-        # The content is all of a custom object except apiVersion, kind and metadata. It is stored as JSON.
         content = content_of(obj)
         replicas = version.scale.replicas(content)
         scale.spec.replicas = _UNSET_REPLICAS if replicas is None else replicas
@@ -90,12 +88,8 @@ def with_scale(old: Any, scale: autoscaling.Scale, current_replicas: int | None,
         obj.metadata.uid = scale.metadata.uid
     if kind.is_built_in:
         obj.spec.replicas = scale.spec.replicas
-        # Orchestra can scale an idle workload to zero. It saves the replica count in the annotation ASLEEP,
-        # and restores that count at the next connection to the workload. `waking_replicas` returns the saved
-        # count if `spec.replicas`, as just set from the request, is 0. Otherwise it returns 0.
         if waking_replicas(obj) > 0:
-            # The user has asked for zero replicas, so a connection must not restore the count. The value
-            # STAYS_DOWN makes a later step of this request delete the annotation before the object is stored.
+            # The user has asked for zero replicas, so a connection must not wake the workload.
             obj.metadata.annotations[ASLEEP] = STAYS_DOWN
         return obj
     if scale.spec.replicas == _UNSET_REPLICAS:
@@ -103,7 +97,6 @@ def with_scale(old: Any, scale: autoscaling.Scale, current_replicas: int | None,
     content = content_of(obj)
     version.scale.set_replicas(content, scale.spec.replicas)
     obj.content = encoded_content(content)
-    # `schemaHash` identifies the schema by which the content was pruned and defaulted. Clearing it makes
-    # these steps run again for the changed content.
+    # This makes pruning and defaulting run again for the changed content.
     obj.ClearField("schemaHash")
     return obj

@@ -1,15 +1,9 @@
 """`ObjectStore`: reads and writes typed objects with the semantics of Kubernetes' API.
 
-The APIs, controllers and scheduler of a master (a control plane server) all use it. This module has the
-reads, and assembles the parts. The methods that write objects of any kind come from the base classes in
-`verbs/`, of which `PodWriter` is the most derived. These attributes are inherited too:
+This module has the reads, and assembles the parts. The methods that write come from the base classes in
+`verbs/`.
 
-- `_retrier.read` fetches one object's entry (key, value and revision) from the key-value store.
-- `_lister` reads pages of entries, and `_filter` builds the `Filter` that selects a list's objects.
-- `_custom` converts and encodes custom objects (those of CustomResourceDefinitions).
-
-The parameter `form` is a kind in the API version that a client has asked for, such as Widget in
-`example.com/v2`. `form.stored` is the version-independent `Kind`. A custom object that is stored in another
+The parameter `form` is the API version that a client has asked for. A custom object that is stored in another
 version is converted when it is read.
 """
 
@@ -63,7 +57,6 @@ class ObjectStore(PodWriter):
     Returned objects are shared, so copy an object before changing it. Their metadata.resourceVersion is the
     mod revision of their key. Objects passed as arguments are copied. Methods raise only `ApiError`.
 
-    store: the etcd-like key-value store that holds the objects.
     rng: the source of randomness. Controllers and informers use it too, as the attribute `rng`.
     guards: comparisons added to every write, so that a master's controllers cannot write after another master
         has taken over as the leader. If one fails, the write raises Unavailable.
@@ -201,7 +194,6 @@ class ObjectStore(PodWriter):
             bare = [type(obj)() for obj in objects]
             for copy, obj in zip(bare, objects, strict=True):
                 copy.metadata.CopyFrom(obj.metadata)
-            # All custom kinds share one protobuf class. `adopt` fills in the apiVersion and the kind.
             return [form.adopt(obj) for obj in bare]
 
     async def get(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT:
@@ -315,7 +307,7 @@ class ObjectStore(PodWriter):
     ) -> autoscaling.Scale:
         """Reads an object's Scale. `form` is the version of a custom object. Raises: NotFound."""
         # For a custom kind, this sets `form` to the CRD's current definition of that version, or of the
-        # storage version if `form` is None. `WriteOptions` only carries the form, under the name `view`.
+        # storage version if `form` is None.
         form = self._with_custom_version(kind, WriteOptions(view=form)).view
         scaling.check_scalable(form or kind, name)
         obj = await self.get(kind, namespace, name)

@@ -1,12 +1,11 @@
 """A pool of worker tasks that a slow admission webhook cannot block.
 
-Controllers and others run their workers with `run_workers`. Each worker calls the same function in a loop.
-One such call, for example one reconcile, is a "step". When a worker's write waits for a webhook, the pool
-starts a replacement, so that other work goes on. The replaced worker finishes its step and then exits.
+Each worker calls the same function in a loop. One such call, for example one reconcile, is a "step". When a
+worker's write waits for a webhook, the pool starts a replacement, so that other work goes on. The replaced
+worker finishes its step and then exits.
 
-The context variable `AUTHOR` holds an `Author`: the user as whom the current task writes. The code that calls
-admission webhooks wraps each wait for one in `with author.waiting():`. Each worker uses a copy of the author
-whose `waiting` is `_Worker._waiting`, and so learns when it is blocked.
+Each worker writes as a copy of the `Author` whose `waiting` is `_Worker._waiting`, and so learns when it is
+blocked.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""The data files of a master (a control plane server): the Raft write-ahead log and the snapshots.
+"""The data files of a master: the Raft write-ahead log and the snapshots.
 
 This package handles file formats, checksums, syncing and recovery after a crash. It treats the contents of
 records as opaque bytes; `store/replication/storage` gives them their meaning. The log and the snapshots are

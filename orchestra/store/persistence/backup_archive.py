@@ -1,13 +1,13 @@
 """Reads and writes the "annex" of a cluster backup, which holds container images and the data of volumes.
 
-A backup file consists of a snapshot of the key-value store, optionally followed by the annex. The annex is a
-ZIP archive, so `unzip -l` lists it. Each item in it is an image's blob or manifest, or one volume's data.
+A backup file consists of a snapshot of the store, optionally followed by the annex. The annex is a ZIP
+archive, so `unzip -l` lists it. Each item in it is an image's blob or manifest, or one volume's data.
 
 The archive's comment is the last thing in the file. It contains the offset at which the snapshot ends, and a
 CRC-32 of the items' names and comments (in ZIP, each entry has a comment too). An item that could not be read
 while the backup was taken is still listed, with the reason as its comment.
 
-All functions here do blocking I/O. A `Disk` is a thin interface to the file system.
+All functions here do blocking I/O.
 """
 
 import contextlib

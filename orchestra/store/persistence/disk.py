@@ -1,9 +1,7 @@
-"""`Disk`, the file operations for the key-value store's Raft log and snapshots, and its real implementation.
+"""`Disk`, the file operations for the Raft log and snapshots, and its real implementation.
 
 `Disk` is a Protocol, so that tests can substitute one that simulates crashes and failures. All operations
 block, so asynchronous callers run them in a thread. They raise OSError.
-
-The module `portability` has the system calls and flags that differ between Linux, macOS and Windows.
 """
 
 import errno

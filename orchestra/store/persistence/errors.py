@@ -1,4 +1,4 @@
-"""Errors of the data directory and the disk of a master (a control plane server).
+"""Errors of the data directory and the disk of a master.
 
 Code that raises one should name the file in the message, and say what the operator can do.
 """
@@ -38,4 +38,4 @@ class DiskFull(StorageError):
 
 
 class AnnexDamaged(StorageError):
-    """The "annex" of a backup file is corrupt: its last part, a ZIP archive of images and volumes' data."""
+    """The annex of a backup file is corrupt."""

@@ -1,8 +1,7 @@
 """`identity.json`, which records the cluster and the Raft member that a master's data directory belongs to.
 
-A master is a control-plane process, and contains one member (replica) of the key-value store. The file is
-written once, when the directory is created. The header of every log segment and snapshot repeats the two ids,
-so that a file from another member is detected.
+The file is written once, when the directory is created. The header of every log segment and snapshot repeats
+the two ids, so that a file from another member is detected.
 """
 
 import json

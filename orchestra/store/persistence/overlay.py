@@ -1,8 +1,4 @@
-"""A `Disk` that never writes, for taking a backup from the data directory of a stopped master.
-
-A master is a control plane server. `Disk` is the interface through which the master's key-value store
-accesses files, and `SystemDisk` is the implementation that uses the real file systems.
-"""
+"""A `Disk` that never writes, for taking a backup from the data directory of a stopped master."""
 
 import errno
 import os
@@ -31,7 +27,6 @@ class OverlayDisk(SystemDisk):
             self._directories.add(path)
 
     def names(self, path: Path) -> list[str]:
-        """Returns the sorted names of a directory's entries."""
         names = set() if path in self._directories else set(super().names(path))
         for file, content in self._files.items():
             if file.parent != path:
@@ -47,7 +42,6 @@ class OverlayDisk(SystemDisk):
         return _FileInMemory(self, content, 0)
 
     def append(self, path: Path, offset: int) -> WritableFile:
-        """Opens an existing file to write from an offset on."""
         content = self._files.get(path)
         if content is None:
             content = self._files[path] = bytearray(self.read(path))
@@ -114,7 +108,6 @@ class _FileInMemory:
         self._offset += len(data)
 
     def allocate(self, size: int) -> None:
-        """Extends the file with zeros to this size. The write position does not change."""
         self._content.extend(bytes(max(size - len(self._content), 0)))
 
     def sync(self) -> None:

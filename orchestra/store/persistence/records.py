@@ -71,7 +71,7 @@ class FileRecord:
 
 
 def encode_header(header: FileHeader) -> bytes:
-    """Encodes a file's header. The result is HEADER_BYTES long."""
+    """The result is HEADER_BYTES long."""
     data = _HEADER.pack(header.magic, header.format, header.cluster_id, header.member_id, header.first_index)
     return data + _CRC.pack(crc32c(data))
 

@@ -2,14 +2,10 @@
 
     file header, CHUNK record, CHUNK record, …, END record
 
-`records.py` defines the file header and the records. Each record begins with a fixed-size prefix, its "head",
-which gives its length and has its own checksum. A record's `index` is its position in the file, counted from
-1. Every other index in this module is that of an entry in the Raft log. The chunks hold the store's contents,
-which this module does not parse. The END record contains a BLAKE2b digest of everything before it. A backup
-file of the cluster begins with a snapshot in the same format.
-
-`Disk` is the interface to the file system. A `MemberIdentity` has the ids of the cluster and of this member
-of its Raft group. They are written into the header, and reading another member's file raises WrongIdentity.
+A record's `index` is its position in the file, counted from 1. Every other index in this module is that of an
+entry in the Raft log. The chunks hold the store's contents, which this module does not parse. The END record
+contains a BLAKE2b digest of everything before it. A backup file of the cluster begins with a snapshot in the
+same format.
 
 A snapshot's file name is the index of the last log entry that it includes, in hexadecimal. The file is
 written under a temporary name, and renamed once it is durable. The two newest snapshots are kept, so that the
@@ -48,8 +44,8 @@ DIGEST_BYTES = 32
 # A snapshot file is synced each time this many bytes have been written, because one large sync at the end
 # would delay the syncs of the Raft log.
 _SYNC_BYTES = 4 * 1024 * 1024
-# The limit on zero bytes after the END record. Orchestra also serves etcd's API, and pads a backup to whole
-# pages when `etcdctl snapshot save` fetches it.
+# The limit on zero bytes after the END record. A backup is padded to whole pages when `etcdctl snapshot save`
+# fetches it.
 _PADDING_BYTES_MAX = 4096
 # The advice at the end of the message of a Damaged error.
 _REMEDY = "Remove the file to start from the previous snapshot, if the log still reaches back that far."
@@ -193,7 +189,6 @@ class Snapshots:
         return self._disk.size(self.path(index))
 
     def path(self, index: int) -> Path:
-        """The file of the snapshot at an index."""
         return self._directory / f"{index:016x}.snapshot"
 
     def load(self, restore: Callable[[Iterator[bytes]], T]) -> tuple[int, T] | None:
@@ -283,7 +278,6 @@ def read_chunks(
         if length is None:
             raise Damaged(path, offset, "the checksum of a chunk's head does not match", remedy)
         data = head + _read(disk, path, offset + HEAD_BYTES, length)
-        # At an invalid record, the reader stops and describes the damage in `fault`.
         reader = RecordReader(data, offset=0, first_index=expected_index)
         record = next(reader, None)
         if record is None or record.index != expected_index:

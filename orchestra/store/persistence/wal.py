@@ -1,8 +1,7 @@
 """The Raft write-ahead log: a sequence of records in segment files, each durable when `append` returns.
 
-`records.py` defines the format of the files, and `store/replication/storage/journal.py` the contents of the
-records. Each record has an index, its sequence number in this log, which is unrelated to Raft's log indexes.
-Each `append` is one write and one sync.
+Each record has an index, its sequence number in this log, which is unrelated to Raft's log indexes. Each
+`append` is one write and one sync.
 
 A segment's file name is the index of its first record, in hexadecimal. That record is the segment's
 "summary". The caller supplies it, and repeats in it any state from earlier segments that must survive their
@@ -11,10 +10,6 @@ removal. This module does not interpret it.
 A segment gets its final name only when its summary, and everything before it, is durable. So only the end of
 the last segment can have an interrupted write, which `replay` cuts off. An invalid record anywhere else is
 damage, and the log refuses to open.
-
-`Disk` is the interface to the file system. A `MemberIdentity` has the ids of the cluster and of this member
-of its Raft group. They are in each file's header, and opening another member's file raises WrongIdentity.
-A `Damaged` error is built from a path, the byte offset of the damage, the problem, and advice for the user.
 """
 
 import errno
@@ -148,7 +143,6 @@ class Wal:
 
     @property
     def segment_count(self) -> int:
-        """The number of segments."""
         return len(self._segments)
 
     def _open_segment(self, name: str) -> _Segment:
@@ -156,12 +150,9 @@ class Wal:
         header = decode_header(self._disk.read(path, 0, HEADER_BYTES))
         if header is None:
             raise Damaged(path, 0, "the checksum of the file's header does not match", REMEDY)
-        # Checks that the file is a log segment (MAGIC), and that it belongs to this cluster and member.
         self._identity.check(path, header, MAGIC)
         if header.first_index != int(name.removesuffix(".wal"), 16):
             raise Damaged(path, 0, "the file has been renamed", "Rename it back.")
-        # The first record follows the file's header. Each record begins with a prefix of HEAD_BYTES, which
-        # says how long the rest is. `bytes_after_head` returns None for an invalid prefix.
         record_head = self._disk.read(path, HEADER_BYTES, HEAD_BYTES)
         rest = self._disk.read(path, HEADER_BYTES + HEAD_BYTES, bytes_after_head(record_head) or 0)
         record = next(RecordReader(record_head + rest, offset=0, first_index=header.first_index), None)
@@ -182,14 +173,11 @@ class Wal:
             expected += 1
             offset = reader.offset
         segment.size = reader.offset
-        # `fault` describes the invalid record at which the reader has stopped, if any. It is `torn` if it
-        # comes from an interrupted write rather than from damage.
         fault = reader.fault
         if fault is None:
             return
         if not (is_last and fault.torn):
             raise Damaged(segment.path, fault.offset, fault.problem, REMEDY)
-        # `Disk.append` opens the file for writing at an offset.
         file = self._disk.append(segment.path, fault.offset)
         try:
             file.truncate(fault.offset)

@@ -1,9 +1,7 @@
 """RaftCore: one member's Raft state machine, and the interface of this package. It is etcd's `RawNode`.
 
-The "driver" (`orchestra.store.replication.raft_loop.driver`) calls it, and does all I/O for it. This module
-checks the term of each message and passes it on; the algorithm is in the other modules. A "node" here is the
-id of a Raft member, and 0 (`NO_NODE`) means none. A "mark" names the last log entry that a snapshot includes.
-Section numbers refer to the Raft paper and Ongaro's thesis.
+This module checks the term of each message and passes it on; the algorithm is in the other modules. A "node"
+here is the id of a Raft member, and 0 (`NO_NODE`) means none.
 """
 
 from collections.abc import Iterator, Sequence
@@ -142,7 +140,7 @@ class RaftCore:
                     snapshots.handle_chunk(state, message)
             case AppendResponse() if state.is_leader:
                 replication.handle_append_response(state, message)
-                # `transferee` is the target of a leadership transfer in progress. It may have caught up now.
+                # The transferee may have caught up now.
                 if state.transferee == message.frm:
                     transfer.send_timeout_now(state)
             case HeartbeatResponse() if state.is_leader:
@@ -171,8 +169,8 @@ class RaftCore:
         if state.is_leader:
             raise AssertionError(f"{leader:016x} leads term {state.term}, which this member leads")
         state.election_elapsed = 0
-        # `fast_elections_left` is nonzero if `report_disconnected` has scheduled an early election. Now that
-        # a leader is heard from, the normal election timeout applies again.
+        # `report_disconnected` may have scheduled an early election. Now that a leader is heard from, the
+        # normal election timeout applies again.
         if state.role is not RaftRole.FOLLOWER or state.leader != leader or state.fast_elections_left:
             state.fast_elections_left = 0
             become_follower(state, state.term, leader)
@@ -393,17 +391,14 @@ class RaftCore:
 
     @property
     def node(self) -> int:
-        """The id of this member."""
         return self._state.node
 
     @property
     def role(self) -> RaftRole:
-        """This member's role in the current term."""
         return self._state.role
 
     @property
     def term(self) -> int:
-        """The current term."""
         return self._state.term
 
     @property
@@ -459,7 +454,6 @@ class RaftCore:
 
     @property
     def last_index(self) -> int:
-        """The index of the last entry."""
         return self._state.log.last_index
 
     @property

@@ -1,13 +1,6 @@
-"""Raft's elections: when a member becomes a candidate, and how it votes. `RaftCore` calls these functions.
+"""Raft's elections: when a member becomes a candidate, and how it votes.
 
-A member is one replica of the store, inside a master (a control plane server). A "node" here is a member's
-id, and `state.node` is this member's own. NO_NODE is 0. Time is counted in ticks. The election timeout is
-random, between `settings.election_ticks` and twice that, and `state.election_elapsed` counts up to it.
-
-A configuration is a membership of the group. During a change of members, its `all_voters` has both the old
-and the new voters. `state.vote` is whom this member has voted for, and `state.votes` are the answers to its
-own vote requests. `state.is_vote_unsaved` is true until this member's term and vote are on its disk.
-`state.outbox` has the messages to send, and a message's `frm` is its sender.
+Time is counted in ticks. The election timeout is random, between `settings.election_ticks` and twice that.
 
 There are three additions to standard Raft. They affect only timing, not safety:
 
@@ -51,8 +44,6 @@ def can_campaign(state: RaftState) -> bool:
     removed may still campaign until its removal is known to be committed, because it may be the only member
     that can win (thesis §4.2.2).
     """
-    # `stalled` means that the disk is full or hangs. `configurations_from` returns the configuration that is
-    # in effect at the commit index, and all later ones.
     return (
         state.pending_snapshot is None
         and not state.stalled
@@ -152,7 +143,6 @@ def handle_busy_peer(state: RaftState, node: int, term: int) -> None:
         return
     if state.is_leader:
         if node in state.followers:
-            # The leader counts this flag in its periodic check that a majority is still active.
             state.followers[node].recent_active = True
     elif node == state.leader:
         state.election_elapsed = 0

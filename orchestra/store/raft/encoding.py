@@ -1,26 +1,7 @@
-"""Converts Raft's data types (`model.py`) to and from the protobuf messages of `raft_v1.proto`.
+"""Converts Raft's data types to and from the protobuf messages of `raft_v1.proto`.
 
 `*_to_wire` and `*_from_wire` convert to and from a protobuf message, and `encode_*` and `decode_*` to and
-from its bytes. `orchestra.store.replication` uses them for messages between members, for snapshot files and
-for the journal, which is Raft's log on disk. A "mark" is a snapshot's metadata: its last index and term, and
-the members at that point. `frm` and `to` are the member ids of a message's sender and receiver.
-
-The fields are copied one to one, and `model.py` explains each of them. These are not in the Raft paper:
-
-- `outgoing` has the old voters during a membership change (joint consensus).
-- `context` has the members' names and addresses, as bytes that Raft does not interpret.
-- `hint_index` and `hint_term` tell the leader where to try next after a refused AppendRequest.
-- `round` is a counter that followers echo from heartbeats. For a linearizable read the leader increments it.
-  Once a majority has echoed the new value, the leader knows that it still led when the read began.
-- `HeartbeatResponse.received` is the index of the follower's last entry that matches the leader's log, or 0
-  once that entry is on disk. It lets the leader send more entries without waiting for the follower's disk.
-- `SnapshotResponse.received` is the number of the snapshot's chunks that the follower has written to disk.
-- `SnapshotResponse.refused` means that the follower has discarded the chunks, because its disk is full.
-- `stalled` means that the follower's disk is full or hangs.
-- `cold` means that the API server, which runs in the same process as the follower, is still loading its
-  caches. That makes the follower a poor target for a leadership transfer.
-- `pre` marks a pre-vote, and `transfer` an election during a leadership transfer.
-- `stream` identifies one attempt to send a snapshot.
+from its bytes. The fields are copied one to one, and `model.py` explains each of them.
 """
 
 from collections.abc import Callable
@@ -64,7 +45,6 @@ def _entry_of(wire: pb.Entry) -> Entry:
 
 
 def encode_entry(entry: Entry) -> bytes:
-    """Encodes a log entry for the journal."""
     return _fill_entry(pb.Entry(), entry).SerializeToString()
 
 
@@ -77,12 +57,10 @@ def decode_entry(data: bytes) -> Entry:
 
 
 def encode_hard_state(state: HardState) -> bytes:
-    """Encodes the term, vote and commit index for the journal."""
     return pb.HardState(term=state.term, vote=state.vote, commit=state.commit).SerializeToString()
 
 
 def decode_hard_state(data: bytes) -> HardState:
-    """Decodes the result of `encode_hard_state`."""
     wire = pb.HardState.FromString(data)
     return HardState(wire.term, wire.vote, wire.commit)
 
@@ -98,7 +76,6 @@ def configuration_to_wire(configuration: Configuration) -> pb.Configuration:
 
 
 def configuration_from_wire(wire: pb.Configuration) -> Configuration:
-    """Converts the result of `configuration_to_wire` back."""
     return Configuration(
         frozenset(wire.voters), frozenset(wire.outgoing), frozenset(wire.learners), wire.context
     )
@@ -115,24 +92,20 @@ def decode_configuration(data: bytes) -> Configuration:
 
 
 def mark_to_wire(mark: SnapshotMark) -> pb.SnapshotMark:
-    """Converts a mark, for the header of a snapshot file and for the chunks that are sent to a follower."""
     return pb.SnapshotMark(
         index=mark.index, term=mark.term, configuration=configuration_to_wire(mark.configuration)
     )
 
 
 def mark_from_wire(wire: pb.SnapshotMark) -> SnapshotMark:
-    """Converts the result of `mark_to_wire` back."""
     return SnapshotMark(wire.index, wire.term, configuration_from_wire(wire.configuration))
 
 
 def encode_mark(mark: SnapshotMark) -> bytes:
-    """Encodes a mark for storage on disk."""
     return mark_to_wire(mark).SerializeToString()
 
 
 def decode_mark(data: bytes) -> SnapshotMark:
-    """Decodes the result of `encode_mark`."""
     return mark_from_wire(pb.SnapshotMark.FromString(data))
 
 

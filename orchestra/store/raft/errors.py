@@ -1,7 +1,6 @@
 """The errors with which `RaftCore` rejects a proposal, a membership change or a leadership transfer.
 
-`RaftCore` implements the Raft algorithm for one member of the group. A rejected request has had no effect.
-The caller can retry it later, on this member or on the leader.
+A rejected request has had no effect. The caller can retry it later, on this member or on the leader.
 """
 
 from orchestra.base.errors import OrchestraError

@@ -1,8 +1,6 @@
 """Raft's log in memory, with the indexes up to which it is durable, committed and applied.
 
-This is etcd's `raftLog`. The other modules of this package use it as `RaftState.log`. It does no I/O: the
-"driver" that runs Raft gets the new entries, and writes them to disk. A "mark" is a snapshot's metadata: its
-last index and term, and the configuration (set of members) there. Section numbers refer to the Raft paper.
+This is etcd's `raftLog`. It does no I/O: the driver gets the new entries, and writes them to disk.
 """
 
 from collections.abc import Sequence
@@ -69,8 +67,6 @@ class RaftLog:
     ) -> None:
         """Restores the log from a snapshot's `mark` and the `entries` that follow it on disk.
 
-        `hard_state` has the term, the vote and the commit index that were saved on disk.
-
         Raises: ValueError if the entries have a gap, or `applied` is outside of them.
         """
         # The index and term of the entry before `_entries[0]`.
@@ -112,12 +108,10 @@ class RaftLog:
 
     @property
     def last_index(self) -> int:
-        """The index of the last entry."""
         return self._compacted_index + len(self._entries)
 
     @property
     def last_term(self) -> int:
-        """The term of the last entry."""
         return self._entries[-1].term if self._entries else self._compacted_term
 
     @property

@@ -70,7 +70,7 @@ def _append_configuration(state: RaftState, configuration: Configuration) -> int
         state.removed_followers[node] = state.now_tick
     for node in sorted(configuration.all_members & state.removed_followers.keys()):
         del state.removed_followers[node]
-    # Gives each new member a `progress` in `state.followers`. The removed followers keep theirs.
+    # The removed followers keep their progress.
     update_followers(state, next_index=index)
     return index
 

@@ -1,9 +1,7 @@
 """The data types of Raft: log entries, messages, settings, and Ready, which is the output of a `RaftCore`.
 
-The "driver" is the code that runs a RaftCore and does its I/O (`orchestra.store.replication`). A "node" is
-the id of a member of the Raft group. Ids are never reused, and 0 means no member. Terms and log indexes begin
-at 1. Section numbers refer to the Raft paper and to Ongaro's thesis.
-
+A "node" is the id of a member of the Raft group. Ids are never reused, and 0 means no member. Terms and log
+indexes begin at 1.
 """
 
 from collections.abc import Sequence
@@ -39,7 +37,6 @@ class Entry:
 class HardState:
     """The state that has to be durable before any message that relies on it is sent."""
 
-    # The current term.
     term: int = 0
     # The member that got this member's vote in `term`, or 0.
     vote: int = 0
@@ -183,8 +180,8 @@ class HeartbeatResponse:
     received: int = 0
     # Whether the follower's disk is full or hangs. The leader then counts the follower as unhealthy.
     stalled: bool = False
-    # Whether the control plane server that contains the follower is still filling its informer caches. A
-    # leadership transfer prefers other followers.
+    # Whether the follower's master is still filling its informer caches. A leadership transfer prefers other
+    # followers.
     cold: bool = False
 
 

@@ -1,25 +1,4 @@
-"""Builds Raft's output, the Ready, and updates `RaftState` once that work is done. `RaftCore` calls it.
-
-A Ready lists what the "driver", which does Raft's I/O, has to persist, send and apply. An "interim" Ready has
-only work that needs no disk. The driver processes those while it waits for a slow write of the current Ready.
-Section numbers refer to Ongaro's Raft thesis.
-
-`state.py` documents the fields of `RaftState`. These are the less obvious ones:
-
-    node               this member's id
-    is_alone           whether this is the only member in the log's newest configuration, durable or not
-    is_vote_unsaved    whether the term or the vote is not durable yet
-    saved_hard_state   the term, vote and commit index that are on this member's disk
-    log.durable        the index of the last entry on this member's disk
-    term_start_index   the index of the empty entry with which this leader began its term
-    uncommitted_bytes  the size of the leader's entries after the commit index
-    unwritten_bytes    the size of the entries that were appended since the last Ready
-    reads.answers      for each linearizable read, the log index that must be applied before it is served
-    chunks             received parts of a snapshot that have to be written
-    pending_snapshot   a completely received snapshot that the driver has yet to install
-    snapshots_wanted   the followers that need a snapshot
-    removed_followers  removed members that may not know of their removal yet
-"""
+"""Builds Raft's output, the Ready, and updates `RaftState` once that work is done."""
 
 from dataclasses import replace
 
@@ -53,14 +32,12 @@ _HELD_MESSAGES_MAX = 64
 
 
 def make_ready(state: RaftState) -> Ready | None:
-    """Collects what the driver has to do next, or returns None if there is nothing, for `RaftCore.ready`."""
+    """Collects what the driver has to do next, or returns None if there is nothing."""
     if state.is_leader:
         _do_leader_work(state)
-    # Forwards the queued reads to the leader, or on the leader sends the heartbeats that confirm them.
     flush_reads(state)
     log = state.log
     is_vote_unsaved = state.is_vote_unsaved
-    # The entries that are not durable yet.
     entries = log.begin_persist()
     state.unwritten_bytes = 0
     if entries and state.is_leader and state.is_alone:
@@ -110,7 +87,6 @@ def make_ready(state: RaftState) -> Ready | None:
 def _entries_to_apply(state: RaftState) -> list[Entry]:
     log = state.log
     if log.commit > log.applied and state.pending_snapshot is None:
-        # The entries from `applied + 1` through `commit`, or as many of them as fit in `apply_bytes_max`.
         return log.slice(log.applied + 1, state.settings.apply_bytes_max, log.commit)
     return []
 
@@ -126,7 +102,7 @@ def split_off_interim_work(state: RaftState, ready: Ready) -> Ready:
 
 
 def make_interim_ready(state: RaftState) -> Ready | None:
-    """Collects the work that need not wait for this member's disk, for `RaftCore.interim_ready`.
+    """Collects the work that need not wait for this member's disk.
 
     A committed entry is durable on a majority, so it may be applied before it is durable here (thesis
     §10.2.1).
@@ -159,9 +135,9 @@ def _waits_for_disk(state: RaftState, message: Message) -> bool:
     if isinstance(message, VoteResponse) and not message.granted:
         return False
     if isinstance(message, VoteRequest | VoteResponse):
-        # A pre-vote (`pre`) changes no durable state, so it needs no sync. But it waits while this member's
-        # term or vote is being written. Otherwise it could start the next election while the messages of the
-        # current one are still held back.
+        # A pre-vote changes no durable state, so it needs no sync. But it waits while this member's term or
+        # vote is being written. Otherwise it could start the next election while the messages of the current
+        # one are still held back.
         return not message.pre or state.is_vote_unsaved
     if isinstance(message, AppendResponse):
         return not message.refused
@@ -195,7 +171,7 @@ def _split_by_sync(messages: list[Message], is_vote_unsaved: bool) -> tuple[list
 
 
 def advance(state: RaftState, ready: Ready) -> None:
-    """Records that the driver has done all of a Ready, for `RaftCore.advance`."""
+    """Records that the driver has done all of a Ready."""
     log = state.log
     if ready.hard_state is not None:
         state.saved_hard_state = ready.hard_state
@@ -218,7 +194,7 @@ def _limit_read_index(read: ReadState, last_index: int) -> ReadState:
 
 
 def discard_unpersisted(state: RaftState, ready: Ready) -> bool:
-    """Removes entries that could not be written from the log, for `RaftCore.discard_unpersisted`.
+    """Removes entries that could not be written from the log.
 
     Returns False if they have to stay. Only the sole member of a cluster can discard entries, and only once
     its term and the first entry of that term are durable. The rest of `ready` is queued for the next Ready.

@@ -1,8 +1,7 @@
 """What a Raft leader knows about each follower's log, and what it has sent: etcd's `tracker.Progress`.
 
 The leader has one Progress for each other member, in `RaftState.followers`, and starts with new ones in each
-term. `replication.py` and `snapshots.py` update them. Section numbers refer to the Raft paper and to Ongaro's
-thesis. Time is counted in ticks of Raft's periodic timer.
+term.
 """
 
 from collections import deque
@@ -53,7 +52,6 @@ class OutgoingSnapshot:
     )
 
     def __init__(self, mark: SnapshotMark, chunks: Iterator[bytes], stream: int) -> None:
-        # The snapshot's last index and term, and the cluster's membership at that index.
         self.mark = mark
         # Yields the data of the chunks that have not been read yet.
         self.chunks = chunks
@@ -118,8 +116,8 @@ class Progress:
         self.received = 0
         # Whether the follower's disk is full, or hangs.
         self.stalled = False
-        # Whether the API server that embeds the follower is still filling its caches. When the leader
-        # transfers its leadership, it prefers followers that are not cold.
+        # Whether the follower's master is still filling its caches. When the leader transfers its leadership,
+        # it prefers followers that are not cold.
         self.cold = False
         # The index of the next entry to send: the paper's nextIndex. In state REPLICATE it advances when
         # entries are sent, before they are acknowledged.
@@ -137,8 +135,8 @@ class Progress:
         # The commit index that the follower can learn from the last append message sent to it. It is
         # min(the leader's commit index, the last index that the message covers), as in the paper's Figure 2.
         self.commit_sent = 0
-        # The snapshot that is being sent. In state SNAPSHOT it is None until the code that drives Raft has
-        # provided the snapshot, by calling `RaftCore.offer_snapshot`.
+        # The snapshot that is being sent. In state SNAPSHOT it is None until the driver has provided the
+        # snapshot, by calling `RaftCore.offer_snapshot`.
         self.outgoing_snapshot: OutgoingSnapshot | None = None
         # After a failed snapshot, no other is requested for this follower before this tick.
         self.snapshot_after_tick = 0
@@ -171,7 +169,6 @@ class Progress:
         self.next = max(self.match, self.received) + 1
 
     def become_snapshot(self) -> None:
-        """Changes to state SNAPSHOT."""
         self._reset_state(ProgressState.SNAPSHOT)
 
     def _reset_state(self, state: ProgressState) -> None:

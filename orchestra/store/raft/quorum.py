@@ -1,7 +1,7 @@
 """Raft's majority calculations, for elections, the commit index and the confirmation of reads.
 
 During a membership change (joint consensus), a decision needs a majority of the new voters and also of the
-old, "outgoing" ones. Section numbers refer to the Raft paper.
+old, "outgoing" ones.
 """
 
 from collections.abc import Iterable, Mapping

@@ -5,20 +5,17 @@ majority has answered that round, it knows that it was still the leader, and ans
 A follower forwards its reads to the leader. With the setting `lease_reads`, the leader skips the round while
 it has a "lease": a confirmation so recent that no other leader can have been elected since.
 
-`RaftCore`, the Raft state machine, drives these functions. The queues are in `state.reads`. On the leader, a
-read is `waiting` for the next round, and then `confirming` until a majority has answered that round. On a
-follower, it is in `to_forward`, and then in `forwarded` until the leader responds. Results are collected in
-`answers` as `ReadState(id, index)`, where an index of None means that the read has to be requested again.
-Source: Ongaro's Raft thesis, §6.4 (read index) and §6.4.1 (leases).
+The queues are in `state.reads`. On the leader, a read is `waiting` for the next round, and then `confirming`
+until a majority has answered that round. On a follower, it is in `to_forward`, and then in `forwarded` until
+the leader responds. Results are collected in `answers` as `ReadState(id, index)`, where an index of None
+means that the read has to be requested again. Source: Ongaro's Raft thesis, §6.4 (read index) and §6.4.1
+(leases).
 
-`state.node` is this member's id, `frm` is the id of a message's sender, and NO_NODE is the id of no member.
 The leader queues a follower's read as (frm, id), and a read of its own as (NO_NODE, id).
-`state.log.configuration` says which members are voters.
 
 The `id` of a read is chosen by the caller of `RaftCore.read_index`. A follower sends one `ReadRequest` for
 all its queued reads. It numbers that message with a "request id", and remembers which reads it stands for.
-The leader sees only one read, whose `id` is the request id. Time is counted in ticks, and `election_ticks` is
-the election timeout.
+The leader sees only one read, whose `id` is the request id.
 """
 
 from orchestra.store.raft.model import (
@@ -44,7 +41,7 @@ _LEASE_MARGIN_TICKS = 2
 
 
 def request_read(state: RaftState, id: int) -> None:
-    """Queues a request for a read index, for `RaftCore.read_index`.
+    """Queues a request for a read index.
 
     It is answered at once, without an index, if no leader is known or too many reads wait.
     """
@@ -82,7 +79,6 @@ def handle_heartbeat_response(state: RaftState, message: HeartbeatResponse) -> N
         return
     reads.acknowledged_rounds[message.frm] = message.round
     rounds = {**reads.acknowledged_rounds, state.node: reads.round}
-    # This is the highest round that a majority of the voters has answered.
     confirmed_round = reached_by_majority(state.log.configuration, rounds)
     if reads.confirming and confirmed_round >= reads.confirming_round:
         confirmed_reads, reads.confirming = reads.confirming, []
@@ -120,7 +116,6 @@ def flush_reads(state: RaftState) -> None:
         reads.to_forward = []
     if not reads.waiting or not state.has_committed_own_term:
         return
-    # `vote_result` is True if the given votes, here only this member's own, are a majority.
     is_sole_voter = vote_result(state.log.configuration, {state.node: True})
     if is_sole_voter or _has_lease(state):
         waiting, reads.waiting = reads.waiting, []
@@ -134,9 +129,8 @@ def flush_reads(state: RaftState) -> None:
 
 
 def _has_lease(state: RaftState) -> bool:
-    # During a leadership transfer (to `transferee`), another member may be elected before the lease ends
-    # (thesis §6.4.1). A lease needs `check_quorum` (etcd's CheckQuorum), which makes the followers of a live
-    # leader ignore vote requests.
+    # During a leadership transfer, another member may be elected before the lease ends (thesis §6.4.1). A
+    # lease needs `check_quorum`, which makes the followers of a live leader ignore vote requests.
     settings = state.settings
     return (
         settings.lease_reads

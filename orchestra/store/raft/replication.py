@@ -1,22 +1,6 @@
 """Raft's log replication: the leader sends entries and advances the commit index, and followers append them.
 
-`RaftCore` passes messages to the `handle_*` functions, and `output.py` calls `send_entries`. Nothing is sent
-here: messages are queued in `state.outbox`. In a message, `frm` is the sender's id, and `state.node` is this
-member's id. `log.durable` is the index of the last entry on disk. On a follower, `state.received` is the
-index of the last entry that is known to match the leader's log, even if that entry is only in memory.
-
-The leader has a `Progress` for each follower, like etcd's tracker.Progress:
-
-- `match` and `next` are the paper's matchIndex and nextIndex.
-- `received` is the follower's `state.received`, as of its last heartbeat response. It is 0 if the follower
-  had already written all those entries to disk, because AppendResponses then report them.
-- In state PROBE the last common entry is unknown, so one append message (a probe) is sent at a time. In
-  REPLICATE entries are sent without waiting, and the unanswered messages are "inflight". In SNAPSHOT the
-  follower needs entries that were compacted, and gets a snapshot instead.
-- `must_send` asks for an append message even without new entries, to learn what the follower has.
-- `commit_sent` is the commit index in the last append message, capped at that message's last log index.
-- `recent_active` is set by each response, and reset once per election timeout. `is_active` is true if the
-  follower has responded within the last one or two election timeouts.
+Nothing is sent here: messages are queued in `state.outbox`.
 
 Sources: the Raft paper, §5.3 and §5.4.2; Ongaro's thesis, §10.2 (pipelining).
 """
@@ -88,12 +72,7 @@ def _accept(state: RaftState, message: AppendRequest, index: int) -> None:
 
 
 def handle_heartbeat(state: RaftState, message: Heartbeat) -> None:
-    """Advances the commit index to that of the heartbeat, and responds with this follower's condition.
-
-    The follower is `stalled` if its disk is full or hangs. It is `cold` while the API server in its process
-    is still filling its informer caches, which makes it a poor next leader. The heartbeat's `round` is echoed
-    to confirm linearizable reads (see `reads.py`).
-    """
+    """Advances the commit index to that of the heartbeat, and responds with this follower's condition."""
     if state.pending_snapshot is None:
         state.log.commit_to(message.commit)
     received = state.received if state.received > state.log.durable else 0
@@ -191,14 +170,13 @@ def advance_commit(state: RaftState) -> None:
 def commit_through(state: RaftState, index: int) -> None:
     """Advances the leader's commit index, and continues a membership change that waited for that.
 
-    It also lowers `state.uncommitted_bytes`, by which the leader limits new proposals.
+    It also lowers `state.uncommitted_bytes`.
     """
     log = state.log
     old_commit = log.commit
     if log.commit_to(index):
         newly_committed = log.slice(old_commit + 1, bytes_max=UNLIMITED_BYTES, last=index)
         state.uncommitted_bytes -= size_of(newly_committed)
-        # If this commits the joint configuration C_old,new, append C_new (paper §6).
         leave_joint_if_committed(state)
 
 
@@ -244,10 +222,8 @@ def _send_append(state: RaftState, node: int, progress: Progress, *, empty: bool
     prev_index = progress.next - 1
     prev_term = log.term_at(prev_index)
     if prev_term is None:
-        # `snapshot_after_tick` delays the next attempt after a snapshot has failed.
         if progress.is_active and state.now_tick >= progress.snapshot_after_tick:
             progress.become_snapshot()
-            # The caller of `RaftCore` later provides a snapshot for each follower in this list.
             state.snapshots_wanted.append(node)
         return False
     entries = [] if empty else log.slice(progress.next, state.settings.append_bytes_max)

@@ -1,8 +1,5 @@
 """Raft's transitions between follower, pre-candidate, candidate and leader, and the election timer.
 
-`core.py`, `election.py` and `membership.py` call these functions. `state.py` documents the fields that they
-reset. `state.node` is this member's id, and NO_NODE (0) stands for no member.
-
 Sources: the Raft paper, §5.2 and figure 4; Ongaro's thesis, §9.6 (pre-vote).
 """
 
@@ -27,9 +24,7 @@ def restart_election_timer(state: RaftState) -> None:
     ticks = state.settings.election_ticks
     state.election_elapsed = 0
     state.election_timeout = ticks + state.rng.randrange(ticks)
-    # Cancel the countdown to an early election, if there is one.
     state.early_election_ticks = 0
-    # `election.py` decrements `fast_elections_left` with each attempt.
     if state.fast_elections_left:
         state.fast_timeouts_started += 1
         random_range = min(_FAST_TIMEOUT_TICKS_MIN * state.fast_timeouts_started, ticks)
@@ -47,18 +42,13 @@ def _reset(state: RaftState, term: int, leader: int) -> None:
         # `received` counts only entries from the current term's leader.
         state.received = 0
     if state.is_leader or state.leader != leader:
-        # Pending linearizable reads (ReadIndex requests) fail, and their callers retry them.
         abandon_reads(state)
     state.leader = leader
     state.votes = {}
-    # The answers to this member's last real election. Unlike `votes`, it never has answers to pre-votes.
     state.candidacy_votes = {}
     state.followers = {}
-    # Members that were removed from the group, but may not know it yet.
     state.removed_followers = {}
-    # The followers that need a snapshot.
     state.snapshots_wanted = []
-    # The member to which the leadership is being transferred.
     state.transferee = NO_NODE
     state.heartbeat_elapsed = 0
     state.uncommitted_bytes = 0
@@ -120,8 +110,7 @@ def become_leader(state: RaftState) -> None:
 def update_followers(state: RaftState, next_index: int) -> None:
     """Gives the leader a Progress for each other member, and for removed members that it still sends to.
 
-    A Progress tracks how much of the log a member has. `next_index` is the first entry to send to a member
-    that had no Progress before.
+    `next_index` is the first entry to send to a member that had no Progress before.
     """
     nodes = sorted((state.log.configuration.all_members | state.removed_followers.keys()) - {state.node})
     existing = state.followers

@@ -2,18 +2,7 @@
 
 The snapshot travels in numbered chunks. The leader keeps a window of unacknowledged chunks, and resends them
 after a timeout. The follower accepts chunks only in order, and starts over when a newer "stream" begins,
-which is one attempt to send a snapshot. A "mark" is the snapshot's metadata: its last index and term, and the
-Raft group's membership at that index. In a response, `index` is the mark's index, `received` is the number of
-chunks that the follower has accepted, `done` means that the snapshot is installed or not needed, and
-`refused` means that the follower's disk is full.
-
-A `Progress` is the leader's record of one follower. Its state is SNAPSHOT while the follower needs a
-snapshot, PROBE while the leader searches for the last entry that both logs share, and REPLICATE after that.
-Its `match` is the last index that the follower is known to have.
-
-`RaftCore` and `output.py` call these functions with the `RaftState` of one member, whose id is `state.node`.
-They do no I/O. Received chunks collect in `state.chunks`, and go into the next `Ready`, which as in etcd's
-raft is a batch of disk writes and messages for the caller to carry out. A message's `frm` is its sender's id.
+which is one attempt to send a snapshot.
 
 Sources: the Raft paper, §7; Ongaro's thesis, §5.
 """
@@ -47,8 +36,6 @@ _SILENT_TIMEOUTS_MAX = 60
 
 def handle_chunk(state: RaftState, message: SnapshotChunk) -> None:
     """Accepts the chunk if it is the next one expected. The last chunk starts the installation."""
-    # `pending_snapshot` is a snapshot that has arrived completely, and is not installed yet. `stalled` is
-    # true while this member's disk is full or hangs.
     if state.pending_snapshot is not None or state.stalled:
         return
     log = state.log
@@ -74,7 +61,6 @@ def handle_chunk(state: RaftState, message: SnapshotChunk) -> None:
         incoming.received += 1
         state.chunks.append(message)
         if message.last:
-            # This replaces the log with the snapshot. `undo_install` can restore the old log.
             log.begin_install(mark)
             state.pending_snapshot = mark
             state.incoming_snapshot = None
@@ -82,7 +68,7 @@ def handle_chunk(state: RaftState, message: SnapshotChunk) -> None:
 
 
 def abandon_incoming(state: RaftState, ready: Ready) -> Ready:
-    """Gives up the incoming snapshot because the disk is full, for `RaftCore.abandon_incoming_snapshot`.
+    """Gives up the incoming snapshot because the disk is full.
 
     Returns `ready` without its chunks and without the installation. Unsent responses that could tell the
     leader that the snapshot has arrived are replaced by a refusal, and the leader tries again later.
@@ -91,7 +77,6 @@ def abandon_incoming(state: RaftState, ready: Ready) -> Ready:
         raise AssertionError("this Ready has no chunks")
     newest = ready.chunks[-1]
     dropped_types: list[type[Message]] = [SnapshotResponse]
-    # The term, vote and commit index to write to disk, or None if they need not be written.
     hard_state = ready.hard_state
     # This also drops the chunks that have arrived since `ready` was built.
     state.incoming_snapshot = None
@@ -103,9 +88,7 @@ def abandon_incoming(state: RaftState, ready: Ready) -> Ready:
         # An AppendResponse could acknowledge entries that this member had only through the snapshot.
         dropped_types.append(AppendResponse)
         if hard_state is not None:
-            # `durable` is the index of the last entry that is on this member's disk.
             hard_state = replace(hard_state, commit=min(state.log.commit, state.log.durable))
-    # `send_after_sync` has the messages that are sent once the Ready's writes are on disk.
     answers = [message for message in ready.send_after_sync if not isinstance(message, tuple(dropped_types))]
     index = newest.mark.index
     stream = newest.stream
@@ -133,7 +116,7 @@ def _respond(state: RaftState, message: SnapshotChunk, *, received: int, done: b
 
 
 def offer(state: RaftState, node: int, mark: SnapshotMark, chunks: Iterator[bytes]) -> None:
-    """Begins to send a snapshot to a follower that still needs one, for `RaftCore.offer_snapshot`."""
+    """Begins to send a snapshot to a follower that still needs one."""
     progress = state.followers.get(node)
     if progress is None or progress.state is not ProgressState.SNAPSHOT:
         return
@@ -142,7 +125,7 @@ def offer(state: RaftState, node: int, mark: SnapshotMark, chunks: Iterator[byte
 
 
 def postpone(state: RaftState, node: int) -> None:
-    """Postpones a follower's snapshot because none is available, for `RaftCore.snapshot_failed`."""
+    """Postpones a follower's snapshot because none is available."""
     progress = state.followers.get(node)
     if progress is not None and progress.state is ProgressState.SNAPSHOT:
         _abort_sending(state, progress)
@@ -151,7 +134,6 @@ def postpone(state: RaftState, node: int) -> None:
 def _abort_sending(state: RaftState, progress: Progress) -> None:
     """Ends the transfer, and delays the next by an election timeout, doubled for each earlier refusal."""
     progress.become_probe()
-    # No snapshot is requested for this follower before this tick of Raft's logical clock.
     progress.snapshot_after_tick = state.now_tick + state.settings.election_ticks * (
         1 << progress.snapshot_refusals
     )
@@ -230,11 +212,7 @@ def _send_chunk(state: RaftState, node: int, outgoing: OutgoingSnapshot, chunk: 
 
 
 def tick_snapshots(state: RaftState) -> None:
-    """Resends unacknowledged chunks to active followers after an election timeout, then less often.
-
-    A follower `is_active` if the leader has heard from it lately. Each response sets its `recent_active`,
-    which keeps it active for between one and two election timeouts.
-    """
+    """Resends unacknowledged chunks to active followers after an election timeout, then less often."""
     for node, progress in state.followers.items():
         outgoing = progress.outgoing_snapshot
         if outgoing is None:

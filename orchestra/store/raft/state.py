@@ -1,9 +1,6 @@
 """All state of one Raft member. `RaftCore` owns it, and the functions of this package change it.
 
-A "node" is a member's id, and NO_NODE (0) means none. The "driver" is the code that runs a RaftCore and does
-its I/O; it gets its work in batches called Ready. Times are in ticks, which are calls of `RaftCore.tick`. A
-"configuration" is the cluster's membership, and a "mark" (SnapshotMark) is a snapshot's index, term and
-configuration. Section numbers refer to the Raft paper and to Ongaro's thesis.
+Times are in ticks, which are calls of `RaftCore.tick`.
 
 "Lease reads" are an optional setting. A follower that answers a heartbeat promises not to vote for a while.
 As long as a majority is bound by that promise (the "lease"), the leader serves reads without contacting them.
@@ -41,7 +38,6 @@ class RandomSource(Protocol):
 class RestoredState:
     """The state that the driver has read from disk when the member starts."""
 
-    # The term, the vote and the commit index.
     hard_state: HardState
     # The newest snapshot. A member of a new cluster begins with index 0, term 0 and the cluster's first
     # configuration. A member that joins a cluster may begin with a configuration that has no members.
@@ -173,8 +169,8 @@ class RaftState:
 
     # Whether this member's disk is full or unresponsive. It then starts no election, and accepts no snapshot.
     stalled: bool = False
-    # Whether the server that runs this member is still filling its informer caches. The leader's server runs
-    # the controllers, which need those caches, so a cold member waits longer before it starts an election.
+    # Whether this member's master is still filling its informer caches. The leader runs the controllers,
+    # which need those caches, so a cold member waits longer before it starts an election.
     cold: bool = False
 
     # A follower's log.
@@ -220,12 +216,10 @@ class RaftState:
 
     @property
     def node(self) -> int:
-        """The id of this member."""
         return self.settings.node
 
     @property
     def is_leader(self) -> bool:
-        """Whether this member leads."""
         return self.role is RaftRole.LEADER
 
     @property

@@ -1,11 +1,8 @@
-"""Raft's leadership transfer, on the leader's side (Ongaro's thesis, §3.10). `RaftCore` calls it.
+"""Raft's leadership transfer, on the leader's side (Ongaro's thesis, §3.10).
 
 The leader waits until the chosen successor (the "transferee") has the whole log, and then sends it
 TimeoutNow, which makes it start an election at once. While `state.transferee` is set, `RaftCore` refuses new
-proposals. Messages are sent by appending them to `state.outbox`.
-
-A "node" is the id of a Raft member: `state.node` is this member's, and NO_NODE (0) stands for none. Each
-member runs inside a master, a control-plane server.
+proposals.
 """
 
 from orchestra.store.raft.errors import NotCaughtUp, NotLeader
@@ -17,16 +14,12 @@ from orchestra.store.raft.state import RaftState
 def start_transfer(state: RaftState, to: int) -> None:
     """Starts a transfer to member `to`. Raises: NotLeader, NotCaughtUp.
 
-    If `to` is NO_NODE, it chooses the voter with the longest log, preferring those that are not `cold`. A
-    member is cold while its master is still filling its informer caches. The Kubernetes controllers run on
-    the leader's master, and would have to wait for those caches.
+    If `to` is NO_NODE, it chooses the voter with the longest log, preferring those that are not `cold`.
     """
     if not state.is_leader:
         raise NotLeader(state.leader)
     if to == state.node:
         return
-    # A follower is healthy if it has responded recently and its disk accepts writes. In the state REPLICATE
-    # it keeps up with the log.
     eligible = {
         node: progress
         for node, progress in state.followers.items()
@@ -35,7 +28,6 @@ def start_transfer(state: RaftState, to: int) -> None:
         and progress.state is ProgressState.REPLICATE
     }
     if to == NO_NODE:
-        # `match` is the index of the last entry that a follower is known to have.
         to = min(
             eligible, key=lambda node: (eligible[node].cold, -eligible[node].match, node), default=NO_NODE
         )

@@ -1,9 +1,6 @@
 """The health of a member of the store's Raft group: its status, its contact with the group, and its problems.
 
-Each master (control-plane process) has one member, and the leader is the Raft leader. Orchestra's API servers
-read `GroupContact` to send clients to another master when this one is cut off. `MemberStatus` is for the
-etcd-compatible API of the store. `MemberCondition` is for `orchestra member list` and for the leader's health
-checks of the masters.
+The APIs read `GroupContact` to send clients to another master when this one is cut off.
 """
 
 from collections.abc import Callable, Sequence

@@ -1,26 +1,10 @@
-"""Member: one replica of the cluster's key-value store, alone or in a Raft group. Each master opens one.
+"""Member: one replica of the store, alone or in a Raft group. Each master opens one.
 
-A master is a control plane server, and the store has the data model of etcd. A write is answered when a
-majority has stored it and this member has applied it. This module assembles the parts:
+A write is answered when a majority has stored it and this member has applied it. This module assembles the
+parts: the Raft core, the driver that does its I/O, the key-value state machine, the waiting requests, the
+links to the peers, and the leader's services.
 
-- The "core" is the Raft algorithm without I/O. Its `commit` is the commit index, and its `durable` the index
-  of the last entry on disk. On the leader, `progress()` has each follower's id (`node`) and match index.
-- The "driver" is the loop that does the core's I/O. It also advances the core's clock in "ticks". Its
-  `writer` appends to the log on disk.
-- The "machine" is the key-value state machine to which committed entries are applied.
-- `ReplicatedLog` tracks the unanswered requests: writes (`proposals`), `reads`, and `pb.Ask`s, which only the
-  leader can answer. `leader.ask` sends one. `read_barrier` waits until all answered writes are applied here.
-- `LeaderService` answers `pb.Ask`s on the leader. It passes membership changes to `Reconfiguration`.
-- `MemberLinks` keeps the transport connected to all members.
-- `MemberTasks` calls `_fail` if a background task crashes. Its method `watch` adds a task to those monitored.
-- `MemberElection` (`self.election`) chooses the master that runs the scheduler and the controllers. When this
-  member has become the Raft leader, it writes its master's name and address to the store's "leader key".
-  `election.update` rereads that key and the Raft leader. `election.notify` only wakes the election's waiters.
-
-A "mark" names the last log entry that a snapshot includes. A "working leader" is a leader that has applied an
-entry of its own term, and so all earlier ones. "Housekeeping" is the work that only a working leader does: it
-compacts the history, and its "lessor" expires the store's leases, which work like etcd's. `RoleTracker`
-starts and stops that work. Its attribute `housekeeping` is None unless this member is a working leader.
+A "working leader" is a leader that has applied an entry of its own term, and so all earlier ones.
 """
 
 import asyncio
@@ -105,7 +89,6 @@ class Member:
         rng: random.Random,
     ) -> None:
         """Assembles the member and starts its tasks. Only `open` calls this."""
-        # The open data directory, with the machine, the mark and the log entries that were read from it.
         directory = files.directory
         self._files = files
         self._transport = transport
@@ -118,8 +101,6 @@ class Member:
         self._serving = asyncio.Event()
         self._closed = False
         self._time = asyncio.get_running_loop().time
-        # Tracks whether this member can serve requests. `contact.problem` is "" while it can, and otherwise
-        # says that it is cut off from its leader or far behind it.
         self.contact = GroupContact()
         # The master replaces this no-op with a function that feeds a watchdog thread. Each call shows that
         # the event loop is running. If a call is overdue, the thread tells the peers that this member is
@@ -152,11 +133,9 @@ class Member:
             self._requests.proposals,
             lambda: self._role_tracker.lessor(),  # noqa: PLW0108 - the role tracker is set below
         )
-        # `retention` says how many past revisions a compaction keeps.
         self._role_tracker = RoleTracker(
             self.core, self._applier, self._requests, self._tasks, clock, settings.retention, rng
         )
-        # `files.log_io` and `files.snapshot_io` are the threads that write the log and the snapshots.
         self._driver = RaftDriver(
             directory,
             self.core,
@@ -285,7 +264,6 @@ class Member:
 
     @property
     def term(self) -> int:
-        """The current Raft term."""
         return self.core.term
 
     @property
@@ -348,8 +326,6 @@ class Member:
 
     def lagging_followers(self) -> Mapping[int, MemberCondition]:
         """Returns the responsive followers that have a slow disk or are far behind. Only the leader knows."""
-        # By the id of each follower that has reported a slow disk: the seconds that its slowest recent write
-        # to the log took. The transferrer, which hands the leadership to other members, collects the reports.
         slow_disks = self._driver.leader_transferrer.slow_disks
         conditions: dict[int, MemberCondition] = {}
         for follower in self.core.progress():
@@ -465,7 +441,6 @@ class Member:
         from orchestra.store.replication.backups.backup import backup_parts
 
         await self._requests.read_barrier()
-        # The machine as it is now, and the mark of the last entry that was applied to it.
         mark, machine = self._driver.applied_state()
         for part in backup_parts(self._files.directory.identity, mark, snapshot(machine)):
             yield part
@@ -513,7 +488,6 @@ class Member:
 
     def _update_contact(self) -> None:
         has_leader = bool(self.core.leader) and self._applier.applied_term == self.core.term
-        # `behind_since` is the time since which linearizable reads have been waiting, or None if none waits.
         self.contact.update(
             self._time(), has_leader=has_leader, behind_since=self._requests.reads.behind_since
         )
@@ -537,7 +511,6 @@ class Member:
         self.report_on_time(0, 0)
         self._leader_service.stop()
         self._requests.fail(reason)
-        # This ends every client's watch on keys with StoreUnavailable.
         self.store.fail(reason)
         self.election.fail(reason)
 
@@ -581,7 +554,6 @@ class Member:
         self._requests.fail(reason)
         self.store.fail(reason)
         await self._transport.close()
-        # `abort_snapshot` deletes a snapshot that was only partly received from the leader.
         await self._files.close(cleanup=self._driver.abort_snapshot)
 
     async def __aenter__(self) -> Self:

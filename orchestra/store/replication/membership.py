@@ -1,9 +1,8 @@
 """The members of the store's Raft group, and the rules for adding, removing, promoting and updating them.
 
-Each master (control-plane server) is one member. Raft's `Configuration` has only the ids of the voters and
-the learners. Their names and addresses are encoded in its opaque field `context`. The `plan_*` functions
-check a requested change and compute the new configuration, without I/O. The Raft leader calls them from
-`leader/reconfiguration.py`.
+Raft's `Configuration` has only the ids of the voters and the learners. Their names and addresses are encoded
+in its opaque field `context`. The `plan_*` functions check a requested change and compute the new
+configuration, without I/O.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -117,7 +116,6 @@ REFUSALS: Mapping[str, type[MembershipRefused]] = {
 
 
 def encode_member(member: MemberInfo) -> pb.MemberInfo:
-    """Converts a member to protobuf, for messages and for the context of a configuration."""
     return pb.MemberInfo(
         id=member.id,
         name=member.name,
@@ -129,7 +127,6 @@ def encode_member(member: MemberInfo) -> pb.MemberInfo:
 
 
 def decode_member(encoded: pb.MemberInfo, *, is_learner: bool = False, is_voter: bool = True) -> MemberInfo:
-    """The inverse of `encode_member`."""
     return MemberInfo(
         id=encoded.id,
         name=encoded.name,
@@ -158,9 +155,7 @@ def decode_membership(configuration: Configuration, *, committed: Configuration 
     """
     learners = configuration.learners
     if committed is not None:
-        # While the voters change (Raft's joint consensus), `outgoing` has the old voters, and `all_voters`
-        # both the old and the new ones. At other times `outgoing` is empty. So a promotion counts only once
-        # the end of its joint consensus is committed.
+        # A promotion counts only once the end of its joint consensus is committed.
         committed_voters = committed.outgoing or committed.voters
         learners |= configuration.all_voters - committed_voters
     infos = {member.id: member for member in pb.Membership.FromString(configuration.context).members}

@@ -1,6 +1,6 @@
-"""The settings of a member of the store's Raft group, which are passed to `Member.open`.
+"""The settings of a member of the store's Raft group.
 
-Each master (control-plane server) is one member. Masters run with the defaults; tests use smaller values.
+Masters run with the defaults; tests use smaller values.
 """
 
 from dataclasses import dataclass, field

@@ -1,7 +1,6 @@
-"""Supervises the background tasks of one member (replica) of the Raft-replicated key-value store.
+"""Supervises the background tasks of one member.
 
-The class `Member`, which implements a replica, runs its tasks through one MemberTasks. No task is restarted:
-an exception in any of them stops the replica.
+No task is restarted: an exception in any of them stops the member.
 """
 
 import asyncio

@@ -1,7 +1,4 @@
-"""The entry point of the puller, the node agent's child process that downloads and unpacks images.
-
-`images/puller_process.py` starts it. The only argument is the image store's directory, DATA_DIR/images.
-"""
+"""The puller's entry point. The only argument is the image store's directory, DATA_DIR/images."""
 
 import asyncio
 import fcntl

@@ -1,7 +1,6 @@
 """Reads and writes the extended attributes (xattrs) of the files in an image layer.
 
-These are ACLs, file capabilities, security labels and `user.*` attributes. `tree.py` uses this module while
-it unpacks a layer, and `stacks.py` when it copies the metadata of a directory.
+These are ACLs, file capabilities, security labels and `user.*` attributes.
 """
 
 import errno

@@ -1,4 +1,4 @@
-"""Decompresses an image layer as a stream, in pieces of bounded size. `unpacking.py` calls it.
+"""Decompresses an image layer as a stream, in pieces of bounded size.
 
 The compression format is detected from the first bytes, because the media types in manifests are often wrong.
 """

@@ -1,14 +1,7 @@
-"""The main loop of the puller, the node agent's child process that downloads and unpacks images.
+"""The puller's main loop, and its protocol with the agent.
 
-The images are kept in the *store*, a directory on the node. It has a folder for each unpacked layer, and for
-each image a *record*: a folder with its metadata. The *masters* are the cluster's control plane servers.
-Unlike in Kubernetes, they also serve an image registry, which is asked first for a name without a host.
-
-`orchestra push` can upload a folder of program files to that registry, as an image without a base image. This
-is a *pushed folder*. Its containers see it at /app, and use the node's own programs and libraries.
-
-The agent (`images/puller_process.py`) sends requests to standard input and reads replies from standard
-output. Each is a line of JSON, whose field `job` has the number of the job. There are two kinds of job.
+The agent sends requests to standard input and reads replies from standard output. Each is a line of JSON,
+whose field `job` has the number of the job. There are two kinds of job.
 
 A *pull* takes these steps:
 
@@ -88,7 +81,6 @@ class JobRunner:
 
     def __init__(self, root: Path) -> None:
         self._layout = ImageStoreLayout(root)
-        # Its `check` raises OSError when a write would take the disk beyond the eviction thresholds.
         self._disk_budget = DiskBudget(root)
         self._layers = LayerFetcher(self._layout, self._disk_budget)
         # Both by job number. A future in `_peers` gets its result when the agent sends `peers`.
@@ -98,7 +90,7 @@ class JobRunner:
 
     async def serve(self) -> None:
         """Reads and runs requests until standard input is closed."""
-        # Folders are built in `staging`. Any that are there now were left unfinished by an earlier puller.
+        # Any staged folders were left unfinished by an earlier puller.
         self._layout.discard(list_entries(self._layout.staging))
         loop = asyncio.get_running_loop()
         requests = asyncio.StreamReader(LINE_BYTES_MAX)
@@ -140,12 +132,7 @@ class JobRunner:
             _reply(job, error=f"pulling has failed unexpectedly, see the agent's log: {error!r:.300}")
 
     async def _pull(self, job: int, request: PullerMessage) -> None:
-        """Pulls an image from the masters, or else from the first mirror or registry that supplies it.
-
-        A `PullSource` is one registry or mirror, with one set of credentials or none. A `PullPlan` has the
-        id, the config and the layers of the image that the name has resolved to. Its `key` is the name of the
-        image's record folder.
-        """
+        """Pulls an image from the masters, or else from the first mirror or registry that supplies it."""
         reference = parse_reference(request["pull"])
         errors: list[str] = []
         if not reference.host and request["masters"]:
@@ -158,7 +145,6 @@ class JobRunner:
                         raise
                     _reply(job, unanswered=str(error))
                     return
-                # A pushed folder has the label orchestra.dev/base=node (`labels.BASE` and `labels.NODE`).
                 if plan and (
                     not request["only_folders"] or plan.config.labels.get(labels.BASE) == labels.NODE
                 ):
@@ -171,7 +157,6 @@ class JobRunner:
         plan = None
         # The outer loop tries each mirror, and finally the registry itself. The inner loop tries each set of
         # credentials for that server, and finally none.
-        # `qualified` completes a name as Docker does: nginx:1 becomes docker.io/library/nginx:1.
         for sources in registry_sources(
             reference.qualified(), Path(request["registries"]), request["secrets"], errors
         ):
@@ -190,7 +175,6 @@ class JobRunner:
                         await self._fetch(job, plan, registry, source)
                         return
                 except (RegistryError, FormatError) as error:
-                    # `explain` returns the error's text, with advice for the user.
                     errors.append(source.explain(error))
                     # Other credentials would not help with a malformed image, a network error or a server
                     # error, so go on to the next mirror.
@@ -294,7 +278,6 @@ async def _ask_masters(registry: RegistryClient, source: PullSource) -> PullPlan
     try:
         return await _resolve(registry, source)
     except RegistryError as error:
-        # A reference's `version` is its digest, or else its tag.
         if error.status == 404 and error.path.endswith(f"/manifests/{source.reference.version}"):
             return None
         raise ImageFailure(
@@ -324,8 +307,8 @@ async def _resolve(registry: RegistryClient, source: PullSource) -> PullPlan:
     platform = platform_of(os.uname().machine)
     try:
         async with asyncio.timeout(_RESOLVE_TIMEOUT_S):
-            # An image may have variants for several kinds of node. `platform` and `own_target()`, which adds
-            # this node's Python version and C library, select one.
+            # `own_target()` adds this node's Python version and C library to the choice of the image's
+            # variant.
             digest, manifest = await registry.resolve(
                 source.repository, source.reference.version, platform, own_target()
             )

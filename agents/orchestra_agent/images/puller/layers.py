@@ -1,13 +1,8 @@
 """Downloads and unpacks the layers of container images, each only once even if several pulls need it.
 
 A layer is downloaded to a file, so that an interrupted download can be resumed. A thread unpacks that file
-while it grows. The masters (control plane servers) have a built-in registry. For its images, other nodes
-(peers) are tried first, and the compressed layer is kept afterwards so that this node can serve it too.
-
-The `layout` has the folders of the node's image store: `partial` for unfinished downloads, `layers` for
-unpacked layers, and `blobs` for the compressed layers that are kept. A layer's `blob` describes its
-compressed archive, `download_name` is its file in `partial`, and `key` is its folder in `layers`. A
-`PullSource` is the registry or mirror that a pull asks, and each peer is given by a URL.
+while it grows. For images of the masters' registry, other nodes (peers) are tried first, and the compressed
+layer is kept afterwards so that this node can serve it too.
 """
 
 import asyncio
@@ -61,8 +56,6 @@ class _Download:
         async with aclosing(chunks):
             with self._path.open("ab") as file:
                 async for chunk in chunks:
-                    # Fails with ENOSPC if the chunk would leave so little free space that the node is close
-                    # to evicting pods.
                     self._disk_budget.check(len(chunk))
                     file.write(chunk)
                     file.flush()
@@ -75,7 +68,6 @@ class _Download:
     def unpack(self, layer: ImageLayer, folder: Path) -> None:
         # The generator is closed here, or an error's traceback would keep the file open and its space in use.
         with closing(self._chunks()) as chunks:
-            # With the node's eviction thresholds, `unpack` also fails before the disk gets too full.
             unpack(chunks, layer, folder, self._disk_budget.thresholds)
 
     def _chunks(self) -> Generator[bytes, None, None]:
@@ -154,7 +146,6 @@ class LayerFetcher:
 
     async def _fetch(self, layer: ImageLayer, path: Path, chunks: AsyncGenerator[bytes, None]) -> None:
         path.touch()
-        # The layer is unpacked into a new temporary folder, which `publish` renames into place.
         staged = self._layout.stage()
         file = _Download(path, layer.blob.size, self._disk_budget)
         fetching = asyncio.create_task(file.append(chunks))
@@ -208,8 +199,7 @@ async def _from_peer(
     # settings have this node's client certificate. The peer's own certificate is not verified, which is safe
     # because the blob's digest is checked.
     tls = source.endpoints[0].tls if url.startswith("https:") else None
-    # With `in_cluster`, requests use no HTTP proxy, have short timeouts, and ask for no bearer token. `scope`
-    # below would be the scope of that token, so it is empty.
+    # With `in_cluster`, requests ask for no bearer token, so `scope` is empty.
     session = RegistrySession(
         RegistryEndpoint(url, tls=tls, verifies=False, in_cluster=True, redirects=False)
     )

@@ -1,8 +1,7 @@
 """The limits on unpacking an image layer, which protect the node from hostile archives such as tar bombs.
 
 A layer's unpacked size and its number of tar entries each have an absolute limit. Each also has a limit that
-grows with the compressed size, which stops a small hostile archive early. The other modules of this package
-enforce the limits.
+grows with the compressed size, which stops a small hostile archive early.
 """
 
 from typing import Final

@@ -1,7 +1,6 @@
 """Resolves the paths in an image layer as if the layer's directory were the root, so that none escapes it.
 
-`tree.py` uses it to unpack a layer, and `stacks.py` to merge layers. A *clean* path is relative to that root,
-and has no `.` or `..` components.
+A *clean* path is relative to that root, and has no `.` or `..` components.
 """
 
 import errno

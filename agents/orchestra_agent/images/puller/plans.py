@@ -1,10 +1,7 @@
 """Validates an OCI image's manifest and config, and derives from them the `PullPlan`: what to download.
 
-`jobs.py` calls it after it has fetched both documents. There is no I/O here. The config is parsed as
-leniently as by Go's encoding/json, so that every image that containerd accepts is accepted.
-
-`member(object, key, type)` returns the value of a key in a JSON object, and checks its type. An absent key or
-null gives the type's zero value, such as "". `members` does the same for a list whose items have that type.
+The config is parsed as leniently as by Go's encoding/json, so that every image that containerd accepts is
+accepted.
 """
 
 import re
@@ -20,7 +17,7 @@ from orchestra.images.oci.platforms import Platform
 from orchestra_agent.images.contract import ImageConfig, ImageHealthCheck
 from orchestra_agent.images.puller.limits import LAYER_BYTES_MAX, LAYERS_MAX
 
-# The limit for the parts of the config that the node agent keeps in memory.
+# The limit for the parts of the config that the agent keeps in memory.
 _CONFIG_BYTES_MAX: Final = 1 << 20
 # The JSON keys whose case `_normalize_keys` corrects.
 _CONFIG_KEYS: Final = (
@@ -37,8 +34,6 @@ def hex_of(digest: str) -> str:
 
 
 class ImageLayer(NamedTuple):
-    """One layer of an image."""
-
     # The compressed archive, as the manifest describes it.
     blob: Descriptor
     # The digest of the uncompressed archive.
@@ -125,7 +120,6 @@ def check_manifest(manifest: Manifest) -> None:
 def make_pull_plan(image_id: str, manifest: Manifest, config: bytes, platform: Platform) -> PullPlan:
     """Checks an image's config against its manifest, and returns the plan for it. Raises: FormatError."""
     valid_utf8 = config.decode(errors="replace").encode()
-    # The config has the same size limit as a manifest.
     parsed = load_object(valid_utf8, what="the image's config", bytes_max=MANIFEST_BYTES_MAX)
     document = _normalize_keys(parsed)
     # Only the operating system is checked: many images name a wrong architecture, and a node may emulate

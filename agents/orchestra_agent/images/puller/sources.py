@@ -1,9 +1,8 @@
 """Lists the registries to ask for an image, and the credentials for each, in the order in which to try them.
 
-The node's image puller (`jobs.py`) calls it for each pull. A `Reference` is a parsed image name. Unlike in
-Kubernetes, the masters (control plane servers) have a built-in image registry, which is asked first for a
-name without a registry host, such as `web:1`. Mirrors and the node's own credentials come from the node's
-"registries file", which has the format of k3s's registries.yaml.
+Unlike in Kubernetes, the masters' registry is asked first for a name without a registry host, such as
+`web:1`. Mirrors and the node's own credentials come from the node's "registries file", which has the format
+of k3s's registries.yaml.
 """
 
 from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
@@ -47,8 +46,6 @@ class PullSource(NamedTuple):
             if login := self.endpoints[0].login:
                 return f"{error} (as {login.username!r} of {'a pull secret' if self.secret else 'the node'})"
             return f"{error} (without credentials; a private image needs imagePullSecrets)"
-        # NO_TLS is the phrase in an error message for a server without TLS, and UNTRUSTED the phrase for a
-        # server whose certificate is not trusted.
         if causes.NO_TLS in str(error) and len(self.endpoints) == 1:
             return f"{error} (give it an http:// endpoint in the node's registries file)"
         if causes.UNTRUSTED in str(error):
@@ -111,5 +108,4 @@ def registry_sources(
                 yield source(login)
         yield source(None)
 
-    # `places` yields the mirrors of the image's registry, and then the registry itself.
     return map(sources_at, load_registries(registries_file).places(reference))

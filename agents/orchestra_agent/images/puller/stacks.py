@@ -1,10 +1,7 @@
-"""Computes how overlayfs merges the unpacked layers of an image, for the process that pulls images.
-
-`make_directory_fixup_layer` corrects the owners and modes of merged directories, and `flatten` merges layers
-into one directory without a mount.
+"""Computes how overlayfs merges the unpacked layers of an image.
 
 A *stack* is an image's list of layers, the base first. A layer *implies* a directory if its tar archive has
-entries inside the directory, but no entry for the directory itself. "Attributes" are extended attributes.
+entries inside the directory, but no entry for the directory itself.
 """
 
 import itertools
@@ -23,8 +20,6 @@ from orchestra_agent.images.puller.paths import resolve_links
 
 
 class UnpackedLayer(NamedTuple):
-    """A layer that is unpacked on the disk."""
-
     # The root directory of the layer's files.
     files: Path
     size_bytes: int
@@ -111,8 +106,6 @@ def _look_up(parent_entry: _LayerEntry, name: str) -> _LayerEntry | None:
     try:
         mode = os.lstat(root + path).st_mode
         if stat.S_ISLNK(mode):
-            # This raises LayerRejected if the links cannot be resolved. `directories` (paths known not to be
-            # links) and `count_work` (called for each link) are not needed here.
             resolved = resolve_links(
                 os.fsencode(root), os.fsencode(path), directories=(), count_work=lambda: None
             )
@@ -195,7 +188,6 @@ def _permissions(directory: str) -> tuple[int, int, int, dict[bytes, bytes]]:
 
 def _copy_metadata(source: str, directory: Path) -> None:
     status = os.lstat(source)
-    # False unless this process is root, in a user namespace that also maps other uids.
     if overlay.can_change_owners():
         os.chown(directory, status.st_uid, status.st_gid)
     write_attributes(os.fsencode(directory), read_attributes(os.fsencode(source)))

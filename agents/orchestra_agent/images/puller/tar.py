@@ -3,8 +3,8 @@
 It supports the V7, ustar, pax and GNU formats, and that of the archiver `star`. A *fragment* is a region of a
 sparse file that has data.
 
-`unpacking.py` uses this module, which does no I/O. Python's tarfile is not safe for untrusted archives: it
-reads extended headers of any size into memory, and keeps the headers of all entries there.
+Python's tarfile is not safe for untrusted archives: it reads extended headers of any size into memory, and
+keeps the headers of all entries there.
 
 Sources: POSIX, pax, "pax Interchange Format"; the manual of GNU tar, "Sparse Formats".
 """
@@ -22,7 +22,6 @@ _OLD_FILE: Final = 0
 _CONTIGUOUS_FILE, _SPARSE_FILE, _PAX, _LONG_PATH, _LONG_TARGET = b"7SxLK"
 _BLOCK_BYTES: Final = 512
 _ZERO_BLOCK: Final = bytes(_BLOCK_BYTES)
-# The layout of a header block. For the names of its fields, see the `unpack` call in `_parse_header`.
 _HEADER: Final = struct.Struct("100s8s8s8s12s12s8sB100s8s64x8s8s155s8x4s")
 _GNU_MAGIC: Final = b"ustar  \0"
 # Prefixes of the keys of pax records.

@@ -1,13 +1,11 @@
 """Writes the tar entries of an image layer into a new directory, as containerd does for overlayfs.
 
-`unpacking.py` calls it for each entry. A hostile archive must not be able to write outside that directory.
-No other process writes there, so `LayerTree` knows which paths are real directories. It creates entries only
-in those, with system calls that follow no symbolic link, and resolves the links in a path itself. Like
-containerd, it does not look at lower layers: if `lib` is a link there, the entry `lib/x` still creates a
-directory `lib`, which hides that link.
+A hostile archive must not be able to write outside that directory. No other process writes there, so
+`LayerTree` knows which paths are real directories. It creates entries only in those, with system calls that
+follow no symbolic link, and resolves the links in a path itself. Like containerd, it does not look at lower
+layers: if `lib` is a link there, the entry `lib/x` still creates a directory `lib`, which hides that link.
 
 A directory is *implied* if the archive has entries inside it, but no entry for the directory itself.
-"Attributes" are extended attributes (xattrs).
 """
 
 import contextlib
@@ -61,7 +59,6 @@ class LayerTree:
         root.mkdir()
         self._root = os.fsencode(root) + b"/"
         self._count_work = count_work
-        # False if this process is not root, or runs in a user namespace that maps only root.
         self._can_change_owners = overlay.can_change_owners()
         # The entry of each directory by its path, with parents before their children.
         self._directories = {b"": _IMPLIED}
@@ -75,7 +72,7 @@ class LayerTree:
     def add(self, entry: TarEntry, contents: Contents) -> None:
         """Writes one entry of the archive into the tree.
 
-        Raises: LayerRejected, OSError, ImageFailure (the general error for an image that cannot be pulled).
+        Raises: LayerRejected, OSError, ImageFailure.
         """
         try:
             try:
@@ -90,8 +87,8 @@ class LayerTree:
     def finish(self) -> dict[str, list[str]]:
         """Sets the directories' times and modes. This comes last, because a mode may forbid writing.
 
-        Returns the paths of the implied directories, and of the directories that contain whiteouts.
-        `stacks.py` needs them later, to compute the result of merging the image's layers.
+        Returns the paths of the implied directories, and of the directories that contain whiteouts. Merging
+        the image's layers needs them later.
         """
         for path, entry in reversed(self._directories.items()):
             # An unprivileged process must still be able to read the directories, for example to copy all

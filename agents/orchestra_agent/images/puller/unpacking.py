@@ -1,7 +1,7 @@
 """Decompresses, verifies and unpacks one image layer, in a single pass over its bytes.
 
-`layers.py` runs it in a thread while the layer is being downloaded. The result is a folder with the layer's
-files and a JSON file of metadata.
+It runs in a thread while the layer is being downloaded. The result is a folder with the layer's files and a
+JSON file of metadata.
 """
 
 import json
@@ -37,31 +37,24 @@ class _StreamDigester:
 
 
 def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds: Sequence[int] = ()) -> None:
-    """Unpacks a blob into `folder`, and verifies its digest and its diff id (the digest of the plain tar).
+    """Unpacks a blob into `folder`, and verifies its digest and its diff id.
 
-    `layer.blob` is the OCI descriptor of the compressed layer. The folder may be used only if this returns.
-    `thresholds` is the pair (free bytes, free inodes) below which the node evicts pods, or empty for the
-    default pair.
+    The folder may be used only if this returns. `thresholds` is the pair (free bytes, free inodes) below
+    which the node evicts pods, or empty for the default pair.
 
-    Raises: LayerRejected, OSError, ImageFailure (the general error for an image that cannot be pulled).
+    Raises: LayerRejected, OSError, ImageFailure.
     """
     blob = _StreamDigester(layer.blob.digest)
     archive = _StreamDigester(layer.diff_id)
     entries = 0
     disk_bytes = 0
     length_with_holes = 0
-    # `disk_budget.check` fails with ENOSPC when the free space comes close to the thresholds.
     disk_budget = DiskBudget(folder, thresholds)
 
     def count_work() -> None:
-        """Counts one unit of work toward the limit on tar entries, and checks the free disk space.
-
-        `reader` and `tree` call it for each entry, and again for extra work: creating a missing parent
-        directory, following a symbolic link, or parsing large extended headers.
-        """
+        """Counts one unit of work toward the limit on tar entries, and checks the free disk space."""
         nonlocal entries
         entries += 1
-        # The allowed number of entries grows with the compressed size.
         check_entries(entries, blob.byte_count)
         disk_budget.check()
 
@@ -72,7 +65,6 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
 
     pieces = archive.pass_through(decompressed(blob.pass_through(chunks)), check_expansion)
     reader = TarReader(pieces, count_work)
-    # The tree writes the archive's entries to disk.
     tree = LayerTree(folder / FILES_FOLDER, count_work)
     for entry in reader:
         disk_bytes += entry.disk_bytes
@@ -89,8 +81,6 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
     if archive.digester.digest() != layer.diff_id:
         raise LayerRejected("it does not match the diff id in the image's config")
     with (folder / METADATA_FILE).open("w") as file:
-        # `tree.finish` sets the directories' modes and times. It returns two lists for the metadata: the
-        # directories that have no entry of their own in the archive, and the directories with whiteouts.
-        # Only release 0.4.0 of the node agent reads `is_opaque`. It requires the key, so the key is written
-        # in case the node is downgraded.
+        # Only release 0.4.0 of the agent reads `is_opaque`. It requires the key, so the key is written in
+        # case the node is downgraded.
         json.dump({"size_bytes": disk_bytes, "is_opaque": False, **tree.finish()}, file)

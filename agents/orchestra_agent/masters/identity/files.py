@@ -6,9 +6,7 @@
     ca.crt       the cluster's certificate authorities, as PEM
     state.json   a `JoinState`. It is written last, so without it the node has not joined a cluster.
 
-The agent is the node's daemon, like the kubelet, and the masters are the control plane servers. The agent
-(`node_identity.py`) and the subprocess that requests its first certificate (`join_request.py`) both use these
-files. All methods do blocking I/O.
+The agent and the join subprocess both use these files. All methods do blocking I/O.
 """
 
 import json
@@ -26,7 +24,6 @@ FOLDER = "identity"
 class JoinState(NamedTuple):
     """What a node remembers about having joined a cluster, as it is kept in state.json."""
 
-    # The node's name.
     name: str = ""
     # How the node joined: the id of its join token or, if it had none, the configured addresses of the
     # masters, separated by commas. If a master rejects the node's credentials, and the agent's settings now

@@ -1,8 +1,7 @@
 """Entry point of the subprocess that generates a node's key and requests its certificate from a master.
 
-A master is a control plane server, and the agent is the node's daemon, like the kubelet. The agent's
-`node_identity.py` starts this process when the node joins a cluster. It reads `JoinArguments` as JSON from
-standard input, prints the reason if it fails, and exits with a `JoinExitCode` (see `join_messages.py`).
+It reads `JoinArguments` as JSON from standard input, prints the reason if it fails, and exits with a
+`JoinExitCode`.
 
 Joining runs in a separate process for two reasons:
 

@@ -1,4 +1,4 @@
-"""The input and the exit codes of `join.py`, the subprocess with which a node agent joins a cluster."""
+"""The input and the exit codes of the join subprocess."""
 
 from enum import IntEnum
 from typing import NamedTuple
@@ -7,14 +7,12 @@ from typing import NamedTuple
 class JoinArguments(NamedTuple):
     """The input of the join subprocess, which the agent writes to its standard input as a JSON array."""
 
-    # The agent's data directory, in which the subprocess stores the key and the certificate.
     data_dir: str
-    # The name of the node.
     name: str
-    # HOST:PORT of the master (control plane server) to call.
+    # HOST:PORT of the master to call.
     master: str
-    # The text of --join: a token and the public key of the cluster's certificate authority. With "", the
-    # subprocess calls without TLS or a token, which only a master on the same machine accepts.
+    # The text of --join. With "", the subprocess calls without TLS or a token, which only a master on the
+    # same machine accepts.
     join_string: str
     # The public id of the join token, or the masters' addresses if there is no token. The subprocess saves it
     # in `data_dir`, so that a restarted agent can tell whether it was given another token or other masters.
@@ -24,8 +22,6 @@ class JoinArguments(NamedTuple):
 
 
 class JoinExitCode(IntEnum):
-    """The exit code of the join subprocess."""
-
     JOINED = 0
     # The cluster is open: it runs without TLS and authentication, so the node needs no certificate.
     OPEN_CLUSTER = 10

@@ -1,9 +1,6 @@
 """Joins a node to a cluster: generates its key, requests a certificate from a master, and stores both.
 
-A master is a control plane server. The node agent (like the kubelet) runs `join.py` as a subprocess, and that
-calls `main`. The node authenticates with a join string, which contains a token and the public key (`pin`) of
-the cluster's certificate authority. Without a join string, the node connects without TLS, which only a master
-on the same machine accepts.
+Without a join string, the node connects without TLS, which only a master on the same machine accepts.
 """
 
 import json
@@ -78,8 +75,6 @@ def _join(arguments: JoinArguments) -> None:
         ):
             raise BlockingCallError("another user's program, or none, answers there")
     # The key that has just been certified becomes the node's key.
-    # `files.state` has the JoinState. Its `joined_by` is the join token's ID or, without a token, the
-    # masters' addresses. A restarted agent uses it to notice that it has been given another token.
     files.state.unlink(missing_ok=True)
     files.write(files.key, files.next_key.read_bytes())
     files.save(
@@ -92,14 +87,13 @@ def _join(arguments: JoinArguments) -> None:
 def main() -> JoinExitCode:
     """Reads JoinArguments from standard input, joins, and returns the exit code. Prints any failure."""
     # A master accepts local processes of root or of its own Unix user without credentials, unless they are
-    # tagged as a relay. The node agent has that tag, because it opens connections for others, as in
-    # port-forward. This subprocess has inherited the tag, and removes it to be able to join without a token.
+    # tagged as a relay. The agent has that tag, because it opens connections for others, as in port-forward.
+    # This subprocess has inherited the tag, and removes it to be able to join without a token.
     tag_as_relay(is_relay=False)
     try:
         _join(JoinArguments(*json.load(sys.stdin)))
     except BlockingCallError as error:
-        # `advice` turns the text of a TLS failure, which a retry does not fix, into a remedy for the user.
-        # It has none for other errors.
+        # There is advice only for a TLS failure, which a retry does not fix.
         advice = causes.advice(str(error))
         print(advice or error)
         return JoinExitCode.REFUSED if advice else _EXIT_CODES.get(error.code, JoinExitCode.RETRY_LATER)

@@ -1,11 +1,6 @@
 """Manages the node's TLS client certificate, and opens the agent's connections to the masters with it.
 
-The agent is the node's daemon, like the kubelet, and the masters are the control plane servers. The
-"authorities" are the cluster's CA certificates. `state.version` is a string that identifies one set of them.
-
-`daemon/parts.py` creates one `NodeIdentity`, and the agent's session (its stream to the leading master)
-connects through `dial`. A node without a certificate first joins the cluster, in the subprocess `join.py`.
-For that it needs a join string (a token and the public key of the cluster's certificate authority), unless
+A node without a certificate first joins the cluster, in a subprocess. For that it needs a join string, unless
 the master runs on the same machine. Afterwards `run` keeps the certificate renewed.
 
 An open cluster is a cluster that runs without TLS and authentication. Its nodes have no certificates.
@@ -91,8 +86,6 @@ class NodeIdentity:
         self.files = IdentityFiles(settings.data_dir)
         # None until the node has joined, and in an open cluster.
         self.tls: Tls | None = None
-        # What is stored about the last join: the node's `name`, `joined_by` (see `_joined_by` below), the
-        # `version` of the stored authorities, and the addresses of the `masters`.
         self.state = JoinState()
         self.master_clock = MasterClock()
         # The stub for the Identity service on the session's connection, if that has TLS. The agent also
@@ -160,8 +153,7 @@ class NodeIdentity:
     def tls_files(self) -> list[str]:
         """Returns the server name and the paths of the authorities, the certificate and the key.
 
-        The spawner (the parent process of the containers) needs them to report the agent's death to a master.
-        The list is empty without TLS.
+        The spawner needs them to report the agent's death to a master. The list is empty without TLS.
         """
         paths = self.files.authorities, self.files.certificate, self.files.key
         return [] if self.tls is None else [self.tls.server_name, *map(str, paths)]
@@ -173,8 +165,8 @@ class NodeIdentity:
             await _check_listening(master)
             await self._join(master)
         has_tls = self.tls is not None
-        # `move_aside` (see `_load`) appends SUFFIX to the name of a folder with damaged credentials. If such
-        # a folder exists, the node has joined before, so it must not fall back to plain text.
+        # If a folder with damaged credentials was moved aside, the node has joined before, so it must not
+        # fall back to plain text.
         if not has_tls and not self._joins_locally and self.files.folder.with_suffix(SUFFIX).exists():
             raise ConnectionRefusedError(
                 f"this node's key is damaged: run `orchestra revoke node/{self._settings.name}` on a "
@@ -184,9 +176,8 @@ class NodeIdentity:
             try:
                 await channel.connected()
             except ConnectionRefusedError as error:
-                # `advice` returns the cause and how to fix it for a TLS failure, and "" for other failures.
-                # The master may belong to a new cluster. Join again if the node has a new token, or if it
-                # joins locally and its last join was at these same addresses.
+                # After a TLS failure, the master may belong to a new cluster. Join again if the node has a
+                # new token, or if it joins locally and its last join was at these same addresses.
                 if advice := causes.advice(str(error).partition(f"{master}: ")[2]):
                     self._must_join = self._has_new_token or (
                         self._joins_locally and self.state.joined_by == self._joined_by
@@ -287,11 +278,7 @@ class NodeIdentity:
                 self._joining.cancel()
 
     async def remember_masters(self, registration: Registration) -> None:
-        """Saves the masters' addresses in `state` and on the disk whenever they change. Never returns.
-
-        `registration.master` is the address of the master that last accepted the agent, and `masters` is the
-        list of all masters that the agent got from it. `registration.version` counts that object's changes.
-        """
+        """Saves the masters' addresses in `state` and on the disk whenever they change. Never returns."""
         while True:
             seen = registration.version
             async with self._saving:

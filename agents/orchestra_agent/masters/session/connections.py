@@ -1,9 +1,6 @@
 """Opens the agent's connections to masters, and looks for a better connection while a session runs.
 
-The agent is the node daemon, like the kubelet. The masters are the control plane servers, and the leader is
-the one that runs the controllers. A session is the agent's long-lived gRPC stream to the leader;
-`master_session.py` runs it on these connections. If the agent cannot reach the leader, another master relays
-the session.
+If the agent cannot reach the leader, another master relays the session.
 
 When a master goes "silent" (stops answering pings), the agent connects to another one without waiting for the
 longer keep-alive timeout. The old connection is "retired": it stays open until the leader accepts the new
@@ -52,8 +49,6 @@ WaitUntilSilent: TypeAlias = Callable[["AgentsAsyncStub"], Awaitable[None]]
 
 @dataclass(slots=True)
 class MasterConnection:
-    """An open connection to one master."""
-
     address: str
     stub: "AgentsAsyncStub"
     # Closing this stack cancels `calls` and closes the connection.
@@ -90,11 +85,9 @@ class MasterConnection:
 class MasterDialer:
     """Opens a connection for each session, and finds a replacement when the current one is silent or relayed.
 
-    masters: knows the masters' addresses, the order in which to try them, and the timeouts for connecting.
-        Its methods `on_connected` and `on_switch` record which master the agent now uses.
     wait_until_silent: detects a silent master early. With None, only the keep-alive detects it.
     has_streams: returns whether the session's connection carries logs, exec or similar streams. Switching to
-        another connection would end them.
+    another connection would end them.
     on_dial_failed: is called with the address and the error whenever a master cannot be reached.
     """
 
@@ -204,7 +197,6 @@ class MasterDialer:
                     await self._probe_requested.wait()
             is_probe = self._probe_requested.is_set()
             self._probe_requested.clear()
-            # `announced` has the addresses of all masters, which the control plane has sent to the agent.
             addresses = sorted(set(masters.announced) - {current} if is_probe else masters.unreachable)
             reached = await asyncio.gather(*map(self._is_reachable, addresses))
             before = masters.unreachable

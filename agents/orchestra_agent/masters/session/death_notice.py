@@ -1,9 +1,8 @@
-"""Prepares the death notice: a gRPC call that says that the node agent has died but its pods still run.
+"""Prepares the death notice: a gRPC call that says that the agent has died but its pods still run.
 
-The spawner, which is the parent process of all containers and outlives the agent, sends the notice to a
-master (control plane server). The master then waits for a new agent instead of replacing the node's pods. The
-spawner has no gRPC library, so the agent encodes the call in advance, as all the bytes that the client sends
-on one HTTP/2 connection.
+The spawner sends the notice to a master, which then waits for a new agent instead of replacing the node's
+pods. The spawner has no gRPC library, so the agent encodes the call in advance, as all the bytes that the
+client sends on one HTTP/2 connection.
 
 The notice is a call of the RPC `Attend`. The spawner keeps that call open, for a limited time, until an agent
 is back. If the whole machine dies meanwhile, the master notices the lost connection. For old masters and
@@ -42,10 +41,7 @@ def encode_call(
 
 
 class DeathNoticeUpdater:
-    """Keeps the spawner's death notice addressed to the master that accepted this agent last.
-
-    `agent.py` creates it and runs `run` as a task.
-    """
+    """Keeps the spawner's death notice addressed to the master that accepted this agent last."""
 
     def __init__(
         self,
@@ -54,9 +50,7 @@ class DeathNoticeUpdater:
         request: wire.VouchRequest,
         tls: Callable[[], Sequence[str]],
     ) -> None:
-        """`runtime` is the agent's interface to the spawner.
-
-        `request` names the node and this run of the agent, and says within how many seconds the next agent
+        """`request` names the node and this run of the agent, and says within how many seconds the next agent
         will connect. `tls` returns four strings: the name to verify in the master's certificate, and the
         paths of the CA bundle, the node's certificate and its key. Without TLS, it returns an empty list.
         """
@@ -75,13 +69,10 @@ class DeathNoticeUpdater:
 
         Raises: RuntimeLost if the spawner has ended.
         """
-        # The state of the agent's registration with the control plane. Its `master` is the HOST:PORT of the
-        # master that accepted the agent last, or "" if none has yet.
         registration = self._session.registration
         # The values from which the spawner's current notice was made.
         current: tuple[str, bool, Sequence[str]] | None = None
         while True:
-            # The version counts the changes of the registration.
             seen = registration.version
             if (
                 registration.master

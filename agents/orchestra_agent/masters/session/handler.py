@@ -1,9 +1,6 @@
-"""The interface through which the session, the node agent's gRPC stream to the leader, calls the agent.
+"""The interface through which the session calls the agent.
 
-The masters are the control plane servers, and the leader is the one that runs the controllers.
-`daemon/master_handler.py` implements the interface for a real agent, and `simulation/agents.py` for
-benchmarks. The messages are defined in `agent_v1.proto`. A handler sends its answers by adding them to the
-session's queue of outgoing messages (`outbox.py`).
+A handler sends its answers by adding them to the session's outbox.
 """
 
 import asyncio
@@ -56,7 +53,7 @@ class SessionHandler(Protocol):
         ...
 
     def handle_idle_query(self, query: wire.IdleQuery) -> None:
-        """Reports how long Services have had no traffic. Orchestra can scale idle workloads to zero."""
+        """Reports how long Services have had no traffic."""
         ...
 
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:

@@ -1,11 +1,6 @@
 """Decides which master the agent connects to next, and how long it waits first. It does no I/O.
 
-The agent is the node daemon, like the kubelet. The masters are the control plane servers, and the leader is
-the one that runs the controllers. A session is the agent's long-lived gRPC stream to the leader. The agent
-opens it with a Register message, and a master that accepts it answers with a Welcome. The session is "synced"
-once it has received the complete initial snapshot of the node's objects.
-
-`master_session.py` reports the outcome of each attempt to the `on_*` methods, and takes the next address from
+The caller reports the outcome of each attempt to the `on_*` methods, and takes the next address from
 `take_next_address`.
 
 In a small cluster the agent normally connects to the leader, to which the other masters redirect it. After
@@ -126,7 +121,6 @@ class MasterChooser:
 
     @property
     def keepalive(self) -> Keepalive:
-        """The settings of the pings on the connection to a master."""
         if self.site_ping_timeout_ms <= self._keepalive.timeout_ms:
             return self._keepalive
         return self._keepalive._replace(
@@ -136,7 +130,6 @@ class MasterChooser:
 
     @property
     def has_several_masters(self) -> bool:
-        """Whether more than one master is known."""
         return len(self._known) > 1
 
     @property

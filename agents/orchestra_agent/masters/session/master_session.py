@@ -1,24 +1,15 @@
-"""The node agent's session with the leading master: one bidirectional gRPC stream, reopened whenever it ends.
+"""The agent's session with the leader: one bidirectional gRPC stream, reopened whenever it ends.
 
-The masters are the control plane's servers. One of them, the leader, runs the controllers, and the others are
-followers. `daemon/parts.py` creates the session. Each stream starts with the agent's Register message, which
-the master answers with Welcome or Refused (see `agent_v1.proto`). The master then sends a snapshot of the
-objects that the node needs. A stream is "synced" once that snapshot is complete.
+Each stream starts with the agent's Register message, which the master answers with Welcome or Refused. The
+master then sends a snapshot of the objects that the node needs. A stream is "synced" once that snapshot is
+complete.
 
 Without a master the pods keep running, and the next Register carries the status of every pod. A follower may
 "relay" (proxy) the session to the leader, for an agent that cannot reach the leader itself.
 
 In a large cluster (above 100 nodes), each agent connects to a random master, and followers relay the sessions
 so that the leader has fewer connections. When the leader changes, the agent opens a new stream on its
-existing connection to the follower. The leader announces this mode with a `Pace` message, which holds a
-longer interval and timeout for keep-alive pings.
-
-`MasterChooser` decides which master to try next. Its `on_*` methods tell it what has happened, and those for
-failures, refusals and redirects return how many milliseconds to wait first.
-
-`MasterDialer` opens the connections. It may open a "replacement" connection while a stream is still running:
-to another master if the current one stops answering pings, or directly to the leader if the session is being
-relayed. The old connection is then "retired": it stays open until the leader has accepted the new session.
+existing connection to the follower.
 """
 
 import asyncio
@@ -59,19 +50,15 @@ _WELCOME_TIMEOUT_S = 5.0
 
 
 class MasterSession:
-    """Keeps one stream open to the leading master. The caller runs `run` as a task.
+    """Keeps one stream open to the leader. The caller runs `run` as a task.
 
     masters: the configured addresses.
     stored_masters: more addresses, which an earlier agent process on this node has stored.
-    handler: builds the messages that describe the node, and handles the master's messages.
     on_unauthorized: is called when a master rejects the node's credentials.
-    dial: connects to a master's address.
-    wait_until_silent: returns once a master has stopped answering pings.
     has_streams: returns whether calls for logs or exec are open on the connection. A switch of masters would
         end them. The session's own stream does not count.
-    registration: records what the masters last answered to the agent's registration and heartbeats.
     wall_ns: the clock of the agent's timestamps. Each message carries the time at which it is sent, so that
-        the master can translate timestamps to its own clock.
+    the master can translate timestamps to its own clock.
     """
 
     def __init__(
@@ -95,9 +82,7 @@ class MasterSession:
         # Add the stored addresses to the configured ones, as if a Welcome message had listed them.
         self._masters.on_welcome(stored_masters)
         self._dialer = MasterDialer(self._masters, dial, wait_until_silent, has_streams, self._warn_unreached)
-        # Flags that ask the stream's sending task to act. The event `wake` makes that task look at them.
         self._requests = StreamRequests()
-        # The status reports and Events that have not been sent yet.
         self.outbox = AgentOutbox(self._requests.wake)
         self.registration = registration or Registration()
         self._context = SessionContext(
@@ -181,8 +166,8 @@ class MasterSession:
         """Tells the master that this agent is exiting. It waits for at most one second.
 
         restarting_s: how long the master should wait for a new agent before it replaces the node's pods.
-        attended: whether the containers' parent process, which outlives the agent, will show the master that
-            the node is alive until a new agent connects. It does so by keeping the RPC `Attend` open.
+        attended: whether the spawner will keep the RPC `Attend` open until a new agent connects, to show that
+        the node is alive.
         """
         if not self._connected:
             return
@@ -217,7 +202,6 @@ class MasterSession:
             self._notify_if_unauthorized(error)
             if isinstance(error, TimeoutError):
                 self._warn_unreached(master, error)
-                # `on_timeout` returns an extra random delay, which spreads out the retries of many agents.
                 return self._masters.on_no_answer() + self._masters.on_timeout()
             return self._masters.on_no_answer()
         stream: SessionStream | None = None
@@ -241,8 +225,7 @@ class MasterSession:
         finally:
             self._connected = False
             self.stub = None
-            # `follow_loads` sets the pods whose CPU and memory usage the node reports for autoscalers. The
-            # master's list of them is valid only for this stream, so clear it.
+            # The master's list of pods whose load the node reports is valid only for this stream.
             if stream is not None and stream.was_asked_for_loads:
                 await self._handler.follow_loads(())
             await connection.close()
@@ -295,12 +278,9 @@ class MasterSession:
         self._connected = True
         self.stub = connection.stub
         self.registration.masters = tuple(welcome.masters)
-        # `attends` means that this master implements the RPC `Attend` (see `say_goodbye`).
         self.registration.on_welcome(master, int(welcome.lease_ms), supports_attend=welcome.attends)
         self._masters.on_welcome(welcome.masters)
         self._dialer.close_retired()
-        # If this master relays because the agent cannot reach the leader, `relayed_to` is the leader's
-        # address.
         self._masters.on_session_started(master, welcome.relayed_to)
         if welcome.relayed_to:
             log.warning("this node does not reach the leader", leader=welcome.relayed_to, relay=master)
@@ -352,8 +332,6 @@ class MasterSession:
         if refused.leader_address:
             log.info("redirected to the leading master", master=master, leader=refused.leader_address)
             return self._masters.on_redirect(refused.leader_address)
-        # `taken` means that another agent, possibly dead, is registered under this node's name. `displaced`
-        # means that the other agent is certainly alive and keeps the name, so this agent stops its pods.
         self.registration.on_refusal(taken=refused.taken, displaced=refused.displaced)
         self._warn_once("refused by the master", master, refused.reason)
         return self._masters.on_refusal(int(refused.retry_after_ms))

@@ -1,12 +1,10 @@
-"""Queues the node agent's reports to the master, and sends them in batches.
+"""Queues the agent's reports to the master, and sends them in batches.
 
-All parts of the agent add to one `AgentOutbox`. `stream.py` calls `send` while the agent has a gRPC stream to
-the leader: the one master (control plane server) that runs the controllers. Each reconnection opens a new
-stream, which uses the same outbox. The messages are defined in `agent_v1.proto`.
+The outbox outlives each stream.
 
 A receipt saves work when the agents of a large cluster reconnect. It is a digest with which the leader
 confirms that it has stored all pod statuses that the agent has reported. If no pod has changed since, the
-next Register message (the first of a stream) carries the receipt instead of those statuses.
+next Register message carries the receipt instead of those statuses.
 """
 
 import asyncio
@@ -52,7 +50,7 @@ class AgentOutbox:
         # seconds until then are reserved for critical pods.
         self._shutdown: tuple[float, float] | None = None
         self._shutdown_sent = False
-        # The newest encoded report of the node's HTTP proxy for Ingresses. Every new stream sends it again.
+        # The newest encoded report of the proxy. Every new stream sends it again.
         self._proxy: bytes | None = None
         self._proxy_sent = False
         # The newest report on the ports that Services publish on all nodes. Every new stream sends it again.
@@ -91,8 +89,7 @@ class AgentOutbox:
     def use_receipt(self, register: wire.Register) -> list[wire.PodReport]:
         """Replaces the pod reports in `register` by the receipt, if any. Returns the removed reports.
 
-        A receipt does not cover static pods, or `finished` pods (whose processes have ended and whose
-        resources are released). Their reports stay in `register`.
+        A receipt does not cover static pods, or `finished` pods. Their reports stay in `register`.
         """
         if not self._receipt:
             return []
@@ -146,10 +143,7 @@ class AgentOutbox:
         self._changed.set()
 
     def report_disks(self, report: wire.DiskReport) -> None:
-        """Queues the free space on the node's disks, in place of an older unsent report.
-
-        It covers the folders in which Orchestra provisions local PersistentVolumes.
-        """
+        """Queues the free space on the node's disks, in place of an older unsent report."""
         self._disks = report
         self._changed.set()
 

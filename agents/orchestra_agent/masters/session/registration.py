@@ -32,8 +32,8 @@ class Registration:
         self.master = ""
         # The addresses of all masters, as that master has sent them.
         self.masters: tuple[str, ...] = ()
-        # Whether that master implements the RPC `Attend`. The helper process that starts the containers
-        # outlives the agent, and keeps this RPC open while no agent runs, to show that the pods still run.
+        # Whether that master implements the RPC `Attend`. The spawner keeps it open while no agent runs, to
+        # show that the pods still run.
         self.supports_attend = False
         # How many sessions masters have accepted. It shows a reconnection even if `master` stays the same.
         self.sessions = 0
@@ -77,13 +77,11 @@ class Registration:
             await self._changed.wait()
 
     def notify(self) -> None:
-        """Wakes all callers of `wait_for_change`."""
         self.version += 1
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
 
     def on_welcome(self, master: str, lease_ms: int, *, supports_attend: bool = False) -> None:
-        """Records that a master has accepted the agent."""
         self.master = master
         self.supports_attend = supports_attend
         self.sessions += 1
@@ -92,7 +90,6 @@ class Registration:
         self.notify()
 
     def on_refusal(self, *, taken: bool, displaced: bool) -> None:
-        """Records that a master has refused the agent."""
         self.taken = taken
         self.displaced = displaced
         self._refused_ns = self.now()

@@ -1,13 +1,9 @@
-"""Decodes the updates that are the same for all node agents, and lets an agent resume them after a reconnect.
+"""Decodes the updates that are the same for all agents, and lets an agent resume them after a reconnect.
 
-A node agent (like the kubelet) gets updates over its session, a gRPC stream to the master (the control plane
-server). The shared objects are Services, EndpointSlices, and the nodes' IPs and pod CIDRs. The master encodes
-their changes once for all agents, as a compressed `Pack` in which each EndpointSlice is a binary patch. It
-adds a bookmark, an opaque value that identifies the resulting state. An agent presents its last bookmark when
-it reconnects, and then receives only what has changed since.
-
-In `agent_v1.proto`, `Orders` is a batch. Each `Order` in it is one changed object, or a Pack (`packed`).
-`daemon/master_handler.py` calls this module, which does no I/O. See docs/development/node-updates.md.
+The shared objects are Services, EndpointSlices, and the nodes' IPs and pod CIDRs. The master encodes their
+changes once for all agents, as a compressed `Pack` in which each EndpointSlice is a binary patch. It adds a
+bookmark, an opaque value that identifies the resulting state. An agent presents its last bookmark when it
+reconnects, and then receives only what has changed since. See docs/development/node-updates.md.
 """
 
 import zlib

@@ -1,12 +1,8 @@
 """Renews the node's lease without a master, while the node's whole site is cut off.
 
-The *lease* is the node's time-limited permission to run at-most-one pods, such as those of StatefulSets (see
-`registration.py`). In a cluster of several sites, the leader also grants a *site lease*: the permission to
-renew the lease without a master, for a limited time. Each renewal needs the confirmation of a *witness*,
-another node of the site, that it has no session either. `orchestra/objects/pods/fencing.py` has the rules,
-and `orchestra/control/controllers/framework/sites.py` has the leader's side.
-
-`daemon/sites.py` runs this. All times are by CLOCK_BOOTTIME.
+The site lease permits that for a limited time. Each renewal needs a witness in the site to confirm that it
+has no session either. `orchestra/objects/pods/fencing.py` has the rules, and
+`orchestra/control/controllers/framework/sites.py` has the leader's side. All times are by CLOCK_BOOTTIME.
 """
 
 import asyncio

@@ -1,14 +1,10 @@
-"""Serves one stream of the node agent's session with the leader: one gRPC call of `Agents.Session`.
+"""Serves one stream of the agent's session with the leader: one gRPC call of `Agents.Session`.
 
-The leader is the master (control plane server) that runs the controllers. Another master may relay the
-session to it. `master_session.py` creates a `SessionStream` for each attempt. The agent first sends Register,
-and after the master's Welcome it sends reports (such as pod statuses), Kubernetes Events and heartbeats. The
-master sends batches of changed objects (`Orders` messages), which the agent applies in order and
-acknowledges. The messages are defined in `agent_v1.proto`.
+The agent first sends Register, and after the master's Welcome it sends reports, Events and heartbeats. The
+master sends batches of updates, which the agent applies in order and acknowledges.
 
-Register normally has the statuses of all pods. A *receipt* is the leader's confirmation that it has stored
-them, which lets the next Register omit them (see `outbox.py`). The *pace* is the set of heartbeat and ping
-intervals. They are longer in a *large* cluster: one with more nodes than the leader's setting `large_nodes`.
+The *pace* is the set of heartbeat and ping intervals. They are longer in a *large* cluster: one with more
+nodes than the leader's setting `large_nodes`.
 """
 
 import asyncio
@@ -64,7 +60,6 @@ class StreamRequests:
     silent_neighbors: tuple[str, ...] = ()
 
     def request_heartbeat(self, has_tried_masters: bool = False) -> None:
-        """Requests an immediate heartbeat."""
         self.has_tried_masters |= has_tried_masters
         self.send_heartbeat = True
         self.wake.set()
@@ -74,15 +69,10 @@ class StreamRequests:
 class SessionContext:
     """The objects that all successive streams of one agent share."""
 
-    # Builds the messages that describe the node, and carries out what the master's messages ask for.
     handler: SessionHandler
-    # The known masters' addresses, which of them are unreachable, and the pace.
     masters: MasterChooser
-    # Opens the connections to masters.
     dialer: MasterDialer
-    # The reports and Events that wait to be sent.
     outbox: AgentOutbox
-    # What the masters last answered to Register and to heartbeats, including the lease.
     registration: Registration
     requests: StreamRequests
     rng: random.Random
@@ -126,12 +116,7 @@ class SessionStream:
         register = message.register
         # This tells the master that the agent's version understands the pace.
         register.follows_pace = True
-        # This is true until the agent has had a session or has been redirected. The leader of a large cluster
-        # may then redirect it: it answers with Refused and a list of all masters. The agent connects to a
-        # random one of them, which spreads the load.
         register.may_choose_master = context.masters.may_choose_master
-        # If the agent has a receipt, this puts it into `register`, and removes the pod statuses that it
-        # confirms. The result is those statuses.
         left_out = context.outbox.use_receipt(register)
         await self._write(message)
         async with asyncio.timeout(timeout_s):
@@ -171,7 +156,6 @@ class SessionStream:
         context.requests.wake.set()
         sending = loop.create_task(self._send(), name="session-up")
         receiving = loop.create_task(self._receive(), name="session-down")
-        # This retries the unreachable masters, and returns once a relayed session can move to the leader.
         retrying = context.dialer.retry_masters(
             connection.address, relayed_to, context.requests.request_heartbeat
         )
@@ -217,7 +201,7 @@ class SessionStream:
         return result
 
     async def _write(self, message: wire.AgentMessage) -> None:
-        # The time of sending, with which the master translates the message's times to its own clock.
+        # With this, the master translates the message's times to its own clock.
         message.said_ns = self._context.wall_ns()
         await self._with_call(self._call.write(message))
 
@@ -241,25 +225,19 @@ class SessionStream:
                 case "heard":
                     self._handle_heard(message.heard)
                 case "receipt":
-                    # The outbox keeps the receipt for the next Register, unless a pod was reported meanwhile.
                     context.outbox.take_receipt(message.receipt)
                 case "drained":
-                    # No node routes new connections to this deleted pod any more, so it may be stopped.
                     handler.handle_drained(message.drained.uid)
                 case "reboot":
                     handler.reboot(message.reboot)
                 case "follow_loads":
-                    # The master names the pods whose CPU and memory usage a later "load_query" asks for.
                     self.was_asked_for_loads = True
                     await handler.follow_loads(message.follow_loads.uids)
                 case "load_query":
                     await handler.handle_load_query(message.load_query)
                 case "idle_query":
-                    # The master asks how long Services have been unused, in order to scale them to zero.
                     handler.handle_idle_query(message.idle_query)
                 case "open_log" | "open_stream" | "close_stream" | "measure":
-                    # Logs, exec, attach, port forwarding and the pods' resource usage ("measure") each get a
-                    # gRPC call of their own.
                     handler.open_stream(message, self._connection.stub)
                 case "refused":
                     return message.refused
@@ -286,7 +264,6 @@ class SessionStream:
             self._apply_pace(welcome)
         context.masters.on_welcome(addresses=welcome.masters)
         context.registration.masters = tuple(welcome.masters)
-        # This wakes the callers of `registration.wait_for_change`.
         context.registration.notify()
         if welcome.try_masters:
             context.dialer.probe_all_masters()
@@ -335,7 +312,6 @@ class SessionStream:
             except TimeoutError:
                 is_heartbeat_due = True
             if is_heartbeat_due:
-                # The interval is shorter while the lease has to be renewed.
                 interval_s = context.registration.heartbeat_interval_s(default_s=self._interval_s)
                 if context.masters.keepalive.slow_ping_interval_ms:
                     # Thousands of agents then wake the leader together, and not one by one.
@@ -385,6 +361,5 @@ class SessionStream:
         if registration.long_lease_report is not None:
             heartbeat.long_lease.CopyFrom(registration.long_lease_report)
         if context.masters.is_large_cluster and self.is_synced:
-            # A nonzero id requests a receipt. The id is 0 while a pod report is unsent.
             heartbeat.receipt_id = context.outbox.receipt_id()
         return heartbeat

@@ -1,12 +1,11 @@
 """IP address management: allocates the addresses of a node's pods from the node's pod CIDRs.
 
 Each pod gets a pod number, which is the offset of its address in the node's CIDR, and is the same in both IP
-families. A pod's primary address is its address in the cluster's first IP family. A `NetworkLayout` describes
-the node's network: its `families` have the node's CIDRs, and `pod_numbers` is the range of usable numbers.
+families. A pod's primary address is its address in the cluster's first IP family.
 
-`AddressPool` is kept only in the memory of the agent (the node daemon, like the kubelet). After a restart,
-the agent calls `reserve` for each pod that still exists, with the addresses that were saved on the node's
-disk or in the pod's status. All other addresses are then free.
+`AddressPool` is kept only in memory. After a restart, the agent calls `reserve` for each pod that still
+exists, with the addresses that were saved on the node's disk or in the pod's status. All other addresses are
+then free.
 
 A pod of a Compose service gets the address of its predecessor, the pod of the same service that last ended on
 this node. Under Docker a recreated container usually gets its old address too. Proxies such as nginx depend

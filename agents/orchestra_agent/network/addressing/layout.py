@@ -1,15 +1,14 @@
 """The layout of one node's pod network: its address ranges, and the names of its devices and tables.
 
-In the node agent, `topology.py` builds the `NetworkLayout`. The code that writes devices, routes and nftables
-rules derives everything from it. Several nodes, each with its own agent, can share one kernel, for example in
-the local cluster that `orchestra up` starts. So each name contains an id of its node.
+Several nodes, each with its own agent, can share one kernel, as under `orchestra up`. So each name contains
+an id of its node.
 
 In each IP family, the node's pod CIDR is used as follows:
 
 - offset 0: `firewall_test_address`, and in a local cluster also `host_namespace_address`;
 - offset 1: the gateway, which is the node itself;
 - from offset 2 on: pods. A pod's offset is called its pod number;
-- the last address: the source address of the node's ingress proxy, which serves Ingresses and Gateways.
+- the last address: the source address of the node's ingress proxy.
 """
 
 import zlib
@@ -85,12 +84,10 @@ class KernelNames:
 
     @property
     def tunnel_device(self) -> str:
-        """The name of the node's VXLAN device."""
         return TUNNEL_DEVICE_PREFIX + self._id
 
     @property
     def mesh_device(self) -> str:
-        """The name of the node's WireGuard device for the mesh between sites."""
         return MESH_DEVICE_PREFIX + self._id
 
     @property
@@ -114,7 +111,6 @@ class KernelNames:
         return POD_DEVICE_PREFIX + self._id
 
     def pod_device(self, number: int) -> str:
-        """Returns the name of the host end of the veth pair of the pod with this pod number."""
         return f"{self.pod_device_prefix}{number:03x}"
 
     def iptables_chain(self, hook: str) -> str:

@@ -1,10 +1,7 @@
 """A node's copy of the cluster's network topology: the cluster's CIDRs, and each node's address and CIDRs.
 
-A master (a control-plane server) streams updates to the agent (the node's daemon, like the kubelet). In the
-protocol, one update is an `Order`, a batch of them is an `Orders` message, and `wire.NodeNetwork` describes
-one node. Each connection to a master begins with a snapshot, which can span several batches. It has either
-the whole topology or, if it is marked `resumed`, only the changes since the last connection. The agent passes
-all batches to `Topology.handle`. This module does no I/O.
+Each session begins with a snapshot, which can span several batches. It has either the whole topology or, if
+it is marked `resumed`, only the changes since the last session.
 """
 
 from collections.abc import Collection
@@ -128,9 +125,8 @@ class Topology:
         return self.nodes.get(name) or wire.NodeNetwork()
 
     def host_namespaces(self) -> dict[str, str]:
-        """Maps the address of each node with a host namespace to the address that leads into that namespace.
-
-        A node of a local cluster may run its hostNetwork pods there. See `pod_network/host_namespace.py`.
+        """Maps the address of each node with a host namespace to the address that leads into that
+        namespace.
         """
         addresses = {}
         for node in self.nodes.values():
@@ -143,8 +139,6 @@ class Topology:
 
     def layout(self, names: KernelNames, node: str, address: str) -> NetworkLayout:
         """Returns the settings from which the agent creates a node's network devices and nftables rules.
-
-        `names` has the names of that node's network devices and nftables tables.
 
         Raises: ValueError, with a message for users, if the node has no usable pod CIDR.
         """
@@ -164,9 +158,7 @@ class Topology:
                 )
             same_family = tuple(each for each in service_cidrs if each.version == node_cidr.version)
             families.append(FamilyRanges(node_cidr, cluster_cidr, same_family))
-        # The address ranges for LoadBalancer Services. The agent announces a Service's address on the local
-        # network (as with ARP) only if it is in these ranges. Masters up to version 0.5.0 send no pool, and
-        # the agent then announces any address.
+        # The agent announces a LoadBalancer Service's address only if it is in this pool. Masters up to
+        # version 0.5.0 send no pool, and the agent then announces any address.
         pool = self.cluster.load_balancer_pool if self.cluster.HasField("load_balancer_pool") else None
-        # `zone` is the node's label topology.kubernetes.io/zone.
         return NetworkLayout(names, node, ip_address(address), tuple(families), assigned.zone, pool)

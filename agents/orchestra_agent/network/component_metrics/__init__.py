@@ -1,5 +1,4 @@
 """Serves the metrics of kube-proxy and CoreDNS, whose work the agent does, at their usual ports.
 
 `orchestra/objects/components.py` explains how a monitoring stack asks for them.
-`ports.py` measures the Service rules and the DNS server with the two meters.
 """

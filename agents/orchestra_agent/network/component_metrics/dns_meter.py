@@ -1,7 +1,7 @@
 """Measures the node's DNS server, under the metric names of CoreDNS.
 
 `observe` runs for every query, so it reads the few fields that it needs from the encoded messages, and does
-not parse them. The *cache* is the server's cache of encoded replies (`dns/replies.py`).
+not parse them. The *cache* is the server's cache of encoded replies.
 
 Source: CoreDNS' documentation of its plugins prometheus and cache; RFC 1035, section 4.1; RFC 6891.
 """

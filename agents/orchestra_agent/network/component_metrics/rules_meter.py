@@ -48,7 +48,6 @@ class RulesMeter:
             self._delays.observe(now - self._changed_at.pop(key))
 
     def add_to(self, metrics: Metrics) -> None:
-        """Adds the measurements to a scrape."""
         metrics.histogram(
             "kubeproxy_sync_proxy_rules_duration_seconds", "Time spent writing changes to nftables.",
             self._syncs.bounds, self._syncs.counts, self._syncs.total,

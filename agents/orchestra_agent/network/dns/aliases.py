@@ -1,8 +1,4 @@
-"""An index of the DNS aliases of Services, which `zone.py` consults for a name that no Service has.
-
-`objects/network/dns_aliases.py` defines the aliases. The source is the catalog, the node's copy of all
-Services, in which a Service's key is (namespace, name). The module does no I/O.
-"""
+"""An index of the DNS aliases of Services, for names that no Service has."""
 
 from orchestra.objects.network.dns_aliases import aliases_of
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey

@@ -1,10 +1,7 @@
-"""The cluster DNS server's cache of replies from upstream resolvers. `forwarder.py` uses it.
+"""The cluster DNS server's cache of replies from upstream resolvers.
 
 An expired reply stays in the cache as a *stale* answer, which clients get while no resolver answers. Failed
 lookups are cached briefly too. `now` is always the current time, in seconds since the machine booted.
-
-A `DnsAnswer` is a decoded reply. `code` is its RCODE, and `records`, `authority` and `additional` are its
-Answer, Authority and Additional sections.
 
 Source: RFC 2308 for negative answers, RFC 8767 for stale ones, RFC 9520 for failures.
 """
@@ -26,8 +23,7 @@ STALE_MAX_S = 86_400
 # How long a question is not forwarded again after its lookup has failed.
 RETRY_DELAY_WITH_STALE_S = 30
 RETRY_DELAY_WITHOUT_STALE_S = 1
-# Python's approximate memory overhead for a cache entry, and for each DNS label. A question's `name` is a
-# sequence of labels, such as "www", "example" and "com".
+# Python's approximate memory overhead for a cache entry, and for each DNS label.
 _ENTRY_BYTES = 400
 _LABEL_BYTES = 48
 

@@ -1,7 +1,7 @@
 """The DNS client with which the cluster DNS server forwards one question to one upstream resolver.
 
-It asks over UDP, and again over TCP if the reply is truncated. `resolvers.py` calls it, and is responsible
-for timeouts and retries.
+It asks over UDP, and again over TCP if the reply is truncated. The caller is responsible for timeouts and
+retries.
 
 Source: RFC 5452 for the random ids and ports that make a reply hard to forge.
 """
@@ -37,7 +37,6 @@ class ResolverReply(NamedTuple):
     """A resolver's reply, both in wire format and decoded."""
 
     data: bytes
-    # The response code and the records.
     answer: DnsAnswer
     truncated: bool = False
 
@@ -99,7 +98,6 @@ def decode_reply_to(question: DnsQuestion, query: bytes, data: bytes) -> Resolve
     if not header.q and header.rcode in _ERROR_CODES:
         return ResolverReply(data, DnsAnswer(header.rcode))
     message = messages.decode(data)
-    # `raw_question` is dnslib's form of the question, which unlike DnsQuestion includes the class.
     if (message.question.name, message.question.type, message.raw_question.qclass) != (
         question.name,
         question.type,

@@ -1,6 +1,5 @@
 """The part of the cluster DNS server that resolves names outside the cluster.
 
-The responder (`responder.py`), which builds the server's replies, calls it. A name is a tuple of its labels.
 An answer comes from the cache or from one of the upstream resolvers in the machine's resolv.conf. If they
 fail or are slow, the client gets a *stale* answer: a cached answer whose TTL has expired (RFC 8767).
 
@@ -40,8 +39,7 @@ class DnsForwarder:
         self._cache = AnswerCache()
         # The lookups in progress. Each holds one slot of `_quota`.
         self._lookups: dict[DnsQuestion, asyncio.Task[DnsAnswer]] = {}
-        # Limits the concurrent lookups to `waiting_max`, of which one client can start at most half. A lookup
-        # counts until it ends, even if its clients have already received a stale answer.
+        # A lookup counts until it ends, even if its clients have already received a stale answer.
         self._quota = Quota(settings.waiting_max)
         # The value of `resolvers.reply_count` when the probe timed out, or -1. The resolvers are silent as
         # long as the two are equal.
@@ -50,7 +48,6 @@ class DnsForwarder:
     def cached(self, question: DnsQuestion) -> DnsAnswer | None:
         """Returns the cached answer, or None if the caller must use `resolve`."""
         now = self._settings.now()
-        # `reload` reads resolv.conf again, and returns whether its list of resolvers has changed.
         if self._resolvers.reload():
             # The new resolvers may give different answers, for example after a VPN has connected. The old
             # answers stay in the cache as stale ones.
@@ -127,7 +124,6 @@ class DnsForwarder:
             # For a while, `cached` then returns the stale answer or SERVFAIL, so no new lookup is started.
             self._cache.record_failure(question, self._settings.now())
             return self.stale_or_servfail(question)
-        # `data` is the reply in wire format, and `answer` its decoded response code and records.
         return self._cache.put(question, reply.data, reply.answer, self._settings.now())
 
     def _probe_or_mark_silent(self, timed_out: DnsQuestion) -> None:

@@ -1,9 +1,7 @@
 """Indexes of Services for cluster DNS: from a host name to its addresses, and from an address to its names.
 
-`zone.py` builds its records from them. The source is the catalog, the node's copy of all Services and
-EndpointSlices, in which a Service's key is (namespace, name). An endpoint's *host name* is the HOST in
-HOST.SERVICE.NAMESPACE.svc.DOMAIN: its `hostname`, or else its address in the form `10-0-0-1`. Addresses are
-packed into 4 or 16 bytes. The module does no I/O.
+An endpoint's *host name* is the HOST in HOST.SERVICE.NAMESPACE.svc.DOMAIN: its `hostname`, or else its
+address in the form `10-0-0-1`. Addresses are packed into 4 or 16 bytes.
 """
 
 from collections.abc import Iterable

@@ -58,7 +58,7 @@ class MalformedMessage(Exception):
 
 
 class DnsQuestion(NamedTuple):
-    """The parts of a query that its answer depends on. `cache.py` stores upstream answers under this key."""
+    """The parts of a query that its answer depends on."""
 
     # The name, in lower case.
     name: Name

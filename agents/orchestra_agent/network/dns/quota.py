@@ -25,7 +25,6 @@ class Quota:
         return True
 
     def release(self, client: str) -> None:
-        """Frees a slot that the client has taken."""
         self._free += 1
         remaining = self._taken.pop(client) - 1
         if remaining:

@@ -1,8 +1,7 @@
 """The cluster DNS server's cache of encoded replies, with which a repeated query is answered without parsing.
 
-The key is the bytes of the query. `responder.py` fills and invalidates the cache, and `udp.py` and
-`server.py` read it. Each reply is stored with its *dependencies*, and is removed when one of them is
-invalidated.
+The key is the bytes of the query. Each reply is stored with its *dependencies*, and is removed when one of
+them is invalidated.
 """
 
 from collections.abc import Hashable, Iterable
@@ -19,7 +18,7 @@ _INDEX_ENTRY_BYTES = 110
 
 
 class ReplyCache:
-    """Encoded replies by query. It evicts nothing: `responder.py` clears it if `size_bytes` is too large."""
+    """Encoded replies by query. It evicts nothing: the responder clears it if `size_bytes` is too large."""
 
     def __init__(self) -> None:
         # The replies, also without the ID. Other modules keep a reference to this dict: do not rebind it.
@@ -54,7 +53,6 @@ class ReplyCache:
                 self.size_bytes -= _REPLY_BYTES + len(reply)
 
     def clear(self) -> None:
-        """Removes all replies."""
         self.by_query.clear()
         self._by_dependency.clear()
         self.size_bytes = 0

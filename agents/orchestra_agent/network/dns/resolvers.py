@@ -1,7 +1,6 @@
 """The upstream resolvers of the cluster DNS server: which they are, and in which order they are asked.
 
-They are the name servers in the machine's resolv.conf. `forwarder.py` sends them the questions about names
-outside the cluster.
+They are the name servers in the machine's resolv.conf.
 """
 
 import asyncio
@@ -41,8 +40,8 @@ class Resolvers:
         self._resolvers: dict[Resolver, float] = {}
         # The machine's search domains. Pods inherit them, and append them to the names that they look up.
         self.search_domains: list[Name] = []
-        # How many replies the resolvers have sent, including errors. While it grows, `forwarder.py` knows
-        # that some resolver still responds.
+        # How many replies the resolvers have sent, including errors. While it grows, some resolver still
+        # responds.
         self.reply_count = 0
 
     def reload(self) -> bool:
@@ -97,7 +96,6 @@ class Resolvers:
         rotation = sorted(self._resolvers, key=lambda each: self._resolvers[each] > now)
         in_flight: dict[asyncio.Task[ResolverReply | None], Resolver] = {}
         try:
-            # `lookup_s` limits the whole lookup. After `retry_s` without a reply, the next resolver is asked.
             async with asyncio.timeout(self._settings.lookup_s):
                 while rotation:
                     in_flight[asyncio.create_task(self._ask_one(rotation[0], question))] = rotation[0]
@@ -125,7 +123,6 @@ class Resolvers:
 
     async def _ask_one(self, resolver: Resolver, question: DnsQuestion) -> ResolverReply | None:
         try:
-            # The module-level `ask` exchanges the messages with one resolver.
             reply = await ask(resolver, question)
         except (OSError, EOFError, MalformedMessage) as error:
             log.debug("a resolver failed", resolver=resolver.address[0], error=error)

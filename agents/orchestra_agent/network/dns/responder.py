@@ -1,9 +1,7 @@
-"""Builds the cluster DNS server's reply to a query that is not in the reply cache. `server.py` calls it.
+"""Builds the cluster DNS server's reply to a query that is not in the reply cache.
 
-Names of the cluster are looked up in the zone (`zone.py`), and all others go to the forwarder, which asks the
-machine's resolvers and has its own cache of their answers. The reply cache holds encoded replies that were
-built from the zone or from the forwarder's cache. Each has *dependencies*: the Services, namespaces or IP
-addresses that it is about. A change to one of them removes the reply.
+Names of the cluster are looked up in the zone, and all others go to the forwarder. The reply cache holds
+encoded replies that were built from the zone or from the forwarder's own cache.
 """
 
 import asyncio
@@ -40,8 +38,7 @@ _NXDOMAIN: Final = DnsAnswer(RCODE.NXDOMAIN)
 class DnsResponder:
     """Answers queries from the cluster's zone, and hands other names to the forwarder.
 
-    `catalog` has the cluster's Services and EndpointSlices, and `network` its domain and its pod and Service
-    CIDRs. `own_address` is the IP address of this DNS server. `docker_pods` is explained at `DnsServer`.
+    `own_address` is the IP address of this DNS server. `docker_pods` is explained at `DnsServer`.
     """
 
     def __init__(
@@ -64,7 +61,7 @@ class DnsResponder:
         self._reuse_s = settings.reuse_s
         # The timer that invalidates `_SHORT_LIVED`. It is set whenever the cache has such replies.
         self._expiry_timer: asyncio.TimerHandle | None = None
-        # Limits the queries that wait for a resolver. One client can hold at most half of the slots.
+        # Limits the queries that wait for a resolver.
         self._quota = Quota(settings.waiting_max)
         # Those queries, each with its client's address. Each holds one slot of `_quota`.
         self._waiting: dict[asyncio.Task[bytes], str] = {}
@@ -106,7 +103,6 @@ class DnsResponder:
         if isinstance(answer, DnsQuestion):
             forwarded = answer
             cached = self._forwarder.cached(forwarded)
-            # With the machine's search domain "lan", `without_search_domain` turns "a.b.lan" into "a.b".
             if any(
                 self._zone.is_cluster_name(each.name)
                 for each in self._forwarder.without_search_domain(forwarded)
@@ -206,7 +202,6 @@ class DnsResponder:
         labels = question.name
         unsuffixed = self._forwarder.without_search_domain(question)
         starts_with_cluster_name = any(self._zone.is_cluster_name(labels[:end]) for end in range(len(labels)))
-        # `has_answer` is true if the forwarder's cache has an answer, even an expired one.
         if starts_with_cluster_name or any(map(self._forwarder.has_answer, unsuffixed)):
             return _NXDOMAIN
         return answer
@@ -231,7 +226,6 @@ def _refusal_code(query: Message) -> int:
         return int(RCODE.NOTIMP)
     if query.edns is not None and query.edns.edns_ver:
         return messages.BADVERS
-    # `raw_question` is the question as it was sent. Unlike `question`, it has the class.
     if query.raw_question.qclass != CLASS.IN or query.question.type in (QTYPE.AXFR, QTYPE.IXFR):
         return int(RCODE.REFUSED)
     return 0

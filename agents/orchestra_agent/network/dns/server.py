@@ -1,7 +1,7 @@
-"""The cluster DNS server of a node. `network/servers.py` runs it on the address of the pods' default gateway.
+"""The cluster DNS server of a node, at the address of the pods' default gateway.
 
 It connects the UDP and TCP servers to a cache of encoded replies, and to the responder, which builds the
-replies that are not cached. Its data is the catalog: the node's copy of all Services and EndpointSlices.
+replies that are not cached.
 """
 
 import asyncio

@@ -1,7 +1,6 @@
 """The timeouts and limits of the node's cluster DNS server. Only tests change the defaults.
 
-A *resolver* is an upstream name server from the machine's resolv.conf, to which the server forwards names
-outside the cluster. A *client* is the IP address that a query comes from, usually a pod's.
+A *client* is the IP address that a query comes from, usually a pod's.
 """
 
 import time

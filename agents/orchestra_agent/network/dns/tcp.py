@@ -1,8 +1,5 @@
 """The TCP transport of the cluster DNS server. Clients use it for replies that do not fit a datagram.
 
-`server.py` runs the `TcpServer` in the node agent. `exchange.py` uses the same framing towards upstream
-resolvers.
-
 Source: RFC 7766.
 """
 
@@ -44,9 +41,7 @@ class TcpServer:
         self, respond: Callable[[bytes, str], bytes | asyncio.Task[bytes]], settings: DnsServerSettings
     ) -> None:
         self._respond = respond
-        # How long a client may take to send its next complete query, and to read its replies.
         self._idle_s = settings.idle_s
-        # Limits the connections: each takes one slot, and a single client can hold at most half of the slots.
         self._quota = Quota(settings.connections_max)
         # The client's address and the writer of each connection, by the task that serves the connection.
         self._connections: dict[asyncio.Task[None], tuple[str, asyncio.StreamWriter]] = {}

@@ -1,4 +1,4 @@
-"""The UDP transport of the cluster DNS server, which `server.py` registers with the event loop.
+"""The UDP transport of the cluster DNS server.
 
 This is the hot path: a cached reply is sent without parsing the query. Only the message id, which is the
 first two bytes, is copied from the query to the reply.
@@ -17,8 +17,8 @@ from orchestra_agent.network.dns.settings import QUERY_BYTES_MAX
 
 log = get_logger("agent.dns")
 
-# `read` returns to the event loop after this long, so that a flood of queries cannot starve the node agent's
-# other tasks. Meanwhile the kernel drops the queries that do not fit the socket's receive buffer.
+# `read` returns to the event loop after this long, so that a flood of queries cannot starve the agent's other
+# tasks. Meanwhile the kernel drops the queries that do not fit the socket's receive buffer.
 _TIME_SLICE_S: Final = 0.001
 _RECEIVE_BUFFER_BYTES: Final = 1 << 20
 
@@ -52,7 +52,6 @@ class UdpServer:
         """Answers queries for at most one time slice. Call it when the socket is readable."""
         receive = self._udp.recvfrom
         send = self._udp.sendto
-        # Both the keys (queries) and the values (replies) of `by_query` lack the message id.
         # While the queries are observed, the cache is left to `respond`.
         replies = {} if self._is_observed() else self._replies.by_query
         cached_reply = replies.get

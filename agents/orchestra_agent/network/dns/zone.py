@@ -1,8 +1,6 @@
 """The authoritative data of cluster DNS: the cluster's domain, and the PTR records of its addresses.
 
-`responder.py` looks up every question here first. Records are built on demand from the catalog, the node's
-copy of all Services and EndpointSlices, in which a Service's key is (namespace, name). A `Name` is the tuple
-of a DNS name's labels, and a *packed* IP address is its 4 or 16 bytes.
+Records are built on demand from the catalog.
 
 The caller caches replies. So each answer comes with its *dependency*, which names the data that it was built
 from: a Service's key, a namespace, a packed IP address, or None if it needs no Service. `service_changed`
@@ -56,8 +54,6 @@ class Zone:
 
     def __init__(self, catalog: ServiceCatalog, network: wire.ClusterNetwork, own_address: str) -> None:
         self._catalog = catalog
-        # `hosts_of(key)` returns a Service's ready endpoints by host name. `owners(address)` returns the
-        # (Service key, host name) pairs that resolve to that address.
         self._hosts = HostIndex(catalog)
         self._aliases = AliasIndex(catalog)
         self._domain = parse_name(network.domain or DEFAULT_DOMAIN)
@@ -119,7 +115,6 @@ class Zone:
             found, dependency = self._answer_in_namespace(namespace, name, name, type_, max_records)
         else:
             return None, None
-        # SERVFAIL is a constant DnsAnswer, like _NXDOMAIN.
         if found is SERVFAIL:
             return found, dependency
         # A negative answer has an SOA record for the top of the zone (`apex`), so that clients can cache it.

@@ -3,7 +3,7 @@
 It gives each Service a loopback address, which a userspace proxy serves, and uses /etc/hosts in place of DNS.
 Start reading at `switch.py` and `services.py`. See docs/concepts/host-network.md.
 
-The node agent (Orchestra's kubelet and kube-proxy) runs it in two cases:
+The agent runs it in two cases:
 
 - The node cannot give pods their own IPs.
 - The agent is not root. It then cannot change the machine's network, and sets up pod IPs and cluster IPs in a

@@ -1,9 +1,7 @@
 """Assigns each Service a loopback address and ports, for nodes on which cluster IPs do not work.
 
-On a node without a pod network, pods share the machine's network and have no IP addresses of their own. The
-node agent (Orchestra's kubelet and kube-proxy) then runs a userspace proxy, which serves each Service at an
-address in 127.<block>.0.0/16. Several agents can run on one machine, so each has a different number as its
-`block`. `services.py` calls this module.
+The agent's userspace proxy serves each Service at an address in 127.<block>.0.0/16. Several agents can run on
+one machine, so each has a different number as its `block`.
 
 While the proxy listens on a port, even at a single loopback address, no other program can bind that port at
 0.0.0.0. So the proxy uses the Service's own port, the one in its spec, only if no other program needs it.
@@ -56,7 +54,6 @@ class Assignment:
 class LoopbackPlan:
     """How one Service is served at its loopback address."""
 
-    # The loopback address.
     host: str
     # For each port of the Service, the place that clients should use: at the substitute port if there is one.
     advertised: list[tuple[ProxyPort, core.ServicePort]] = field(default_factory=list)
@@ -231,5 +228,4 @@ def _local_endpoints_on(place: ProxyPort, slices: Collection[discovery.EndpointS
         for endpoint in slice_.endpoints
         for host in endpoint.addresses[:1]
     }
-    # `is_assigned` tells whether an IP address is one of this machine's own.
     return set(filter(is_assigned, hosts))

@@ -1,8 +1,6 @@
 """Formats the names of Services as lines of a pod's /etc/hosts.
 
-Orchestra uses that file in place of cluster DNS for pods in the machine's network namespace, if cluster IPs
-do not work there. A node that cannot give pods their own IPs runs all pods in that namespace, even without
-`hostNetwork`. `services.py` collects the entries, and `hosts_files.py` writes the files.
+That file replaces cluster DNS for pods in the machine's network namespace, if cluster IPs do not work there.
 """
 
 import re

@@ -1,9 +1,6 @@
 """Keeps the names of Services up to date in the /etc/hosts of running pods, as a replacement for cluster DNS.
 
-The node agent (Orchestra's kubelet) uses this if no nftables rules translate cluster IPs in the host's
-network namespace. That affects pods with `hostNetwork`, and all pods of a node that cannot give pods their
-own IPs. `LoopbackServices` then proxies each Service at a loopback address, and this module maps the
-Service's name to that address.
+Each name leads to the loopback address at which `LoopbackServices` proxies the Service.
 """
 
 import asyncio
@@ -55,7 +52,6 @@ class HostsFiles:
         """Updates one pod's file. It writes in place, because containers would not see a replaced file."""
         meta = pod.metadata
         try:
-            # `wants_service_names` checks whether the pod's dnsPolicy asks for the cluster's DNS.
             descriptor = await self._open_file(meta.uid, "/etc/hosts") if wants_service_names(pod) else None
             if descriptor is None:
                 return

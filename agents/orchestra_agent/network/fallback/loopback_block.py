@@ -1,9 +1,7 @@
-"""Reserves a node agent's block of loopback addresses, 127.<number>.0.0/16, and frees ports in it for pods.
+"""Reserves an agent's block of loopback addresses, 127.<number>.0.0/16, and frees ports in it for pods.
 
-Orchestra can run a node without a pod network. All its pods then use the machine's network, as with
-hostNetwork, and the agent's proxy serves Services at addresses in this block. Several agents may run on one
-machine, so each reserves its block by binding an abstract Unix socket, which the kernel releases when the
-process ends. LOOPBACK_BLOCKS is the range of the possible numbers.
+The agent's proxy serves Services at addresses in this block. Several agents may run on one machine, so each
+reserves its block by binding an abstract Unix socket, which the kernel releases when the process ends.
 
 A program cannot bind 0.0.0.0:PORT while a proxy listens on 127.x.y.z:PORT. So before a pod with a fixed port
 (such as a hostPort) starts, its agent connects to the Unix sockets of all agents on the machine, including

@@ -1,9 +1,8 @@
 """Lets a node that has no routes to pod addresses reach the pods of other nodes, through their node ports.
 
-In one Orchestra cluster, some nodes may give pods addresses from a pod CIDR, while on others the pods use the
-machine's network and have no IP of their own. A node of the second kind serves Services with a userspace
-proxy (`services.py`), and Ingresses with a reverse proxy. Both proxies replace an endpoint in another node's
-pod CIDR by the Service's node port at that node. That replacement is called a *detour*.
+A cluster may mix nodes with and without a pod network. On a node without one, the userspace proxy and the
+ingress proxy replace an endpoint in another node's pod CIDR by the Service's node port at that node. That
+replacement is called a *detour*.
 """
 
 from collections.abc import Callable, Iterable

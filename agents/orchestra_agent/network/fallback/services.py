@@ -1,22 +1,12 @@
 """Serves each Service at a loopback address through the userspace proxy, where cluster IPs do not work.
 
-The node agent (Orchestra's kubelet and kube-proxy) starts this in two cases:
+The module computes the proxy's routes (each a place with its endpoints), provides the names for pods'
+/etc/hosts, and records Events that tell users the addresses. Places and each Service's plan come from
+`addresses.py`.
 
-- The node has no pod network: its pods share the machine's network, and have no IP addresses of their own.
-- The agent does not run as root. Its pod network is then *hidden* in a separate network namespace, so that
-  other programs on the machine cannot reach pod IPs or cluster IPs. `netns.pod_network.internal_ranges` has
-  the pod CIDRs of a hidden network, and is empty on all other nodes.
-
-The module computes the proxy's routes, provides the names for pods' /etc/hosts, and records Events that tell
-users the addresses.
-
-A *place* (`ProxyPort`) is a (port, protocol, host) to listen at, and a *route* is a place with its endpoints.
-A Service's *plan* (`addresses.py`) lists the places that clients should connect to (`advertised`), and those
-at which the proxy listens. If the proxy cannot use a Service's own port, as when another program has it, that
-port is *ceded*, and a substitute port is chosen. A Service's *assignment* is what is saved across restarts:
-its address, its ceded and substitute ports, and how many ports it counts toward the limit PORTS_MAX. The
-agent's *block* is the range 127.N.0.0/16 that it has reserved for Services. Orchestra can scale an idle
-workload to zero, and start it again at the next connection. Its pods are then said to *sleep*.
+The pod network of an agent that is not root is *hidden* in a separate network namespace, so that other
+programs on the machine cannot reach pod IPs or cluster IPs. `netns.pod_network.internal_ranges` has the pod
+CIDRs of a hidden network, and is empty on all other nodes.
 
 While the proxy listens on a port at any loopback address, no pod on the host's network can bind that port at
 0.0.0.0. So the proxy leaves a port free, and the plan's `waits_for_pod` is true, until a pod has bound it:
@@ -24,10 +14,6 @@ While the proxy listens on a port at any loopback address, no pod on the host's 
 - if an agent on this machine (there may be several) has requested the port before starting the pod. Such a
   request expires after _KEEP_FREE_SECONDS.
 - if the pod is an endpoint of the Service on this machine, with the same port number as the Service.
-
-The proxy (`NodePortProxy`) serves both node ports and loopback addresses. Its `catalog` is the node's copy of
-all Services and EndpointSlices. `set_router` gives the proxy the function that computes a Service's routes,
-`reroute` marks one Service as changed, and `sync` applies changes.
 """
 
 import asyncio
@@ -116,18 +102,14 @@ class LoopbackServices:
         if stored:
             block_number, assignments = decode_assignments(stored)
         else:
-            # LOOPBACK_BLOCKS has the possible values of N.
             block_number = LOOPBACK_BLOCKS[zlib.crc32(seed) % len(LOOPBACK_BLOCKS)]
             assignments = {}
         if idle:
-            # Keep only each Service's address (`low` is its last two bytes) and its number of ports.
+            # Keep only each Service's address and its number of ports.
             assignments = {key: Assignment(each.low, each.port_count) for key, each in assignments.items()}
         self._block = LoopbackBlock(block_number)
         self._addresses = LoopbackAddresses(self._block.number, assignments)
-        # Knows which other nodes' pod IPs the proxy cannot reach. For such a pod, the proxy takes a detour:
-        # it connects to the Service's node port on the pod's node.
         self._detours = NodePortDetours()
-        # This node's topology zone.
         self._zone = ""
         # The Services that have a loopback address.
         self._plans: dict[ServiceKey, LoopbackPlan] = {}
@@ -180,7 +162,6 @@ class LoopbackServices:
 
     async def run(self) -> None:
         """Frees ports for pods that need them, and takes them back when it can, until it is cancelled."""
-        # `serve` receives the requests for ports, from all agents of this machine.
         await first_of(self._block.serve(self._free_port), self._poll_awaited_ports())
 
     def dump(self) -> bytes:
@@ -214,8 +195,8 @@ class LoopbackServices:
             why_awake = self._why_cannot_sleep(key, unserved)
             served = {place for place, _ in places}
             places = places + unserved
-            # True while the catalog is a copy from this node's disk that the control plane has not confirmed.
-            # `routes_of` then falls back to endpoints that are not ready.
+            # While the catalog is a copy from disk that no master has confirmed, `routes_of` falls back to
+            # endpoints that are not ready.
             offline = self._catalog.offline
             direct = routes_of(
                 service,
@@ -227,7 +208,6 @@ class LoopbackServices:
                 site_nodes=self._catalog.site_nodes,
             )
             for route, (_, port) in zip(direct, places, strict=True):
-                # Replaces each unreachable pod IP by its detour, or drops it if there is no node port.
                 reachable = self._detours.reachable(route.addresses, port.nodePort)
                 if not port.nodePort and reachable != route.addresses:
                     has_unreachable_endpoints = True
@@ -290,7 +270,6 @@ class LoopbackServices:
     def _update_plan(self, key: ServiceKey, service: core.Service | None) -> None:
         before = self._plans.pop(key, None)
         plan = None
-        # `free_ports` is how many more ports may be served before PORTS_MAX is reached.
         free_ports_before = self._addresses.free_ports
         self._without_room.pop(key, None)
         if service is None or not _needs_address(service, self._catalog.slices(key)):
@@ -365,7 +344,6 @@ def _can_reach_pods_of(node_address: str) -> bool:
     """Returns whether the proxy can reach another node's pods through this node's hidden pod network.
 
     That needs a VXLAN tunnel, unless the other node has a loopback address and thus runs on this machine.
-    `tunnel_source` is the tunnel's source address, or None if there is no tunnel.
     """
     return bool(netns.pod_network.internal_ranges) and (
         netns.pod_network.tunnel_source is not None or node_address.startswith("127.")
@@ -377,7 +355,6 @@ def _needs_address(service: core.Service, slices: Collection[discovery.EndpointS
     hosts = (host for each in slices for endpoint in each.endpoints for host in endpoint.addresses)
     if service.spec.clusterIP == "None" and not any(map(netns.pod_network.is_internal_address, hosts)):
         return False
-    # `proxied_ports` has the Service's TCP and UDP ports, and none if another proxy serves the Service.
     return service.spec.type != "ExternalName" and bool(proxied_ports(service))
 
 

@@ -1,8 +1,4 @@
-"""Turns the fallback on and off, through which host network pods reach Services if cluster IPs do not work.
-
-It gives each Service a loopback address, and writes the Services' names into the pods' /etc/hosts. The host
-network is used by pods with hostNetwork, and by all pods of a node that has no pod network.
-"""
+"""Turns the fallback on and off."""
 
 import asyncio
 import os
@@ -61,19 +57,14 @@ class Fallback(Actor):
     def restore(self, stored: bytes, *, idle: bool) -> None:
         """Provides the addresses that were saved before the agent's restart. Call it before `turn_on`.
 
-        `stored` also has substitute ports: if the proxy cannot listen on a Service's port, for example
-        because another program uses it, it listens on another port. `idle` means that no container is
-        running. No client then relies on the substitute ports, so only the addresses are restored.
+        `idle` means that no container is running. No client then relies on the stored substitute ports, so
+        only the addresses are restored.
         """
         self._stored = stored
         self._idle = idle
 
     def turn_on(self, runtime: LocalRuntime, nodes: Collection[wire.NodeNetwork], domain: str) -> None:
-        """Starts the fallback, or updates its nodes and domain. The caller must then `sync` the proxy.
-
-        `runtime` is the container runtime, which opens a pod's /etc/hosts for rewriting. `nodes` has the name
-        and the addresses of the cluster's nodes.
-        """
+        """Starts the fallback, or updates its nodes and domain. The caller must then `sync` the proxy."""
         from orchestra_agent.network.fallback.hosts_files import HostsFiles
         from orchestra_agent.network.fallback.services import LoopbackServices
 
@@ -117,7 +108,6 @@ class Fallback(Actor):
         while True:
             self._switched.clear()
             parts = (part.run() for part in (self._services, self._files) if part is not None)
-            # Runs them all until one ends, and then cancels the others.
             await first_of(self._switched.wait(), *parts)
 
     def places(self, service: core.Service) -> list[tuple[ProxyPort, core.ServicePort]]:

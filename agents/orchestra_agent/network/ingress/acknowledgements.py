@@ -1,9 +1,8 @@
 """Delays the acknowledgement of an update from the master until the ingress proxy has applied it.
 
-The master (control plane) sends changes of endpoints to each node's agent, which acknowledges them. Unlike in
-Kubernetes, the SIGTERM for a deleted pod waits, for up to 3 s, until every node has acknowledged the removal
-of its endpoint. So delaying the acknowledgement keeps the proxy from sending requests to a pod that is
-stopping. The delay has a timeout, in case the proxy hangs. `manager.py` uses this module.
+Unlike in Kubernetes, the SIGTERM for a deleted pod waits, for up to 3 s, until every node has acknowledged
+the removal of its endpoint. So delaying the acknowledgement keeps the proxy from sending requests to a pod
+that is stopping. The delay has a timeout, in case the proxy hangs.
 """
 
 import asyncio

@@ -1,7 +1,4 @@
-"""Finds out how strictly the pod of the ingress proxy (HAProxy) can be confined on this machine.
-
-`manager.py` passes the result to `manifest.py`, which builds the pod's manifest from it.
-"""
+"""Finds out how strictly the proxy's pod can be confined on this machine."""
 
 import stat
 from pathlib import Path
@@ -16,12 +13,11 @@ def detect_environment(
 ) -> ProxyEnvironment:
     """Inspects the machine, and returns the facts that the proxy's pod manifest depends on.
 
-    node: the node's name.
-    folder: the proxy's folder in the node agent's data directory.
+    folder: the proxy's folder in the agent's data directory.
     is_isolated: whether containers get mount and other Linux namespaces, instead of being plain processes.
     has_relay: whether the node also runs the relay, a second HAProxy that listens on the machine's ports and
-        forwards connections to the proxy through Unix sockets. An agent that is not root needs it, because
-        its whole pod network, with the proxy, is inside a separate network namespace.
+    forwards connections to the proxy through Unix sockets. An agent that is not root needs it, because its
+    whole pod network, with the proxy, is inside a separate network namespace.
     """
     program_folders = _folders_of(program)
     # An agent that is not root may run as uid 0 in a user namespace. `host_uid` is its uid on the machine.

@@ -1,10 +1,6 @@
-"""The interfaces that the package `ingress` needs from the rest of the node agent.
+"""The interfaces that the package `ingress` needs from the rest of the agent.
 
-That package manages the node's HTTP proxy for Ingresses and Gateways, which is HAProxy in a static pod. The
-"routes" are the rules by which the proxy forwards requests.
-
-The package `pods` implements these protocols, and `daemon/parts.py` passes its objects in. `ingress` cannot
-import those classes, because it is part of `network`, which must not depend on `pods`.
+The package `pods` implements them, and `network` must not depend on `pods`.
 """
 
 from collections.abc import Callable, Iterator
@@ -26,10 +22,7 @@ SaveRoutes = Callable[[_SerializeRoutes | None], None]
 
 
 class NodeContext(Protocol):
-    """The agent's current settings, its node's properties (such as name and address), and its runtime.
-
-    The runtime starts and stops containers.
-    """
+    """The agent's current settings, its node's properties, and its runtime."""
 
     @property
     def settings(self) -> AgentSettings: ...

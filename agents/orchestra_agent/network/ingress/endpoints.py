@@ -1,12 +1,11 @@
-"""Finds the endpoints to which the ingress proxy (HAProxy) sends the requests for each Service port.
+"""Finds the endpoints to which the proxy sends the requests for each Service port.
 
 The proxy connects to pods directly. Like the node's nftables rules for Services, it uses ready endpoints,
-honors topology hints, and avoids unreachable nodes. `manager.py` calls this module, which does no I/O.
+honors topology hints, and avoids unreachable nodes.
 
 A backend is a port of a Service that a rule of an Ingress or a Gateway refers to. Its type `ServicePort` is
 not the API's `core.ServicePort`, but a tuple (namespace, Service name, port), whose first two items are a
-`ServiceKey`. An `Address` is a plain tuple (host, port), and an `Endpoint` has the same two as attributes.
-The `catalog` has the node's copy of all Services and EndpointSlices.
+`ServiceKey`.
 """
 
 from collections.abc import Collection, Mapping
@@ -146,8 +145,8 @@ def endpoints(
         if hostname:
             slices = [_only_pod(each, hostname) for each in slices]
         index = _port_index(service, port, slices)
-        # `offline` means that the catalog was loaded from this node's disk, and not from the control plane.
-        # Readiness may then be outdated, so a port without ready endpoints uses the unready ones.
+        # While the catalog is `offline`, readiness may be outdated, so a port without ready endpoints uses
+        # the unready ones.
         listed = endpoints_of(
             port,
             slices,
@@ -158,8 +157,6 @@ def endpoints(
             site_nodes=catalog.site_nodes,
             site_only=True,
         )
-        # `routable_endpoints` drops other IP versions, and link-local, multicast and unspecified addresses.
-        # It keeps loopback addresses only if the node's own address is one.
         routable = without_endpoints_on(
             routable_endpoints(listed, version, on_loopback=on_loopback), slices, node_facts.unreachable_nodes
         )

@@ -1,9 +1,4 @@
-"""Derives from HAProxy's request counters when each Service was last used through the ingress proxy.
-
-Each node runs HAProxy as its ingress proxy. Unlike Kubernetes, Orchestra can scale a workload to zero once
-its Service has been idle on all nodes. The proxy's code for that feature (`sleeping.py`) reads the counters
-periodically and passes them to this module, which does no I/O.
-"""
+"""Derives from HAProxy's request counters when each Service was last used through the ingress proxy."""
 
 from collections.abc import Iterable, Mapping
 
@@ -38,8 +33,7 @@ class LastUseTracker:
         addresses of each Service's pods, by the same name. `now` is the event loop's time, in seconds.
         """
         totals = dict.fromkeys(services.values(), 0)
-        # The Services that have an open request. `old_worker_endpoints` has the addresses to which HAProxy's
-        # worker processes from before a reload still have a request or a WebSocket open.
+        # The Services that have an open request.
         busy = {
             service
             for service in totals

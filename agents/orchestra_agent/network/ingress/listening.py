@@ -1,19 +1,14 @@
-"""Tracks the ports on which the ingress proxy (HAProxy) listens.
+"""Tracks the ports on which the proxy listens.
 
-A front is one port that Ingresses or a Gateway need (`Front` in `routes_v1.proto`). There are two types:
+There are two types of front:
 
 - If `target_port` is 0, clients connect directly to the node, and the proxy listens on the front's `port`.
 - Otherwise, clients connect to `port` on a Service that exists for the Gateway. That Service forwards to
   `target_port` at the node's address, and the proxy listens there.
 
-`ports.py` assigns each front its addresses on the node, and may move it to another port, such as 8080 for 80.
-The resulting `PortAssignment` has three dictionaries, each keyed by the front's name. `listening` has the
-(host, port) pairs. The first pair is the primary one, whose port the node reports to the control plane.
-`moved` and `unserved` say why a front has another port or none.
-
-This module decides when to repeat that assignment. It also opens the ports in the firewall and records
-Events. The proxy outlives a restart of the agent (the node's daemon, which runs this code), so the assignment
-is stored for the next agent process. `manager.py` calls this module.
+This module decides when to repeat the assignment of ports to fronts. It also opens the ports in the firewall
+and records Events. The proxy outlives a restart of the agent, so the assignment is stored for the next agent
+process.
 """
 
 import asyncio
@@ -63,7 +58,6 @@ class ListeningPorts:
         # Returns the Service of each TCP port that is published on this node.
         self._published_ports = published_ports
         self._node = settings.name
-        # `proxy_ports` maps a front's port to the port of the node that the user has chosen for it.
         self._ports = PortChooser(settings.proxy_ports)
         self._state_file = state_file
         self._firewall = firewall
@@ -190,7 +184,6 @@ def _host_ports(pods: Iterable[core.Pod], address: str) -> dict[int, str]:
     return {
         port.hostPort: f"{pod.metadata.namespace}/{pod.metadata.name}"
         for pod in pods
-        # These are the ports of regular containers and sidecars.
         for port in long_running_ports(pod.spec)
         if port.hostPort
         and port.protocol in ("", "TCP")

@@ -1,13 +1,5 @@
 """Reconciles the node's ingress proxy, HAProxy in a static pod, with the routes, Services and free ports.
 
-The leader (the control plane server, or "master", that runs the controllers) translates Ingresses and Gateway
-API objects into routes (`routes_v1.proto`). It sends them to the node agent in "pieces": a piece is a "front"
-(a listening port), a host with its rules, or a certificate.
-
-On a rootless node, whose agent is not root, the pod network is in a separate network namespace, with the
-proxy inside. A second HAProxy, the relay, then listens on the machine's ports and forwards connections to the
-proxy (see `relay.py`).
-
 The proxy keeps running when the agent restarts. The agent's copy of the routes on disk may be older than what
 the proxy already serves, and applying that copy would undo changes. So a restarted agent leaves the proxy
 unchanged until a master has sent the current routes and Services.
@@ -63,12 +55,7 @@ _REPORT_FAILURE_AFTER_S: Final = 5.0
 
 
 class IngressManager(Actor):
-    """Manages the ingress proxy of one node.
-
-    `context` has the agent's settings, the node's address and the container runtime. `registry` has the pods
-    on this node, and `network.catalog` has the cluster's Services and their endpoints. `save_routes` stores
-    the routes on disk, `outbox` queues messages to the master, and `start_pod` starts a static pod.
-    """
+    """Manages the ingress proxy of one node."""
 
     def __init__(
         self,
@@ -81,8 +68,7 @@ class IngressManager(Actor):
         start_pod: Callable[[core.Pod], None],
         record: Callable[[None, RecordEvent], None],
     ) -> None:
-        # The current routes. `pieces` is falsy while there are none, and its `backends` are the Service ports
-        # that the routes use.
+        # Falsy while there are no routes.
         self.pieces = RoutePieces()
         self._context = context
         self._registry = registry
@@ -98,7 +84,6 @@ class IngressManager(Actor):
         self._node = context.settings.name
         self._now = asyncio.get_running_loop().time
         self._folder = context.settings.data_dir.absolute() / "proxy"
-        # Counts the requests of each route, from the records that `_records` reads from HAProxy.
         self.monitor = RouteMonitor(context.clock)
         self._records = RecordFollower(self.monitor)
         make_controller = partial(HAProxyController, records=self._records)
@@ -106,8 +91,6 @@ class IngressManager(Actor):
         self._relay = ProxyPod(
             RELAY, self._folder / "relay", relay.RelayController, context, registry, start_pod
         )
-        # Chooses the listening ports. `confirm` records that the proxy now listens on them, and `assignment`
-        # has the ports that were last confirmed.
         self._listening = ListeningPorts(
             context.settings,
             self._folder / "ports",
@@ -120,9 +103,7 @@ class IngressManager(Actor):
         self._endpoints = EndpointCache(network.catalog)
         # Why a route may not use one of its backends, by the route's KIND/NAMESPACE/NAME.
         self._withheld: dict[str, str] = {}
-        # Counts the changes that were requested, and those that the proxy has applied.
         self._progress = ProxyProgress()
-        # The node's properties that decide which endpoints the proxy uses, such as its address.
         self._node_facts = NodeRoutingFacts(node="", address="")
         # The desired configuration is cached with its inputs: the number of changes so far, the ports, and
         # `_node_facts`. -1 as the number invalidates it.
@@ -144,7 +125,7 @@ class IngressManager(Actor):
         network.catalog.subscribe(self._service_changed)
 
     def handle(self, orders: wire.Orders, pending: asyncio.Task[None] | None) -> asyncio.Task[None] | None:
-        """Applies the routes in `orders`, a batch of updates from the master.
+        """Applies the routes in a batch of updates.
 
         The agent acknowledges the batch to the master only when the returned task ends, or at once for None.
         That task waits until the proxy has applied the batch, and also for `pending`, which is the caller's
@@ -154,7 +135,6 @@ class IngressManager(Actor):
             self._starting_since = self._now()
         has_changed = self.pieces.handle(orders)
         if has_changed:
-            # `dump` is the function that serializes the routes.
             self._save_routes(self.pieces.dump if self.pieces else None)
             self._changed()
         if self.pieces.is_listing:
@@ -171,7 +151,6 @@ class IngressManager(Actor):
         return self._progress.task_until_applied(pending)
 
     def _service_changed(self, key: ServiceKey) -> None:
-        # `forget` drops the Service from the cache, and returns whether a route has used it.
         if self._endpoints.forget(key):
             self._changed()
         elif self.pieces.protected and may_lead_to_other_pods(self._network.catalog, key):
@@ -229,8 +208,7 @@ class IngressManager(Actor):
     @property
     def _pods(self) -> tuple[ProxyPod, ...]:
         """The proxy's pod, and then the relay's if one is needed. Clients connect to the last of these."""
-        # The layout has the address ranges of the pod network. It is None while the node has no such network,
-        # in which case its pods use the node's IP address.
+        # `layout` is None while the node has no pod network.
         needs_relay = netns.pod_network.is_rootless and self._network.pods.layout is not None
         return (self._proxy, self._relay) if needs_relay else (self._proxy,)
 
@@ -239,7 +217,6 @@ class IngressManager(Actor):
         pods = self._pods
         environment = self._environment(program)
         if self._relay not in pods:
-            # `at_once` means that HAProxy does not finish its open requests first.
             await self._relay.stop(at_once=True)
         ready = [pod for pod in pods if await pod.reconcile(program, environment)]
         # Even without current routes, reconfigure a proxy that listens on a former IP address of the node.
@@ -255,16 +232,13 @@ class IngressManager(Actor):
             return False
         self._failing_since = None
         if self._is_current:
-            # `refused` maps each object whose rule or certificate HAProxy cannot serve to the reason.
             self._send_report(
                 reports.report_of(self._listening.assignment, self._withheld | self._proxy.refused)
             )
         return True
 
     async def _apply(self, pod: ProxyPod, desired: DesiredConfig) -> None:
-        # Orchestra can scale an idle Service's workload to zero. HAProxy then forwards its requests to
-        # `holder`, a server in this process, where they wait. `release` lets the requests continue for those
-        # Services that now have endpoints.
+        # `release` lets the held requests continue for those Services that now have endpoints.
         holder = self._sleeping.holder if self._sleeping is not None and pod is self._proxy else None
         if holder is not None:
             await holder.listen(desired)
@@ -309,7 +283,7 @@ class IngressManager(Actor):
             self._wake.set()
             raise OSError("a pod with a newer manifest takes its place")
         assignment = self._listening.assignment
-        # `listening` has the addresses of each front, and is empty if no port has been chosen yet.
+        # `listening` is empty if no port has been chosen yet.
         if pod is self._pods[-1] or not assignment.listening:
             assignment = await self._choose_ports(is_bound=False)
         await pod.prepare(program, self._desired_config(pod, assignment))
@@ -320,7 +294,6 @@ class IngressManager(Actor):
         await self._proxy.stop()
         self._records.close()
         self.monitor.expect({}, routes.AccessLog())
-        # This records that the proxy listens on no port any more.
         self._listening.end()
         self._abort_held_requests()
         # Empty the cache of endpoints.
@@ -352,7 +325,6 @@ class IngressManager(Actor):
         return self._program
 
     def _environment(self, program: HAProxyProgram) -> manifest.ProxyEnvironment:
-        # Whether the container runtime isolates containers in Linux namespaces.
         is_isolated = self._context.runtime.isolation == NAMESPACES
         return detect_environment(
             self._node, program, self._folder, is_isolated, has_relay=self._relay in self._pods
@@ -375,7 +347,6 @@ class IngressManager(Actor):
         layout = self._network.pods.layout
         # Without a pod network, pods on other nodes are reached through node ports on those nodes.
         nodes = () if layout else tuple(network.topology.nodes.values())
-        # The names of the nodes that do not answer this node's test packets.
         unreachable_nodes = frozenset(network.pods.rules.unreachable_nodes)
         node_facts = NodeRoutingFacts(
             self._node,

@@ -1,9 +1,6 @@
-"""Builds the manifests of the static pods in which a node runs HAProxy for Ingresses and Gateway routes.
+"""Builds the manifests of the static pods in which a node runs HAProxy: the proxy and the relay.
 
-There are two such pods. The proxy serves the routes. The relay exists only if the node agent (Orchestra's
-kubelet) is not root. Such an agent runs its pods, including the proxy, inside a network namespace that is
-separate from the machine's. The relay listens on the machine's ports, and forwards the connections to the
-proxy (see `relay.py`). `pod.py` calls this module, which does no I/O.
+The relay exists only if the agent is not root (see `relay.py`).
 """
 
 import hashlib
@@ -64,8 +61,6 @@ def manifest(name: str, command: Sequence[str], folder: str, environment: ProxyE
     meta.name = proxy_name(name, environment.node)
     meta.generation = 1
     meta.labels["app.kubernetes.io/name"] = name
-    # Kubernetes' annotations of a static pod are kubernetes.io/config.source (SOURCE), here with the value
-    # "file" (FROM_FILE), and kubernetes.io/config.hash (HASH).
     meta.annotations[SOURCE] = FROM_FILE
     meta.annotations[VERSION_ANNOTATION] = "{}.{}".format(*environment.program.version)
     spec.nodeName = environment.node

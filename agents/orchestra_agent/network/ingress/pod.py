@@ -1,13 +1,7 @@
 """Manages one static pod that runs HAProxy: starts and stops the pod, probes it, and applies configurations.
 
-`manager.py` has one `ProxyPod` for the ingress proxy, and one for the relay. The relay is a second HAProxy
-that is needed only if the node agent (Orchestra's kubelet) runs without root: it forwards connections from
-the machine's ports to the proxy's Unix sockets. The readiness and liveness probes of these two pods are done
-here, through HAProxy's admin socket. A pod's `worker` is the agent's object that runs the pod's lifecycle
-state machine.
-
-A container's `run` is a number that grows with each restart. An endpoint is the address of a backend to which
-HAProxy sends requests. A `ProxyEnvironment` has the facts about the node that the manifests depend on.
+The pod is the proxy or the relay. Its readiness and liveness probes are done here, through HAProxy's admin
+socket.
 """
 
 import asyncio
@@ -40,7 +34,7 @@ _FIRST_PAUSE_S = 0.002
 
 
 class HAProxyConfigurator(Protocol):
-    """Configures the HAProxy in a pod. `HAProxyController` in `haproxy/proxy.py` explains the methods."""
+    """Configures the HAProxy in a pod. `HAProxyController` explains the methods."""
 
     def command(self) -> list[str]:
         """Returns HAProxy's command line."""
@@ -62,7 +56,7 @@ class HAProxyConfigurator(Protocol):
         ...
 
     async def counters(self) -> RequestCounters | None:
-        """Returns HAProxy's request counters. Orchestra uses them to find unused Services."""
+        """Returns HAProxy's request counters."""
         ...
 
 
@@ -72,9 +66,7 @@ class ProxyPod:
     HAProxy's configuration contains TLS keys, so it is kept in an in-memory volume. In the pod, that volume
     is mounted at `folder`. On the node, `folder` is a symbolic link to the volume.
 
-    `registry` has the workers of this node's pods, and its `tell_by_uid` passes an input to a pod's state
-    machine. `start` has the agent run a new pod. `make_configurator` takes the folder, HAProxy's command and
-    its version.
+    `make_configurator` takes the folder, HAProxy's command and its version.
     """
 
     def __init__(
@@ -106,7 +98,6 @@ class ProxyPod:
 
     @property
     def worker(self) -> LocalPod | None:
-        """The pod's worker, or None if there is no such pod."""
         return next((each for each in self._registry if self.is_own(each.pod)), None)
 
     def is_own(self, pod: core.Pod) -> bool:
@@ -118,8 +109,8 @@ class ProxyPod:
     def is_outdated(self) -> bool:
         """Whether a new pod would get a different manifest.
 
-        That alone does not replace the pod. `manager.py` waits until its container is about to restart
-        anyway, or until applying configurations to it keeps failing.
+        That alone does not replace the pod. The manager waits until its container is about to restart anyway,
+        or until applying configurations to it keeps failing.
         """
         worker = self.worker
         # A manifest's uid is a digest of its content, and a started pod's uid is that with a random suffix.
@@ -138,13 +129,10 @@ class ProxyPod:
         if (worker := self.worker) is None:
             return f"the pod {self.name} is not there"
         state = worker.state
-        # `failure` is the (reason, message) of a failed pod. `sandbox_error` is why the pod's setup failed.
         why = (state.failure and state.failure[1]) or state.sandbox_error
-        # `start_blocked` means that the container could not start for lack of an image or configuration.
         if state.app_containers[0].start_blocked:
             why = why or state.app_containers[0].message
         logs = f"see `orchestra logs -n kube-system {worker.pod.metadata.name}`"
-        # `title` is the pod's name as messages show it.
         return f"HAProxy does not run in the pod {worker.title}: {why or logs}"
 
     def desired_manifest(self, program: HAProxyProgram, environment: manifest.ProxyEnvironment) -> core.Pod:
@@ -169,7 +157,6 @@ class ProxyPod:
             self._start(manifest.with_unique_uid(desired, os.urandom(6).hex()))
             return False
         state = worker.state
-        # In the stage CLOSED, the pod has ended and its sandbox has been removed.
         if (
             state.deleted
             or state.stage is Stage.CLOSED
@@ -196,8 +183,7 @@ class ProxyPod:
         if not state.deleted or (at_once and state.grace_ns and state.stage is Stage.STOPPING):
             termination_grace_period_ns = state.plan.grace_ns
             grace_ns = 0 if at_once else termination_grace_period_ns
-            # In Orchestra, a deleted pod's stop signal normally waits until the control plane confirms that
-            # no node routes to the pod. A static pod gets no confirmation, so `skip_drain` skips that wait.
+            # A static pod never gets the leader's confirmation that it is drained.
             await self._registry.tell_by_uid(worker.uid, events.PodDeleted(grace_ns, skip_drain=True))
 
     async def prepare(self, program: HAProxyProgram, desired: DesiredConfig) -> None:
@@ -235,10 +221,10 @@ class ProxyPod:
     async def wait_for_open_requests(self, endpoints: frozenset[Address]) -> None:
         """Waits, for at most a second, until HAProxy has no open request to any of these endpoints.
 
-        This lets a terminating backend pod finish its requests. In Orchestra, that pod gets SIGTERM only
-        after every node agent has reported that it no longer routes to the pod. This agent sends its report
-        after this wait. Only HAProxy knows whether a keep-alive connection to the pod has a request in
-        progress, so the pod's own node could not do the waiting.
+        This lets a terminating backend pod finish its requests. That pod gets SIGTERM only after every agent
+        has reported that it no longer routes to the pod. This agent sends its report after this wait. Only
+        HAProxy knows whether a keep-alive connection to the pod has a request in progress, so the pod's own
+        node could not do the waiting.
         """
         pause = _FIRST_PAUSE_S
         # An error means that HAProxy has exited, and so has no open requests.
@@ -254,10 +240,8 @@ class ProxyPod:
 
     def _attach_volume(self, worker: LocalPod, program: HAProxyProgram) -> None:
         """Links `folder` to the pod's volume, and creates the object that configures HAProxy there."""
-        # The volume is mounted only in the mount namespace of the spawner, the process that starts
-        # containers. `spawner_root` is the path prefix through which the agent reaches that namespace's
-        # files: /proc/self/fd/N for an open descriptor of its root, or "" if the agent is in the same
-        # namespace. `self` is replaced by the agent's pid, so that the link also works in other processes.
+        # The volume is mounted only in the spawner's mount namespace, to which `spawner_root` leads. `self`
+        # is replaced by the agent's pid, so that the link also works in other processes.
         root = self._context.runtime.spawner_root.replace("/proc/self", os.path.realpath("/proc/self"))
         self.folder.parent.mkdir(mode=0o711, exist_ok=True)
         self.folder.unlink(missing_ok=True)

@@ -1,11 +1,8 @@
 """Chooses the addresses and ports on which the ingress proxy listens, without taking any from other programs.
 
-The ingress proxy is the HTTP proxy that the node agent runs for Ingresses and Gateways. `listening.py` calls
-this module. An `Address` is a pair (host, port).
-
-A *front* (`Front` in `routes_v1.proto`) is a listener of the proxy. Its `port` is the port that clients call.
-If clients reach it through a Gateway's Service, the proxy must listen exactly on the front's `target_port`,
-to which that Service forwards. A front without a `target_port` prefers its `port`:
+A front's `port` is the port that clients call. If clients reach it through a Gateway's Service, the proxy
+must listen exactly on the front's `target_port`, to which that Service forwards. A front without a
+`target_port` prefers its `port`:
 
 - If the agent lacks the privilege to bind that port, or another front has it, the front moves to a substitute
   port, such as 8080 for 80.
@@ -51,10 +48,10 @@ _OTHER_CLUSTER: Final = "another cluster on this machine has it"
 class PortAssignment:
     """Where the fronts are served. Each dictionary is keyed by Front.name.
 
-    `listening.py` stores it on disk as JSON, with the names of these three fields as keys.
+    It is stored on disk as JSON, with the names of these three fields as keys.
     """
 
-    # The addresses of each served front. The control plane is told the port of a front's first address.
+    # The addresses of each served front. The leader is told the port of a front's first address.
     listening: dict[str, tuple[Address, ...]] = field(default_factory=dict)
     # Why a front is not served.
     unserved: dict[str, str] = field(default_factory=dict)
@@ -224,7 +221,6 @@ class PortChooser:
             return [(host, port) for host in hosts if (host, port) in self._bound]
         addresses = []
         for host in hosts:
-            # `bind_error` tries to bind the address, and returns the errno or 0.
             error = 0 if (host, port) in self._recently_bound else bind_error(host, port, "TCP")
             if error == errno.EADDRINUSE:
                 if port in self._published:

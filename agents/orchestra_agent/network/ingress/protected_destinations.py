@@ -7,8 +7,7 @@ could name a protected application, the proxy would call that application withou
 any NetworkPolicy that admits only the proxy.
 
 So a rule whose authentication service is protected responds with 500, and a mirror that is protected gets no
-requests. `protected_pods.py` does the same for the rules' backends. `manager.py` calls this module, which
-does no I/O.
+requests. `protected_pods.py` does the same for the rules' backends.
 """
 
 from collections.abc import Collection, Iterator

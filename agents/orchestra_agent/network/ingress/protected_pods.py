@@ -6,7 +6,7 @@ protected application without its access control, and also past any NetworkPolic
 So such a backend is "withheld": it gets no endpoints, and its rules respond with 500.
 
 A Service protects only pods that it selects itself. Otherwise a tenant could take down another's application
-by protecting an alias of it. `manager.py` calls this module, which does no I/O.
+by protecting an alias of it.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping

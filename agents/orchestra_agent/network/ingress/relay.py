@@ -1,14 +1,9 @@
 """Configures the relay: a second HAProxy that forwards connections to the ingress proxy on a rootless node.
 
-The ingress proxy is the HAProxy that serves Ingresses and Gateways on this node. A "front" describes one port
-that it serves. For example, the front named "nodes/443" is port 443 on the nodes' own IP addresses. A
-`DesiredConfig` is everything that the proxy should serve. Its `listeners` map the name of each front to that
-front and the addresses to bind for it.
-
-If the node agent is not root, it runs the pods inside a separate network namespace. A process without root
-cannot both listen in the machine's namespace and connect to pods. So the proxy runs in the namespace that
-contains the pods, and the relay listens on the machine's ports. The two are connected by one Unix socket for
-each front, on which the PROXY protocol carries the client's address. `manager.py` runs both.
+If the agent is not root, it runs the pods inside a separate network namespace. A process without root cannot
+both listen in the machine's namespace and connect to pods. So the proxy runs in the namespace that contains
+the pods, and the relay listens on the machine's ports. The two are connected by one Unix socket for each
+front, on which the PROXY protocol carries the client's address.
 """
 
 import hashlib
@@ -36,9 +31,7 @@ from orchestra_agent.network.ingress.manifest import RELAY_SOCKETS_PATH
 class RelayController:
     """Configures the relay, for which only the listeners of a `DesiredConfig` matter.
 
-    It has the same methods as `HAProxyController`, which configures the ingress proxy.
-
-    `folder` is for the relay's files, `program` is the command that runs HAProxy, and `version` is HAProxy's.
+    It implements `HAProxyConfigurator`. `program` is the command that runs HAProxy.
     """
 
     def __init__(self, folder: Path, program: Sequence[str], version: Version) -> None:
@@ -47,7 +40,6 @@ class RelayController:
         self._runtime_api = RuntimeApiClient(folder, version)
 
     def command(self) -> list[str]:
-        """Returns the command line."""
         return command_line(self._program, self._config_dir)
 
     async def apply(self, desired: DesiredConfig) -> dict[str, str]:
@@ -96,12 +88,10 @@ def config_behind_relay(desired: DesiredConfig) -> DesiredConfig:
 
 def _socket(front: str) -> Address:
     """Returns a front's Unix socket as an `Address`, a (host, port) pair. The port 0 has no meaning."""
-    # `front_id` derives a short identifier from the front's name.
     return f"unix@{RELAY_SOCKETS_PATH}/{front_id(front)}", 0
 
 
 def _configuration(desired: DesiredConfig) -> Iterator[str]:
-    # `section` indents the lines of one section of HAProxy's configuration.
     admin = f"stats socket {ADMIN_SOCKET} mode 600 level admin expose-fd listeners"
     yield "global\n" + section([admin, "noreuseport", "maxconn 8000", "no strict-limits"])
     # The timeouts are long, because the proxy closes idle connections. The retries cover a restart of the

@@ -1,13 +1,4 @@
-"""Builds a node's reports about its ingress proxy: a ProxyReport for the control plane, and Events for users.
-
-The proxy serves the routing rules ("routes") of Ingresses and of the Gateway API. A "front" is a listener of
-the proxy, with a name such as "nodes/80". If its port is not available on the node, the front is either
-unserved or moved to a substitute port, such as 8080.
-
-A `PortAssignment` has three dicts, keyed by the fronts' names. `listening` has each served front's (host,
-port) pairs, of which only the first is reported. `unserved` and `moved` have the reason for each such front,
-as in "cannot listen on port 80: …".
-"""
+"""Builds a node's reports about its proxy: a ProxyReport for the leader, and Events for users."""
 
 from collections.abc import Iterator, Mapping
 

@@ -1,8 +1,8 @@
 """Holds the ingress proxy's requests for Services that are scaled to zero, until a pod listens again.
 
-In HAProxy, each backend of such a Service has a backup server: a Unix socket of the node agent. HAProxy
-connects there only while the backend has no endpoint, after it has applied the route's rules to the request.
-The agent holds that connection without reading from it, and asks the control plane to scale the workload up.
+In HAProxy, each backend of such a Service has a backup server: a Unix socket of the agent. HAProxy connects
+there only while the backend has no endpoint, after it has applied the route's rules to the request. The agent
+holds that connection without reading from it, and asks the leader to scale the workload up.
 
 Once a pod listens, the agent releases the request: it splices the connection to a HAProxy frontend that
 serves only released requests, and sends each to a pod. So the agent needs no HTTP and no TLS, and a released
@@ -19,9 +19,6 @@ The gates share one `HeldConnections`, which requests the scaling up and holds a
 HAProxy runs in a pod, and shares a folder with the agent. The backup sockets are in its subfolder HELD. Each
 socket's file name is a *key*, which identifies the HAProxy backend that gets the socket's requests after
 their release. RELEASED is the file name of the socket of the frontend for released requests.
-
-`short_path` yields a path that fits the length limit of Unix sockets. A `ProxySide` is the asyncio protocol
-for one of two spliced connections, and `join` makes it forward its data to the other.
 """
 
 import asyncio
@@ -102,7 +99,6 @@ class RequestHolder:
         emptied_endpoints = {}
         for port, service in services.items():
             if port not in self._gates:
-                # `waits_for_half_closed=False` drops a held connection if HAProxy closes its sending side.
                 self._gates[port] = ConnectionGate(
                     self._held_connections, service, self._changed, waits_for_half_closed=False
                 )
@@ -224,7 +220,7 @@ class _HeldRequest:
         # No backend has the key "none", so HAProxy answers a refused request with 503.
         self._release_side.transport.write(_header(self._key if passes else "none"))
         self._release_side.join(self.accepted_side)
-        # `gate.hold` has paused reading from this connection, and `read_again` resumes it.
+        # `gate.hold` has paused reading from this connection.
         self.accepted_side.read_again()
         self.accepted_side.join(self._release_side)
 

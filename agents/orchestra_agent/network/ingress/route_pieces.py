@@ -1,12 +1,8 @@
-"""The node's copy of the routes for its ingress proxy, as the master (the control plane) has sent them.
+"""The node's copy of the routes for its proxy, as the leader has sent them.
 
-The master translates Ingresses and Gateway API objects into pieces (`Piece` in `routes_v1.proto`). A piece is
-a front (a listening port), a host name with its rules, or a certificate. This module does no I/O.
-
-The node agent keeps a gRPC stream to the master, its "session", and receives batches of updates (`Orders`
-messages) on it. Each update (`Order`) adds, replaces or removes one object, such as a pod or a piece. For a
-piece, `order.object.route` is the serialized `Piece`. A session begins with a full list of all objects, whose
-last batch has `Orders.synced` set. A new master may send its pieces after that batch: see `_is_pending`.
+They come in pieces: a front, a host name with its rules, or a certificate. A session begins with a full list
+of all objects, whose last batch has `Orders.synced` set. A new leader may send its pieces after that batch:
+see `_is_pending`.
 """
 
 from collections import Counter
@@ -27,8 +23,7 @@ from orchestra_agent.network.ingress.haproxy.desired import (
     service_ports,
 )
 
-# The type of a piece, followed by its name or, for a host, by its HostKey: the front's name, the host name,
-# and whether a `*` in that name stands for one DNS label (as in an Ingress) rather than for any number.
+# The type of a piece, followed by its name or, for a host, by its HostKey.
 _Key = tuple[str, str] | tuple[str, str, str, bool]
 
 

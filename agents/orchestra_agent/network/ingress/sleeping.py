@@ -1,11 +1,7 @@
 """The ingress proxy's part in scale to zero: it holds requests, and measures how long Services are idle.
 
-A Service is asleep while Orchestra has scaled its workload to zero. Waking it means asking the master (the
-control plane server) to scale the workload up. `request_holder.py` holds the requests meanwhile. The idle
-times, by which the master decides to scale down, come from HAProxy's request counters.
-
-A route sends HTTP requests to a `ServicePort`, which is a Service's namespace, name and port number.
-`manager.py` imports this module only once there is a route to a Service that can sleep.
+A Service is asleep while its workload is scaled to zero. Waking it means asking the master to scale the
+workload up. The idle times, by which the master decides to scale down, come from HAProxy's request counters.
 """
 
 import asyncio
@@ -39,9 +35,8 @@ _PAUSE_S_MAX = 30.0
 class SleepingRoutes:
     """Implements scale to zero for the HAProxy whose files are in `folder`.
 
-    `waker` sends the master the requests to wake a Service, and the idle times. `catalog` is the node's copy
-    of all Services and EndpointSlices. `read_counters` returns that HAProxy's request counters, or None if it
-    is not running. This object calls `changed` when it needs another call of `extend_config`.
+    `read_counters` returns that HAProxy's request counters, or None if it is not running. This object calls
+    `changed` when it needs another call of `extend_config`.
     """
 
     def __init__(
@@ -52,7 +47,6 @@ class SleepingRoutes:
         read_counters: Callable[[], Awaitable[RequestCounters | None]],
         changed: Callable[[], None],
     ) -> None:
-        # Counts and limits the connections that wait for a sleeping Service.
         self.held_connections = HeldConnections(self._wake)
         self.holder = RequestHolder(folder, self.held_connections, changed)
         self._waker = waker
@@ -99,7 +93,6 @@ class SleepingRoutes:
         if routed and not await self._read():
             return dict.fromkeys(routed, 0)
         now = self._now()
-        # The event loop's time of each Service's last request, by NAMESPACE/NAME.
         used_at = self._last_use.used_at
         return {each: int((now - used_at[each]) * 1000) for each in routed if each in used_at}
 

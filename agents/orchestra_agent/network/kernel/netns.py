@@ -1,9 +1,9 @@
 """Creates and enters network namespaces, and records which namespace contains the node's pod network.
 
-A node agent that runs as root keeps the pod network (the host ends of the veth pairs, the routes and the
-nftables rules) in the machine's own namespace. A rootless agent, which runs as an ordinary user, keeps it in
-a separate namespace, while the agent itself stays in the machine's. Code that touches the pod network uses
-`in_pod_network`, and so works in both cases.
+An agent that runs as root keeps the pod network (the host ends of the veth pairs, the routes and the nftables
+rules) in the machine's own namespace. A rootless agent keeps it in a separate namespace, while the agent
+itself stays in the machine's. Code that touches the pod network uses `in_pod_network`, and so works in both
+cases.
 
 Namespaces are passed around as file descriptors. A socket stays in the namespace in which it was created.
 """
@@ -33,9 +33,9 @@ T = TypeVar("T")
 
 @dataclass
 class PodNetworkNamespace:
-    """The location of the pod network. If the node agent runs as root, all fields keep their defaults."""
+    """The location of the pod network. If the agent runs as root, all fields keep their defaults."""
 
-    # The file descriptor of a rootless agent's separate namespace, otherwise -1. Set by `rootless/setup.py`.
+    # The file descriptor of a rootless agent's separate namespace, otherwise -1.
     fd: int = -1
     # The address ranges that can be reached only from inside that namespace, which are the pod CIDRs.
     internal_ranges: Sequence[IpNetwork] = ()

@@ -1,8 +1,5 @@
 """Lists the machine's listening sockets from /proc/net, and finds the program that listens on a port.
 
-The node agent (Orchestra's kubelet) uses it to report programs that occupy a NodePort or a hostPort. When the
-node gets a new IP address, the agent also uses it to find and restart containers that listen on the old one.
-
 Source: proc(5), /proc/net/tcp; the kernel's tcp_ipv4.c.
 """
 
@@ -83,7 +80,7 @@ def program_on_port(address: str, port: int, protocol: str = "TCP") -> str:
         with contextlib.suppress(OSError):
             if inodes.isdisjoint(_open_files(pid)):
                 continue
-            # The name is from /proc/PID/comm, and is "" if the process has ended.
+            # The name is "" if the process has ended.
             if name := program_of(int(pid)):
                 return f"{name} (process {pid})"
     return ""

@@ -1,9 +1,7 @@
-"""Socket helpers for the node agent's userspace Service proxy, and for checking and reserving ports.
+"""Socket helpers for the userspace Service proxy, and for checking and reserving ports.
 
-If the agent runs without root, its pods can be reached only from a separate network namespace, which the
-object `netns.pod_network` represents. Its `is_internal_address` is then true for the pods' addresses.
-`netns.socket_towards` creates a non-blocking socket: in that namespace for such an address, and in the
-machine's own namespace for any other.
+The pods of a rootless agent can be reached only from a separate network namespace, so a socket for a pod's
+address is opened there.
 """
 
 import asyncio
@@ -68,8 +66,8 @@ def bind_error(host: str, port: int, protocol: str) -> int:
 def try_lock_name(name: str) -> socket.socket | None:
     """Takes a lock that is shared between processes, by binding an abstract Unix socket with this name.
 
-    Returns the socket, which holds the lock until it is closed, or None if the name is already bound.
-    Several node agents can run on one machine. They use such locks so that no two reserve the same port.
+    Returns the socket, which holds the lock until it is closed, or None if the name is already bound. Several
+    agents can run on one machine. They use such locks so that no two reserve the same port.
     """
     lock = socket.socket(socket.AF_UNIX)
     try:

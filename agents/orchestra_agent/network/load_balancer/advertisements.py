@@ -1,8 +1,8 @@
-"""The wire format of the advertisements with which node agents elect a node for each LoadBalancer address.
+"""The wire format of the advertisements with which agents elect a node for each LoadBalancer address.
 
 The elected node *holds* the address: it answers ARP and NDP for it. At a fixed interval, it broadcasts an
-advertisement (`election.py`) that lists the addresses that it holds. They are grouped in *blocks* of 256
-addresses that differ only in their last byte. `link_sockets.py` sends the payloads in Ethernet frames.
+advertisement that lists the addresses that it holds. They are grouped in *blocks* of 256 addresses that
+differ only in their last byte.
 """
 
 import struct
@@ -14,10 +14,10 @@ from orchestra_agent.network.load_balancer.election import Advertisement
 # The EtherType of advertisements: IEEE 802's "local experimental 1".
 ETHER_TYPE = 0x88B5
 
-# The header has the magic number (which includes the version), `sender` (the node agent's random id),
-# `silence`, and the number of blocks. `silence` is the time since the sender's network interface last
-# received any packet, in advertisement intervals. If two nodes hold one address, the one with the longer
-# silence gives it up, because it was probably cut off from the network.
+# The header has the magic number (which includes the version), `sender` (the agent's random id), `silence`,
+# and the number of blocks. `silence` is the time since the sender's network interface last received any
+# packet, in advertisement intervals. If two nodes hold one address, the one with the longer silence gives it
+# up, because it was probably cut off from the network.
 # Each block that follows has the length of its prefix in bytes, the prefix, and a bitmap. The bitmap is a
 # big-endian number, whose bit N stands for the address whose last byte is N.
 _HEADER: Final = struct.Struct("!4sQHB")

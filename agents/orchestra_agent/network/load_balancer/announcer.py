@@ -1,12 +1,11 @@
 """Announces the addresses of LoadBalancer Services on the local network, as MetalLB's layer 2 mode does.
 
-`network/servers.py` runs the announcer. It finds the *link* (Ethernet interface) whose network contains each
-address, and passes the address to that link's *speaker*. The speakers of all nodes elect one *holder* for
-each address, which answers ARP and NDP for it. The announcer also records Events about the outcome, and
-serves the Services' health check node ports.
+The announcer finds the *link* (Ethernet interface) whose network contains each address, and passes the
+address to that link's *speaker*. The speakers of all nodes elect one *holder* for each address, which answers
+ARP and NDP for it. The announcer also records Events about the outcome, and serves the Services' health check
+node ports.
 
-Addresses are packed into 4 or 16 bytes. The catalog is the node's copy of all Services and EndpointSlices,
-and a `ServiceKey` is a Service's namespace and name. The *masters* are the control plane servers.
+Addresses are packed into 4 or 16 bytes.
 """
 
 import asyncio
@@ -111,7 +110,6 @@ class Announcer:
                 for address in self._read_services(health) | self._read_interfaces():
                     self._assign_link(address)
                 await self._sync_speakers()
-                # This makes the health check node ports listen at the node's current address.
                 await health.sync(self._address())
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(_RETRY_S if health.ports else None):
@@ -220,8 +218,6 @@ class Announcer:
         """Passes an address to the speaker of its link, or withdraws it if no Service has it any more."""
         before = self._links.pop(address, "")
         if isinstance(before, Link) and before in self._speakers:
-            # `known` means that a Service has the address, and `wanted` that this node is a candidate for
-            # holding it. `set` takes effect at the speaker's next `commit`.
             self._speakers[before].set(address, known=False, wanted=False)
         if address not in self._services_of:
             return
@@ -285,8 +281,6 @@ class Announcer:
 
     def _report(self, link: Link, status: SpeakerStatus) -> None:
         """Records Events for the changes in the addresses that this node holds, or that no node does."""
-        # `held` has the addresses that this node holds, and `unheld` those without a holder. Both are compact
-        # sets, in which `{}` is empty. `difference` subtracts two such sets, and `addresses_in` lists one.
         before = self._reported.get(link, SpeakerStatus(held={}, unheld={}))
         self._reported[link] = status
         for address in addresses_in(difference(status.held, before.held)):
@@ -318,5 +312,4 @@ class Announcer:
     def _record_for_service(self, key: ServiceKey, event_type: str, reason: str, message: str) -> None:
         if (service := self._catalog.service(key)) is not None:
             log.info(message, service="/".join(key))
-            # `container` applies only to Events about pods.
             self._record(service, RecordEvent(event_type, reason, message, container=""))

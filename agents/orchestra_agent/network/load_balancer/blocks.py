@@ -1,9 +1,5 @@
 """Sets of IP addresses as bitmaps, for the election of the nodes that announce LoadBalancer addresses.
 
-As in MetalLB's layer 2 mode, one node is elected for each address, and answers ARP and NDP for it. Each node
-broadcasts the set of addresses for which it answers. A "packed" address is its 4 or 16 bytes, as in Python's
-`ipaddress` module.
-
 A *block* is the 256 addresses that differ only in their last byte. LoadBalancer addresses are allocated
 consecutively from a pool, so a set usually needs only a few blocks, each with one 256-bit integer.
 """
@@ -34,7 +30,6 @@ def addresses_in(blocks: Mapping[bytes, int]) -> Iterator[bytes]:
 
 
 def contains(blocks: Blocks, address: bytes) -> bool:
-    """Whether a packed address is in the set."""
     return bool(blocks.get(address[:-1], 0) >> address[-1] & 1)
 
 

@@ -1,9 +1,4 @@
-"""Decides which addresses of a LoadBalancer Service are announced, and which nodes can serve its clients.
-
-The agents (the node daemons) elect one node for each address, which answers ARP and NDP for it.
-`announcer.py` uses this module to decide whether its node is a candidate. `service_health.py` uses it to
-answer the health checks of external load balancers, at a Service's healthCheckNodePort.
-"""
+"""Decides which addresses of a LoadBalancer Service are announced, and which nodes can serve its clients."""
 
 from collections.abc import Collection
 from ipaddress import ip_address
@@ -17,9 +12,9 @@ from orchestra_agent.network.services.endpoints import has_ready_endpoints, is_a
 def announced_addresses(service: core.Service, pool: str | None) -> list[bytes]:
     """Returns the packed addresses that the agents announce for a Service.
 
-    `pool` is the text of the control plane's flag --load-balancer-pool, which lists the cluster's addresses
-    for load balancers. If the agent does not know that text (None), every address counts as inside the pool.
-    Addresses outside it are left to another controller, as are all of a Service with a loadBalancerClass.
+    `pool` is the text of the masters' flag --load-balancer-pool. If the agent does not know that text (None),
+    every address counts as inside the pool. Addresses outside it are left to another controller, as are all
+    of a Service with a loadBalancerClass.
     """
     if service.spec.type != "LoadBalancer" or service.spec.loadBalancerClass:
         return []
@@ -53,9 +48,8 @@ def count_local_endpoints(slices: Collection[discovery.EndpointSlice], node: str
 def weight(slices: Collection[discovery.EndpointSlice], node: str) -> int:
     """Returns a node's weight for external load balancers: how many ready endpoints the Service has there.
 
-    Orchestra can scale an idle workload to zero. While the Service of such a workload has no ready endpoint
-    (`is_asleep`), every node has the weight 1: any node can accept a connection, and keep the client waiting
-    until a pod has started.
+    While a Service that scales to zero has no ready endpoint, every node has the weight 1: any node can
+    accept a connection, and keep the client waiting until a pod has started.
     """
     count = count_local_endpoints(slices, node)
     if not count and is_asleep(slices):

@@ -1,10 +1,10 @@
-"""Elects the node that answers ARP and NDP for each LoadBalancer address, among the node agents on one link.
+"""Elects the node that answers ARP and NDP for each LoadBalancer address, among the agents on one link.
 
-This is a state machine without I/O, which `speaker.py` drives. As in VRRP without preemption (RFC 9568), the
-*holder* of an address broadcasts an *advertisement* at every interval, which the other agents remember as its
-*claim*. A *candidate* takes an address that has no claim. No majority and no list of members is needed, so
-each side of a partition gets a holder. To *announce* an address is to send a gratuitous ARP or NDP message to
-the *neighbours*, which are all other machines on the link, including routers and clients.
+This is a state machine without I/O. As in VRRP without preemption (RFC 9568), the *holder* of an address
+broadcasts an *advertisement* at every interval, which the other agents remember as its *claim*. A *candidate*
+takes an address that has no claim. No majority and no list of members is needed, so each side of a partition
+gets a holder. To *announce* an address is to send a gratuitous ARP or NDP message to the *neighbours*, which
+are all other machines on the link, including routers and clients.
 
 A holder is *deaf* if it can send but not receive. It cannot distinguish that from a quiet link, so it
 advertises its *silence*: the number of intervals since its interface last received any packet. When a
@@ -12,9 +12,7 @@ candidate sees a silence above 0, it tests the holder with a *ping*: an extra ad
 holder's silence if it arrives. If the silence keeps growing, the others ignore the holder's claims. A *frame*
 is the Ethernet frame of any agent's advertisement, including a ping.
 
-A *block* is the 256 addresses that share a prefix (an address without its last byte). Sets of addresses are
-`Blocks`, which map each prefix to a bitmap, in which bit N stands for the address whose last byte is N. All
-times are milliseconds on the election's own clock, which starts at 0.
+All times are milliseconds on the election's own clock, which starts at 0.
 """
 
 from dataclasses import dataclass, field

@@ -1,9 +1,7 @@
 """Listens on kube-proxy's two HTTP ports, at which load balancers and tools check the health of a node.
 
-The agent (Orchestra's daemon on each node) also does kube-proxy's job. `node_network.py` runs `HealthPorts`.
 The *health port* (10256 by default) serves /healthz and /livez, and the *status port* serves /proxyMode.
-Until the first request they cost only their sockets: the HTTP server (`HealthResponder`) and the pages
-(`node_health.py`) are imported then.
+Until the first request they cost only their sockets: the HTTP server and the pages are imported then.
 """
 
 import asyncio

@@ -1,8 +1,4 @@
-"""A minimal HTTP server for the health checks of load balancers. It answers one request per connection.
-
-It serves each Service's healthCheckNodePort (`service_health.py`). Orchestra's node agent also does the work
-of kube-proxy, so this serves kube-proxy's /healthz, /livez and /proxyMode as well (`health_ports.py`).
-"""
+"""A minimal HTTP server for the health checks of load balancers. It answers one request per connection."""
 
 import asyncio
 from collections.abc import Callable
@@ -17,8 +13,6 @@ _CLIENT_ERRORS: Final = (OSError, TimeoutError, asyncio.IncompleteReadError, asy
 
 
 class HealthResponse(NamedTuple):
-    """The response to a health check."""
-
     status: HTTPStatus
     body: str
     content_type: str = "application/json"

@@ -1,9 +1,4 @@
-"""The state that a node reports on kube-proxy's health endpoints: /healthz, /livez and /proxyMode.
-
-The agent (Orchestra's daemon on each node) also does kube-proxy's job, and serves these endpoints. Its class
-`NodeNetwork`, which sets up the node's networking, fills in the state. `node_health.py` turns it into HTTP
-responses.
-"""
+"""The state that a node reports on kube-proxy's health endpoints: /healthz, /livez and /proxyMode."""
 
 from typing import NamedTuple
 

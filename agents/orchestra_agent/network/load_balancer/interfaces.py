@@ -1,7 +1,6 @@
 """Finds the network interface on which a LoadBalancer address must be announced with ARP or NDP.
 
-That is the Ethernet interface (*link*) whose directly connected network contains the address. `announcer.py`
-takes a new snapshot whenever the kernel reports a change of links, addresses or routes.
+That is the Ethernet interface (*link*) whose directly connected network contains the address.
 """
 
 from dataclasses import dataclass
@@ -29,9 +28,8 @@ class Interfaces:
         with rtnetlink.Rtnetlink() as kernel:
             links = {link.ifindex: link for link in kernel.links() if link.is_ethernet}
             routes = [route for route in kernel.routes() if not route.to.is_link_local]
-        # A route has a destination (`to`), a gateway (`via`) and an interface index (`link`). The route of a
-        # directly connected network has no gateway. Default routes do not count, and neither do those that
-        # Orchestra's node agent has added, which are marked with ORCHESTRA_PROTOCOL.
+        # The route of a directly connected network has no gateway. Default routes do not count, and neither
+        # do the agents' own routes.
         networks = tuple(
             (route.to, links[route.link])
             for route in sorted(routes, key=lambda route: (-route.to.prefixlen, route.metric))

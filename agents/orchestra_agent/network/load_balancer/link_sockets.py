@@ -1,11 +1,6 @@
 """The raw sockets with which a node announces LoadBalancer addresses on one Ethernet interface (*link*).
 
-`speaker.py` uses them to answer ARP and NDP, like MetalLB's speaker. The node agents on a link elect one node
-to *hold* each address, which means to answer for it. For that election they broadcast *advertisements*, which
-list the addresses that the sender holds. Several agents may run on one machine, and are then *siblings*.
-
-The type `Blocks` is a set of IP addresses. It maps a prefix (an address without its last byte) to a bitmap,
-in which bit N stands for the address whose last byte is N.
+Several agents may run on one machine, and are then *siblings*.
 
 These are packet sockets, so no IP firewall interferes. Source: packet(7).
 """

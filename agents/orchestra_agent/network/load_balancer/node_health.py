@@ -1,12 +1,4 @@
-"""Builds the responses of kube-proxy's health endpoints. Orchestra's node agent does kube-proxy's job.
-
-A cloud's load balancer probes `/healthz` on the health port, 10256, to choose the nodes that get connections.
-The status port, 10249, is kube-proxy's loopback port for `/proxyMode`. `health_ports.py` listens on both.
-
-In ServiceHealth, `is_healthy` means that the node has received the Services and set up their forwarding.
-`failing_since` is the Unix time since which it is unhealthy, or None. `is_leaving` means that the Node has a
-deletionTimestamp or the taint ToBeDeletedByClusterAutoscaler. `mode` is what forwards connections to
-Services: "nftables" or "userspace". `ip_versions` has the node's IP families, 4 or 6.
+"""Builds the responses of kube-proxy's health endpoints.
 
 Source: Kubernetes, pkg/proxy/healthcheck/proxy_health.go.
 """

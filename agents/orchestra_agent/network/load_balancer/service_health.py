@@ -1,8 +1,6 @@
 """Serves spec.healthCheckNodePort, which tells an external load balancer whether to use this node.
 
-Only LoadBalancer Services with externalTrafficPolicy Local have such a port. The node agent's loop for
-LoadBalancer Services (`announcer.py`) calls `set` and `sync`. The catalog is the node's copy of all Services
-and EndpointSlices.
+Only LoadBalancer Services with externalTrafficPolicy Local have such a port.
 
 Source: Kubernetes, pkg/proxy/healthcheck/service_health.go.
 """
@@ -42,13 +40,11 @@ class HealthChecks:
         self._is_healthy = is_healthy
         # The health check port of each Service that has one.
         self.ports: dict[ServiceKey, int] = {}
-        # The inverse of `ports` as of the last `sync`, and whether `ports` has changed since. A ProxyPort is
-        # a port number with a protocol, which is TCP by default.
+        # The inverse of `ports` as of the last `sync`, and whether `ports` has changed since.
         self._service_by_port: dict[ProxyPort, ServiceKey] = {}
         self._changed = False
         self._responder = HealthResponder()
-        # The listening sockets. `sync` later supplies the IP address to bind them to. `rng` adds jitter to
-        # the retries for a port that cannot be bound.
+        # `sync` later supplies the IP address to bind the sockets to.
         self._listeners = NodePortListeners(
             address="", accept=self._accept, on_port=self._report, rng=random.Random()
         )
@@ -62,7 +58,6 @@ class HealthChecks:
 
     async def sync(self, address: str) -> None:
         """Listens on the ports at the node's address."""
-        # This rebinds the sockets if the address has changed.
         await self._listeners.move(address)
         if self._changed:
             self._service_by_port = {ProxyPort(port): key for key, port in self.ports.items()}
@@ -86,9 +81,6 @@ class HealthChecks:
         """Returns the response for a Service. It is the same for every path."""
         exists = self._catalog.service(key) is not None
         slices = self._catalog.slices(key) if exists else ()
-        # The weight is the number of ready endpoints on this node. Orchestra can scale an idle Service's pods
-        # to zero, and start them when a client connects to any node. While they are scaled to zero, the
-        # weight is 1, so that the load balancer still sends clients.
         node_weight = weight(slices, self._node)
         is_healthy = self._is_healthy()
         body = {

@@ -1,8 +1,7 @@
 """Decides whether a LoadBalancer address is this node's to announce, in a cluster with several sites.
 
-A site is a group of machines on one private network. An address belongs to the site whose network contains
-it. If two sites use the same range, it belongs to the one with the oldest node: at the other site, the
-address may be some other device's. `announcer.py` calls this module, which does no I/O.
+An address belongs to the site whose network contains it. If two sites use the same range, it belongs to the
+one with the oldest node: at the other site, the address may be some other device's.
 """
 
 from collections.abc import Collection

@@ -1,16 +1,7 @@
 """Answers ARP and NDP on one Ethernet interface (*link*), for this node's LoadBalancer addresses.
 
-`announcer.py` starts a *speaker*, as MetalLB calls it, on each link that has such addresses. The speaker
-drives the election (`election.py`) in which the node agents choose one *holder* for each address. They do so
-by sending *advertisements* to each other, while an *announcement* is a gratuitous ARP or NDP message to the
-link's other machines.
-
-`Blocks` is a set of addresses, stored as a dict from a prefix (an address without its last byte) to a bitmap
-of last bytes. For example, 10.0.0.5 is bit 5 of the bitmap for 10.0.0. `add(blocks, prefix, bits)` ORs `bits`
-into the prefix's bitmap.
-
-`Election` is a state machine without I/O. `elapse` advances its clock, `wait_ms` is the time until its `step`
-has something to do, and `step` returns what to announce and to advertise.
+A *speaker*, as MetalLB calls it, runs on each link that has such addresses, and drives that link's
+`Election`.
 
 The speaker has a thread of its own, so that it keeps advertising while the agent's event loop is busy.
 Otherwise another node would take over this node's addresses, and so break the clients' connections. That
@@ -174,11 +165,9 @@ class Speaker:
                 self._report(known)
 
     def _receive(self) -> None:
-        # A sibling is another agent on this machine. Its messages arrive over loopback, so they do not prove
-        # that the link works.
+        # A sibling's messages arrive over loopback, so they do not prove that the link works.
         for advertisement, is_sibling in self._sockets.advertisements():
             self._election.handle_advertisement(advertisement, is_sibling=is_sibling)
-        # The queries are ARP requests and NDP neighbour solicitations.
         for query in self._sockets.address_queries():
             if contains(self._election.held, query.target):
                 self._sockets.send(arp_ndp.reply_frame(query, self._mac))

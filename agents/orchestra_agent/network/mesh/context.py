@@ -10,8 +10,6 @@ from orchestra_agent.settings import AgentSettings
 
 
 class MeshContext(NamedTuple):
-    """The parts of the agent that the mesh works with."""
-
     settings: AgentSettings
     names: KernelNames
     topology: Topology

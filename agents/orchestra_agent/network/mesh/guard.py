@@ -1,8 +1,7 @@
 """Generates the nftables table that keeps traffic which is meant to be encrypted off all other devices.
 
 The routes already send such packets into WireGuard. The table also drops them if another program has removed
-a route or a routing rule, and it drops plaintext packets that claim to come from an encrypted peer. This
-module does no I/O. `node_mesh.py` commits the commands.
+a route or a routing rule, and it drops plaintext packets that claim to come from an encrypted peer.
 """
 
 from collections.abc import Iterable

@@ -1,4 +1,4 @@
-"""Entry point of the subprocess that generates WireGuard keys for `keys.py`.
+"""Entry point of the subprocess that generates WireGuard keys.
 
 Its argument is the number of keys. For each, it prints a line with the private and the public key in hex.
 """

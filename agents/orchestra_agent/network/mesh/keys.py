@@ -1,8 +1,8 @@
 """The node's WireGuard keys, and the file in which they stay. No private key ever leaves the machine.
 
 A node has a current key and a next key, and publishes both public keys. Other nodes accept the next key in
-advance, so a rotation works even for a node that is cut off while it happens. `node_mesh.py` decides when to
-rotate. The functions block, and raise OSError.
+advance, so a rotation works even for a node that is cut off while it happens. The functions block, and raise
+OSError.
 """
 
 import json

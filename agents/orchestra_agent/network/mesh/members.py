@@ -1,6 +1,5 @@
 """Derives what this node has to configure from the masters' list of the mesh's members. It does no I/O.
 
-`node_mesh.py` calls `plan_mesh` whenever that list, the cluster's topology or the machine's address changes.
 Addresses in the list come from other nodes, so `plan_mesh` ignores each address that would divert this
 machine's local traffic or the cluster's own ranges.
 """

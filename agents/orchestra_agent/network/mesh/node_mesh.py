@@ -1,8 +1,6 @@
 """Keeps this node's WireGuard device, routes and keys in their desired state, and exchanges the probes.
 
-The decisions are made elsewhere: `members.py`
-derives the plan, `paths.py` chooses the paths, and `keys.py` says when to rotate. Everything is left in the
-kernel when the agent exits, so pods stay connected while it restarts.
+Everything is left in the kernel when the agent exits, so pods stay connected while it restarts.
 """
 
 import asyncio

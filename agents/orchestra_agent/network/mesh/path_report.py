@@ -1,7 +1,4 @@
-"""Describes a node's paths through the mesh for `orchestra mesh status`, `doctor` and the dashboard.
-
-`node_mesh.py` imports it when a master asks. It does no I/O.
-"""
+"""Describes a node's paths through the mesh for `orchestra mesh status`, `doctor` and the dashboard."""
 
 from typing import Final
 

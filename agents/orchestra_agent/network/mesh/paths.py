@@ -1,7 +1,7 @@
 """Chooses the path to each peer: the direct tunnel if it works, and otherwise a relay. It does no I/O.
 
-`node_mesh.py` sends the probes, and applies `wanted_peers` to the WireGuard device. All times are seconds of
-a monotonic clock.
+The caller sends the probes, and applies `wanted_peers` to the WireGuard device. All times are seconds of a
+monotonic clock.
 
 WireGuard accepts a source address only from the peer to which it also sends that address. So two nodes must
 agree on their path. They do so without negotiating, because both apply the same rules to the same facts:

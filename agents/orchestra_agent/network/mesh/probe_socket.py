@@ -46,7 +46,6 @@ class ProbeSocket:
             self._socket.sendto(probe.SerializeToString(), (str(receiver), PROBE_PORT))
 
     def close(self) -> None:
-        """Closes the socket."""
         asyncio.get_running_loop().remove_reader(self._socket.fileno())
         self._socket.close()
 

@@ -1,7 +1,6 @@
 """The state of the direct WireGuard tunnel to one peer: whether it works, and which endpoint to try next.
 
-`paths.py` has one `Tunnel` for each peer. This module does no I/O. All times are seconds of a monotonic
-clock.
+All times are seconds of a monotonic clock.
 
 Two peers behind NAT connect by hole punching. Each sends packets to the endpoint at which a third member sees
 the other. The outgoing packets open each side's NAT for the incoming ones.

@@ -1,4 +1,4 @@
-"""Creates a WireGuard device with wireguard-go. `device.py` calls this module if the kernel has no WireGuard.
+"""Creates a WireGuard device with wireguard-go, if the kernel has no WireGuard.
 
 Releases of wireguard-go before 2023, such as Debian 12's, hand the kernel each decrypted packet separately.
 Each packet then passes connection tracking, nftables and routing by itself, which costs a quarter of the

@@ -1,15 +1,13 @@
 """Generates the static part of a node's nftables table, and documents the layout of the whole table.
 
 Each node has one table for each IP family, named `orchestra-` plus an id of the node, which does the work of
-kube-proxy. `ruleset.py` calls this module, and then adds elements and chains for each frontend: an address,
-protocol and port that clients connect to.
+kube-proxy. `Ruleset` adds elements and chains for each frontend: an address, protocol and port that clients
+connect to.
 
-Several nodes may share a machine, so each table skips the traffic of the other nodes. For example,
-`orchestra up` runs a whole cluster on one machine. Its nodes are "on loopback": their IPs are in 127.0.0.0/8.
+Several nodes may share a machine, so each table skips the traffic of the other nodes. The nodes of `orchestra
+up` are "on loopback": their IPs are in 127.0.0.0/8.
 
-A `NetworkLayout` has the node's IP address and the names of its network devices, and a `FamilyRanges` has the
-address ranges of one IP family. The gateway address is the node's own address in its pod CIDR. It is assigned
-to the "gateway device", a bridge without ports. A "pod device" is the node's end of a pod's veth pair.
+A "pod device" is the node's end of a pod's veth pair.
 
 The base chains, in the order in which a packet meets them:
 
@@ -151,7 +149,6 @@ def _sets(layout: NetworkLayout, family: FamilyRanges) -> str:
     ip = family_keyword(family.version)
     address = f"ipv{family.version}_addr"
     frontend = f"{address} . inet_proto . inet_service"
-    # `pod_numbers` are the offsets in the node's pod CIDR that pods may get as their addresses.
     numbers = list(layout.pod_numbers)
     if layout.allows_host_namespace:
         # The namespace of the node's hostNetwork pods is linked like a pod.
@@ -300,7 +297,6 @@ def _filter_chains(layout: NetworkLayout, family: FamilyRanges) -> str:
     """Returns the chains that drop spoofed and unwanted packets, and that clamp the MSS."""
     ip = family_keyword(family.version)
     names = layout.names
-    # The /24 on loopback that has the nodes of `orchestra up`, or None if this node is not one of them.
     loopback_nodes = layout.loopback_nodes
     except_nodes = _if(loopback_nodes is not None, f"ip daddr != {loopback_nodes}")
     # Pods cannot reach an API server at 127.0.0.1, which in a pod is the pod itself. So such a server also

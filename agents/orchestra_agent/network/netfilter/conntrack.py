@@ -1,9 +1,6 @@
 """Lists and deletes the kernel's connection tracking entries over netlink, like the `conntrack` tool.
 
-The node agent uses it to delete UDP flows whose endpoint has left a Service, to delete flows that a
-NetworkPolicy forbids, and to look for open connections before an idle workload is scaled to zero. A frontend
-(`NatFrontend`) is the IP address, protocol and port at which clients reach a Service or a hostPort. Functions
-that call the kernel block, and raise OSError.
+Functions that call the kernel block, and raise OSError.
 
 Source: linux/netfilter/nfnetlink_conntrack.h, net/netfilter/nf_conntrack_netlink.c.
 """
@@ -135,8 +132,6 @@ def delete_stale_flows(endpoints: Mapping[NatFrontend, Collection[Address]]) -> 
     """Deletes each UDP flow that goes to one of these frontends, but not to one of its current endpoints.
 
     A UDP flow is never closed, so a client that keeps sending would otherwise stay with a removed endpoint.
-    The decorator runs this in the network namespace that has the pods' routes and NAT rules: the machine's
-    own if the agent runs as root, and otherwise a separate one.
     """
     ports = {frontend.port for frontend in endpoints}
     only_udp = _dump_filter(socket.IPPROTO_UDP)

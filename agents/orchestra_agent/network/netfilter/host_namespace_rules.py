@@ -1,7 +1,7 @@
 """Generates the nftables table inside a node's host namespace. It does no I/O.
 
 The host namespace is the network namespace that the hostNetwork pods of one node of `orchestra up` share.
-`pod_network/host_namespace.py` explains it, and calls this module.
+`pod_network/host_namespace.py` explains it.
 
 Programs in the namespace use the node's address, such as 127.77.0.12. On the machine, that loopback address
 is the machine's own, so the machine reaches the namespace at its "link address" in the node's pod CIDR. The

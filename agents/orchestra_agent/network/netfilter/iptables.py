@@ -1,13 +1,11 @@
 """Lets pods' packets through an iptables firewall that drops by default, as kube-proxy and flannel do.
 
-Docker and ufw set up such firewalls. No rule in the node agent's own nftables table can accept a packet that
+Docker and ufw set up such firewalls. No rule in the agent's own nftables table can accept a packet that
 another table drops. So each built-in iptables chain that drops by default gets a jump to a chain of the
 agent. The jump is placed just before the default drop, which is the chain's policy or a rule that drops
 everything. Packets that the administrator's rules drop explicitly therefore stay dropped.
 
-Several nodes may run on one machine, as in a local test cluster, so each has its own chains. `KernelNames`
-has the names of one node's chains. A `NetworkLayout` holds these names, and one `FamilyRanges` per IP family,
-whose `cluster_cidr` is the address range of all pods.
+Several nodes may run on one machine, as in a local test cluster, so each has its own chains.
 
 `accept_commands` and `removal_commands` only compute commands. The other public functions block, and raise
 OSError.

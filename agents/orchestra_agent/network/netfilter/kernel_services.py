@@ -1,14 +1,10 @@
 """Keeps a node's nftables tables in sync with the cluster's Services and with hostPorts, like kube-proxy.
 
-A frontend is an address, protocol and port that clients connect to. Its owner is a Service, a pod with
-hostPorts, or another part of the node agent, such as its DNS server. `KernelServices` records which owners
-have changed, has `Ruleset` compute the commands for them, and runs `nft`. It also watches netlink
-notifications, and rewrites the tables if another program changes them. `NodeNetwork` sets the layout (the
-node's address ranges and device names), and calls `sync` after each batch of updates from the control plane.
+A frontend's owner is a Service, a pod with hostPorts, or another part of the agent, such as its DNS server.
+`KernelServices` records which owners have changed, has `Ruleset` compute the commands for them, and runs
+`nft`. It also watches netlink notifications, and rewrites the tables if another program changes them.
 
-A frontend's `NatTarget` says where its connections go, and which clients may connect. The `catalog` is the
-node's copy of all Services and EndpointSlices. A flow is an entry of the kernel's connection tracking. A UDP
-flow is stale if it leads to an endpoint that its frontend no longer has.
+A UDP flow is stale if it leads to an endpoint that its frontend no longer has.
 """
 
 import asyncio
@@ -50,10 +46,7 @@ FrontendProvider = Callable[[NetworkLayout], Mapping[NatFrontend, NatTarget]]
 
 
 class ScaleToZeroHooks(Protocol):
-    """Holds the packets to Services that are scaled to zero, until a pod has started.
-
-    `scale_to_zero/packet_holder.py` implements it, with a netfilter queue.
-    """
+    """Holds the packets to Services that are scaled to zero, until a pod has started."""
 
     async def attach(self, rules: Ruleset) -> None:
         """Opens the queue. Called after the chains for holding packets were added to the tables."""
@@ -83,7 +76,6 @@ class KernelServices:
         # Called after each sync that had changes to write, with the monotonic time at which it began.
         self.on_synced: Callable[[float], None] = lambda began: None
         # Called when another program may have changed any nftables table, not only this agent's.
-        # `routing/firewall.py` then checks again whether the machine's firewall lets the pods' packets pass.
         self.on_foreign_change: Callable[[], None] = lambda: None
         # Holds the packets to Services that are scaled to zero. None until a Service can scale to zero.
         self.holder: ScaleToZeroHooks | None = None
@@ -340,7 +332,6 @@ class KernelServices:
                 self.holder.release()
         # This agent's own large transactions overflow the socket's buffer, which says nothing about others.
         is_own_loss = not notification and self._is_committing
-        # `is_foreign_change` is true if the table is not one of Orchestra's, and if notifications were lost.
         may_affect_other_tables = nftables.is_foreign_change(notification) and not is_own_loss
         if is_external or may_affect_other_tables:
             self.on_foreign_change()
@@ -356,8 +347,8 @@ class KernelServices:
         if service is None:
             return {}
         slices = self._catalog.slices(owner)
-        # True while the Services come from this node's disk, and the control plane has not confirmed them.
-        # Readiness may then be out of date, so a port without ready endpoints uses the unready ones.
+        # While the catalog is `offline`, readiness may be out of date, so a port without ready endpoints uses
+        # the unready ones.
         offline = self._catalog.offline
         return frontends_of(
             service,

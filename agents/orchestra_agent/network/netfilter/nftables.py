@@ -1,14 +1,7 @@
-"""The node agent's interface to nftables, for the tables of Services and of NetworkPolicies.
-
-The node agent is Orchestra's kubelet. Several nodes may share one machine, so each has its own names for its
-tables, which `KernelNames` provides.
+"""The agent's interface to nftables, for the tables of Services and of NetworkPolicies.
 
 `commit` runs the program `nft` with commands as text. `commit_requests` and all queries use netlink directly,
 which is much faster than starting a process. All functions block.
-
-The tables belong to the node's "pod network", with the node's ends of the pods' veth pairs. An agent that
-runs as root keeps that in the machine's own network namespace, and a rootless agent in a separate one.
-`@netns.in_pod_network` runs a function in that namespace.
 """
 
 import errno

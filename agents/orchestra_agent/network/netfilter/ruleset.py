@@ -1,9 +1,5 @@
 """Turns changes of Services and hostPorts into nftables commands that touch only what has changed.
 
-A frontend is an address, protocol and port that clients connect to. Its "target" holds its endpoints and
-options. `kernel_services.py` passes frontends to a `Ruleset`, and runs the resulting commands. This module
-does no I/O.
-
 A node has one nftables table for each IP version. `base_rules.py` declares the chains, sets and maps that
 always exist, and explains them. For each frontend, this module adds:
 
@@ -19,13 +15,9 @@ always exist, and explains them. For each frontend, this module adds:
 With externalTrafficPolicy Local, a frontend has a twin with `from_outside` set, for clients outside the
 cluster. The twin uses separate maps and chains, whose names begin with `outside_`.
 
-Orchestra can scale a Service's idle workload to zero. A target has `scales_to_zero` if its Service is set up
-for that, and `holds_connections` while it is at zero: new connections then wait in HOLDING_CHAIN until a pod
-has started. The set USED_SET measures how long each frontend with `scales_to_zero` has been idle.
-
-A `NetworkLayout` has the node's network settings: its own `address`, the pod and Service CIDRs of each IP
-family (`families`), and `names`. The latter, a `KernelNames`, has the names of the node's network devices and
-of its nftables table. They differ from node to node, so that one machine can run several nodes.
+A target has `scales_to_zero` if its Service can scale to zero, and `holds_connections` while it is at zero:
+new connections then wait in HOLDING_CHAIN until a pod has started. The set USED_SET measures how long each
+frontend with `scales_to_zero` has been idle.
 """
 
 import hashlib
@@ -120,8 +112,7 @@ class Ruleset:
         # The elements of the set `nodes`.
         self._nodes: set[Ip] = set()
         self._has_holding_chains = False
-        # The changes since the last call of `take_transaction`. `tunnel_guard` returns the rules that let
-        # only nodes send packets into the VXLAN tunnel.
+        # The changes since the last call of `take_transaction`.
         self._pending = Transaction(
             [*table_removal_commands(layout.names, self.versions), tunnel_guard(layout)]
         )
@@ -260,8 +251,8 @@ class Ruleset:
             return {("docker_dns", protocol_and_port): values[0]}
         key = f"{frontend.ip} . {protocol_and_port}"
         if target.rank is Rank.MASTER:
-            # This frontend is a master, one of the cluster's API servers, and gets no NAT. Pods' packets to
-            # 127.0.0.0/8 are normally dropped. The set `masters` lets them reach a master on such an address.
+            # This frontend is a master, and gets no NAT. Pods' packets to 127.0.0.0/8 are normally dropped.
+            # The set `masters` lets them reach a master on such an address.
             return {("services", key): " : accept", ("masters", key): ""}
         if target.rank is Rank.EXEMPT:
             # Other addresses that get no NAT, such as the cluster IP of a Service that the label
@@ -299,7 +290,6 @@ class Ruleset:
         if target.scales_to_zero and not self._has_holding_chains:
             self._has_holding_chains = True
             self._pending.adds_holding_chains = True
-            # `sleep_table` returns the nft text that adds HOLDING_CHAIN, USED_SET and their rules.
             for family in self.layout.families:
                 self._append(sleep_table(self.layout.names, family.version))
         if target.endpoints and (version, chain) not in self._balancing_chains:

@@ -1,8 +1,6 @@
 """Warns when a Service's node port shadows a program that listens on the same port of the machine.
 
-The nftables rules intercept the packets first, so such a program gets no clients and sees no error. The node
-agent (Orchestra's kubelet and kube-proxy) runs this check. It serves some node ports without nftables,
-through its "userspace proxy", which listens on them and relays the connections.
+The nftables rules intercept the packets first, so such a program gets no clients and sees no error.
 """
 
 import asyncio
@@ -32,9 +30,7 @@ Port = tuple[str, int]
 class ShadowedPortReporter:
     """Compares the node ports with the machine's listening sockets, and records an Event for each conflict.
 
-    `catalog` has the cluster's Services and their EndpointSlices (`slices`). `layout` returns the node's
-    network configuration, or None while the node cannot give pods their own IPs. Nothing is reported then.
-    `record_event` records an Event about a Service. The Event's content is in the `RecordEvent`.
+    `layout` returns None while the node has no pod network. Nothing is reported then.
     """
 
     def __init__(
@@ -93,7 +89,7 @@ class ShadowedPortReporter:
             # If the userspace proxy serves the node port, the listening socket may be the agent's own.
             if service is None or not kernel_serves_node_ports(service, self._catalog.slices(key), layout):
                 continue
-            # An Event expires after an hour, so it is recorded again every half hour (REPORT_AGAIN_S).
+            # An Event expires after an hour, so it is recorded again every half hour.
             if now - self._reported_at.get(conflict, -math.inf) >= REPORT_AGAIN_S:
                 self._reported_at[conflict] = now
                 program = await asyncio.to_thread(program_on_port, address, number, protocol)

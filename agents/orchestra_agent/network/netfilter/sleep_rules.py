@@ -1,8 +1,7 @@
 """Generates the part of a node's nftables table that implements scaling to zero.
 
-A Service can opt in to having its workload scaled to zero while it is idle. It is then asleep until a client
-connects. `ruleset.py` adds these rules once, for the first Service that has opted in. `base_rules.py`
-explains the rest of the table. A frontend is an address, protocol and port of a Service.
+The rules are added once, for the first Service that has opted in. `base_rules.py` explains the rest of the
+table.
 
 Holding connections: while a Service is asleep, the verdict map `services` sends its packets to the chain
 `asleep`. That chain puts the first packet of each connection into a netfilter queue, where
@@ -29,16 +28,11 @@ USED_SECONDS: Final = 400 * 86_400
 
 
 def sleep_table(names: KernelNames, version: int) -> str:
-    """Returns the nft text that adds the chains and sets to the table of one IP family.
-
-    `names.table` is the name of this node's nftables table, and `version` is 4 or 6.
-    """
-    # This is "ip" or "ip6".
+    """Returns the nft text that adds the chains and sets to the table of one IP family."""
     ip = family_keyword(version)
     frontend = f"ipv{version}_addr . inet_proto . inet_service"
     destination = f"{ip} daddr . meta l4proto . th dport"
     original_destination = f"ct original {ip} daddr . meta l4proto . ct original proto-dst"
-    # WITH_PORTS matches the protocols that have ports: TCP, UDP and SCTP.
     # The chain `refused` exists already, and nft appends to a chain that is declared again.
     return f"""table {ip} {names.table} {{
     set {USED_SET} {{ type {frontend}; flags dynamic, timeout; timeout {USED_SECONDS // 86_400}d; }}

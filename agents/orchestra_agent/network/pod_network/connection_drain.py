@@ -1,8 +1,8 @@
 """Delays the shutdown of a pod until it has sent some data on each of its incoming TCP connections.
 
 A server that closes its listening socket on SIGTERM resets the connections that it has not accepted yet. So
-the node agent waits here after the pod has been removed from its Services, and before it sends SIGTERM. Data
-that the server has sent on a connection proves that it has accepted that connection.
+the agent waits here after the pod has been removed from its Services, and before it sends SIGTERM. Data that
+the server has sent on a connection proves that it has accepted that connection.
 
 Source: sock_diag(7), struct tcp_info in linux/tcp.h.
 """

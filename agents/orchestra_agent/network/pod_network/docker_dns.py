@@ -1,8 +1,8 @@
 """Lets a pod reach the node's DNS server at 127.0.0.11, the address of Docker's embedded DNS server.
 
-Many Compose projects name that address in the configuration of nginx or HAProxy. `links.py` calls this for
-each pod with Docker options. The pod sends its packets for that address to the node, and not to its own
-loopback device. There, the map `docker_dns` of `netfilter/base_rules.py` translates them.
+Many Compose projects name that address in the configuration of nginx or HAProxy. A pod with Docker options
+sends its packets for that address to the node, and not to its own loopback device. There, the map
+`docker_dns` of `netfilter/base_rules.py` translates them.
 """
 
 from ipaddress import ip_network

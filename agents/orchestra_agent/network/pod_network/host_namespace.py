@@ -5,8 +5,8 @@ hostNetwork pods ran in the machine's network, only one pod of a DaemonSet could
 agent with `--host-network=namespace` runs these pods in the node's *host namespace*, which they share with
 each other. The agent itself, its ingress proxy and its nftables rules stay in the machine's network.
 
-The spawner (the parent of all containers) creates the namespace for the first such pod, and holds it until
-the spawner ends. The kernel then removes it with its devices and rules. This module connects it:
+The spawner creates the namespace for the first such pod, and holds it until the spawner ends. The kernel then
+removes it with its devices and rules. This module connects it:
 
 - It is linked to the pod network like a pod, with the first address of the node's pod CIDR, which no pod
   gets. That is its *link address*.
@@ -14,8 +14,6 @@ the spawner ends. The kernel then removes it with its devices and rules. This mo
 - On the machine, the ports that its pods use are forwarded from the node's address to the link address, like
   hostPorts. All other ports of the node's address still lead to the machine.
 - Services send connections directly to the link address (see `services/frontends.py`).
-
-`pods/sandboxes/network_attachment.py` adds and removes the pods, and `NodeNetwork` runs `HostNamespace.run`.
 """
 
 import asyncio
@@ -63,9 +61,8 @@ class _Pod(NamedTuple):
 class HostNamespace:
     """Keeps the node's host namespace connected, and forwards the ports of its pods, while it has any pods.
 
-    `rules` writes the node's nftables rules on the machine. `layout` returns the node's address ranges, or
-    None without a pod network, and `mtu` the MTU for new links. `device_lock` is held by all code that
-    changes the devices of pods.
+    `layout` returns the node's address ranges, or None without a pod network, and `mtu` the MTU for new
+    links. `device_lock` is held by all code that changes the devices of pods.
     """
 
     def __init__(

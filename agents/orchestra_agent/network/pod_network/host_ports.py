@@ -1,15 +1,14 @@
-"""Keeps track of the host's ports that this node's pods use. `pods/sandboxes/ports.py` calls it.
+"""Keeps track of the host's ports that this node's pods use.
 
-There are two kinds. A hostPort is a fixed port from a pod's manifest. A *reservation* exists only in
-Orchestra, which can also run on nodes where pods get no IP addresses of their own. There the node agent
-(Orchestra's kubelet) chooses a free port of the node from `--port-range` for each containerPort without a
-hostPort. The container learns the choice from the environment: PORT for its first port, and PORT_<NAME> for
-each named one.
+There are two kinds. A hostPort is a fixed port from a pod's manifest. A *reservation* is for a node without a
+pod network. There the agent chooses a free port of the node from `--port-range` for each containerPort
+without a hostPort. The container learns the choice from the environment: PORT for its first port, and
+PORT_<NAME> for each named one.
 
-Several agents may share a machine, as in the local cluster of `orchestra up`. So a reservation is an abstract
-Unix socket with the port in its name: only one process can bind it, and it is freed when that process exits.
-Ports in the kernel's ephemeral range are not chosen, because an outgoing connection could take such a port
-before the container listens.
+Several agents may share a machine, as under `orchestra up`. So a reservation is an abstract Unix socket with
+the port in its name: only one process can bind it, and it is freed when that process exits. Ports in the
+kernel's ephemeral range are not chosen, because an outgoing connection could take such a port before the
+container listens.
 """
 
 import asyncio
@@ -110,7 +109,6 @@ class PortReservations:
         self._terminating.add((protocol, address or ANY_ADDRESS, port))
 
     def remove_host_port(self, address: str, port: int, protocol: str) -> None:
-        """Frees a hostPort."""
         key = (protocol, address or ANY_ADDRESS, port)
         self._host_ports.discard(key)
         self._terminating.discard(key)
@@ -143,7 +141,6 @@ class PortReservations:
         """Reserves a port. Returns False if an agent on this machine has already reserved it."""
         if port in self._reserved:
             return False
-        # This binds the abstract Unix socket, or returns None if its name is taken.
         lock = try_lock_name(f"orchestra-port-{port}")
         if lock is None:
             return False
@@ -151,7 +148,6 @@ class PortReservations:
         return True
 
     def release(self, port: int) -> None:
-        """Frees a reserved port."""
         lock = self._reserved.pop(port, None)
         if lock is not None:
             lock.close()
@@ -174,7 +170,6 @@ class PortReservations:
 
 def _is_free(address: str, port: int, protocol: str) -> bool:
     # Both wildcard addresses are checked, because a program that listens on [::] accepts IPv4 too.
-    # `bind_error` tries to bind, and returns the errno, or 0 on success.
     errors = {bind_error(host, port, protocol) for host in (address, *_WILDCARD_ADDRESSES)}
     # Other errors do not mean that the port is taken. For example, the machine may have no IPv6.
     return errors.isdisjoint((errno.EADDRINUSE, errno.EACCES))

@@ -1,12 +1,7 @@
 """Connects pods to the node's pod network, and forwards their hostPorts.
 
 A pod's link is the veth pair between its network namespace and the node, and its device is the node's end of
-that pair. `pods/sandboxes` calls `PodLinks` when a pod starts and ends. `routing/node_routes.py` calls it to
-replace links that something has deleted.
-
-A pod number is the offset of a pod's address in the node's pod CIDR, and `pod_number_of` returns 0 for an
-address that is not one of this node's pod addresses. A frontend is an address, protocol and port that the
-nftables rules forward to a target. A master is a control-plane server.
+that pair.
 """
 
 import asyncio
@@ -64,28 +59,21 @@ _START_PERIODS_MAX = 20
 
 
 class PodLinks:
-    """The parts of the node's network that pods use. `NodeNetwork` creates this object and configures it."""
+    """The parts of the node's network that pods use."""
 
     def __init__(self, catalog: ServiceCatalog | None = None, proxy: NodePortProxy | None = None) -> None:
-        # Normally nftables rules forward hostPorts. But a node agent that is not root (`is_rootless`) keeps
-        # the pod network and its rules in a separate network namespace, which connections to the machine
-        # never enter. It also needs `proxy`, which listens on the machine's ports and relays to the pods.
+        # Normally nftables rules forward hostPorts. But a rootless agent keeps the pod network and its rules
+        # in a separate network namespace, which connections to the machine never enter. It also needs
+        # `proxy`, which listens on the machine's ports and relays to the pods.
         self._proxy = proxy if netns.pod_network.is_rootless else None
         # References to running tasks, so that they are not garbage collected.
         self._proxy_syncs: set[asyncio.Task[object]] = set()
-        # The node's copy of the cluster's Services and their endpoints.
         self._catalog = catalog or ServiceCatalog()
-        # The nftables rules for Services and hostPorts.
         self.rules = KernelServices(self._catalog)
-        # Allocates the pods' addresses.
         self.pool = AddressPool()
-        # Enforces NetworkPolicies.
         self.policies = PolicyGate()
-        # Exempts from hostPort forwarding the loopback addresses on which the machine's own programs listen.
-        # For example, a pod with the hostPort 53 must not get the queries for a resolver on 127.0.0.1:53.
         self.loopback = LoopbackExemptions(self.rules)
-        # The node's address ranges and device names. None while the node has no pod network. New pods then
-        # get no IP addresses of their own, and run in the node's network namespace.
+        # None while the node has no pod network. New pods then run in the node's network namespace.
         self.layout: NetworkLayout | None = None
         # For the DNS server: the namespaces that each pod with Docker options searches, by its primary
         # address.
@@ -170,7 +158,7 @@ class PodLinks:
     async def wait_for_starts(self) -> None:
         """Waits for a pause in a burst of pod starts, but for two seconds at most.
 
-        `routing/node_routes.py` calls this before it syncs routes and devices, as a sync delays new pods.
+        Call it before syncing routes and devices, as a sync delays new pods.
         """
         for _ in range(_START_PERIODS_MAX):
             if time.monotonic() >= self._last_connect_at + _POD_START_SECONDS:
@@ -215,7 +203,6 @@ class PodLinks:
         Each `containerPort` must be the port on which the container really listens, even if its manifest
         declares another one.
         """
-        # "Extra" frontends are those that do not come from a Service.
         self.rules.set_extra_frontends(uid, lambda layout: host_port_frontends(layout, addresses, ports))
         self.loopback.set_host_ports(uid, ports)
         self._proxy_host_ports(uid, addresses[0], ports)
@@ -277,14 +264,11 @@ def host_port_frontends(
             # The address 0 of either family is its wildcard address.
             default_ip = layout.address if layout.address.is_loopback else type(pod_ip)(0)
             host_ip = parse_ip(port.hostIP) if port.hostIP else default_ip
-            # `layout.family` returns None if this node's pods get no addresses of that IP version.
             if host_ip is None or host_ip.version != pod_ip.version or not layout.family(host_ip.version):
                 continue
             # The address must belong to this machine, so that a pod cannot take over another machine's
             # traffic.
             if is_assigned(str(host_ip)):
                 frontend = NatFrontend(host_ip, PROTOCOL_NUMBERS[port.protocol], port.hostPort)
-                # The rank decides which target wins if a Service uses the same address and port. Rank.NODE
-                # is the one for hostPorts and node ports.
                 frontends[frontend] = NatTarget(Rank.NODE, (Address(str(pod_ip), port.containerPort),))
     return frontends

@@ -3,9 +3,6 @@
 A hostPort applies to every address of the machine, and the nftables rules see a packet before any socket
 does. So a pod would get the clients of a local resolver or database that has the same port number. This
 module finds such programs, and has the nftables rules skip the DNAT for their loopback address and port.
-
-A "frontend" is an address, protocol and port that the rules match. Its `NatTarget` says what they do with its
-connections. If several targets are set for one frontend, their `Rank` decides which one applies.
 """
 
 import asyncio
@@ -31,10 +28,7 @@ _LOCALHOST: Final = IPv4Address("127.0.0.1")
 
 
 class LoopbackExemptions:
-    """Exempts a loopback address from the NAT rules if a program listens there on a hostPort's number.
-
-    `rules` writes the nftables rules of Services and hostPorts to the kernel.
-    """
+    """Exempts a loopback address from the NAT rules if a program listens there on a hostPort's number."""
 
     def __init__(self, rules: KernelServices) -> None:
         self._rules = rules
@@ -71,9 +65,8 @@ class LoopbackExemptions:
         }
         if exempt != self._exempt:
             self._exempt = exempt
-            # This replaces the previous exemptions. `rules` calls `provider` with the node's network
-            # configuration, whose `family(version=4)` is None if pods have no IPv4 addresses. No hostPort
-            # applies to 127.0.0.0/8 then, so nothing needs an exemption.
+            # If pods have no IPv4 addresses, no hostPort applies to 127.0.0.0/8, so nothing needs an
+            # exemption.
             self._rules.set_extra_frontends(
                 name="loopback", provider=lambda layout: exempt if layout.family(version=4) else {}
             )

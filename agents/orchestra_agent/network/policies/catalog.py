@@ -1,12 +1,11 @@
 """The node's copy of its NetworkPolicies, and the matching of pods against them. It does no I/O.
 
-The control plane resolves each pod or namespace selector in a rule's `from` or `to` into a *group*: an id and
-the addresses of the selected pods. It sends a node the policies that select the node's pods, and their
-groups. `enforcer.py` passes these updates to `PolicyCatalog.apply`.
+The leader resolves each pod or namespace selector in a rule's `from` or `to` into a *group*: an id and the
+addresses of the selected pods. It sends a node the policies that select the node's pods, and their groups.
 
-`agent.Order` is the protobuf message for one update from the control plane to a node. Its bytes field
-`object.policy` holds another message, `wire.Piece`, with a policy, a whole group, or some members of a group
-(see policies_v1.proto). If the order's `removed` is set, the node deletes that policy, group or members.
+An update's bytes field `object.policy` holds a `wire.Piece`, with a policy, a whole group, or some members of
+a group (see policies_v1.proto). If the update's `removed` is set, the node deletes that policy, group or
+members.
 
 A *target group* is a group whose members have a protocol and a port as well as an address. Egress rules use
 it for named ports, because the same name may stand for a different port number in each destination pod.
@@ -116,7 +115,6 @@ class PolicyCatalog:
         return bool(self._policies)
 
     def policies(self) -> Iterable[CompiledPolicy]:
-        """Returns all policies."""
         return self._policies.values()
 
     def policies_of(self, pod: core.Pod) -> PodPolicies | None:

@@ -1,6 +1,6 @@
 """Sorts IP addresses into classes that a node's NetworkPolicies treat alike. It does no I/O.
 
-A *peer* is a set of addresses that a rule names: a *group* of pods that the control plane has resolved from a
+A *peer* is a set of addresses that a rule names: a *group* of pods that the leader has resolved from a
 selector, or the *ranges* of a rule's ipBlocks, written as "FIRST-LAST,FIRST-LAST". A *class* is the set of
 peers that an address belongs to, and has a number. The nftables table first maps a packet's remote address to
 these numbers, and then looks up the allowed ports by (local pod, number). So a rule that allows 1,000
@@ -9,8 +9,6 @@ addresses of one class needs only one entry for each local pod (see `table.py`).
 Groups and ranges are classified separately. So an address has a class for the groups that it is in (if any),
 a class for the ranges that cover it (if any), and always the class {ANY_PEER}, whose number is ANY_CLASS.
 ANY_PEER is the peer of a rule that allows all addresses.
-
-Each `SetChange` adds elements to a named nftables map, or deletes them.
 """
 
 from bisect import bisect_right
@@ -84,7 +82,6 @@ class AddressClasses:
                 continue
             if old:
                 del self._members[address]
-                # The name of a map, and the element of it that gives this address the number of its class.
                 name, element = table.member_element(address, self._release(old))
                 yield SetChange(name, is_added=False, elements=[element])
             if new:

@@ -1,8 +1,7 @@
 """Aggregates and rate-limits the reports of packets that NetworkPolicies have dropped. It does no I/O.
 
-The kernel counts dropped packets in nftables sets. `enforcer.py` passes those counts in, and records each
-report as an Event on the pod. Even a flood or a port scan costs only a bounded amount of memory, and a
-bounded number of Events.
+The kernel counts dropped packets in nftables sets. Each report becomes an Event on the pod. Even a flood or a
+port scan costs only a bounded amount of memory, and a bounded number of Events.
 """
 
 from collections import Counter
@@ -46,7 +45,6 @@ def decode(direction: str, key: bytes) -> tuple[str, Drop]:
     device = key[:16].rstrip(b"\0").decode()
     peer = str(ip_address(key[16:-8]))
     protocol = key[-8]
-    # PROTOCOL_NAMES has the numbers of TCP, UDP and SCTP, the protocols with ports.
     port = int.from_bytes(key[-4:-2], "big") if protocol in PROTOCOL_NAMES else 0
     return device, Drop(direction, peer, protocol, port)
 

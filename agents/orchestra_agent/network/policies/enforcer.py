@@ -1,17 +1,13 @@
 """Enforces NetworkPolicies on a node: updates an nftables table as the node's policies and pods change.
 
-The enforcer is part of the node agent (the kubelet). `gate.py` creates it, and passes it the pods and the
-updates from the master (a control plane server). The enforcer also repairs the table after another program
-has changed it, ends the connections that a change forbids, and reports dropped packets in Events.
+The enforcer also repairs the table after another program has changed it, ends the connections that a change
+forbids, and reports dropped packets in Events.
 
 `table.py` explains the table. The *model* is the agent's in-memory copy of the table's content. Ordinary
 changes update the table in place. To rebuild it, the enforcer fills a new table with a random name, and then
 deletes the old one. So the kernel may have several tables for a while.
 
-A *group* is the addresses of the pods that a rule's selector matches, as resolved by the master. A pod's
-*number* is the offset of its address in the node's pod CIDR. The *layout* has the address ranges (`families`)
-and the device names (`names`) of the node's pod network, and is None if there is no such network. A change
-*narrows* the table if it may forbid something that was allowed.
+A change *narrows* the table if it may forbid something that was allowed.
 """
 
 import asyncio
@@ -83,9 +79,7 @@ class Enforcer(Actor):
         self._save = save
         self._record = record
         self._changed = changed
-        # The node's policies and groups. Its `version` counts the changes of policies, but not of groups.
         self._catalog = PolicyCatalog()
-        # The node's pods, each with the policies that select it.
         self.pods = SelectedPods(self._catalog)
         # Why the last transaction failed; "" if it succeeded.
         self.error = ""
@@ -128,7 +122,7 @@ class Enforcer(Actor):
         self._is_current = False
 
     def apply(self, orders: Sequence[wire.Order], *, is_snapshot: bool) -> None:
-        """Applies the master's updates (`orders`) of policies and groups. A snapshot lists all of them."""
+        """Applies the master's updates of policies and groups. A snapshot lists all of them."""
         version = self._catalog.version
         self._catalog.apply(orders, is_snapshot=is_snapshot)
         if is_snapshot and not self._is_current:
@@ -246,7 +240,6 @@ class Enforcer(Actor):
             raise
         if is_narrowed and may_narrow:
             self._is_narrowed.set()
-        # `isolates` is whether the table restricts the traffic of any pod.
         if current.model.isolates:
             self._may_drop_packets.set()
 
@@ -276,14 +269,13 @@ class Enforcer(Actor):
 
     def _refusal(self, entry: PodPolicyEntry) -> str:
         """Returns a message if a pod's policies are too large for the table, or else ""."""
-        # The model's `refusals` has those messages by the pod's number.
         return self._installer.model.refusals.get(entry.number or 0, "") if self._installer else ""
 
     def _warn_of_unenforced_pods(self) -> None:
         """Records an Event for each pod whose policies cannot be enforced or cannot be installed."""
         for entry, _ in self.pods.all_selected():
             warning = ""
-            # On a node without any pod network, the control plane records this warning instead.
+            # On a node without any pod network, the leader records this warning instead.
             if entry.number == 0 and self._layout is not None:
                 warning = (
                     "a NetworkPolicy selects the pod, but cannot isolate it: "
@@ -291,7 +283,6 @@ class Enforcer(Actor):
                 )
             elif why := self._refusal(entry):
                 warning = f"the pod's network policies allow nothing, because they cannot be installed: {why}"
-            # `entry.warning` is the message of the pod's previous such Event.
             if warning and warning != entry.warning:
                 self._record(entry.pod, RecordEvent("Warning", POLICY_NOT_ENFORCED, warning, container=""))
             entry.warning = warning
@@ -421,11 +412,8 @@ class Enforcer(Actor):
                 for device, drop, packets in drops:
                     if device in uid_by_device:
                         aggregator.add(uid_by_device[device], drop, packets)
-            # A `drop` describes dropped packets by (direction, peer, protocol, port). `due` yields the drops
-            # that its rate limits allow to be reported now, and forgets the pods that are not in `pods`.
             for uid, drop, packets in aggregator.due(pods, time.monotonic()):
                 entry, pod_policies = pods[uid]
-                # The names of the policies that restrict the pod's traffic in that direction.
                 if policies := pod_policies.isolating_names(drop.direction):
                     message = drop_message(*drop, policies)
                     event = RecordEvent(

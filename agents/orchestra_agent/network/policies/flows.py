@@ -1,15 +1,9 @@
 """Finds and ends the open connections that a change of NetworkPolicies has forbidden.
 
-The nftables rules check only a connection's first packet. So `enforcer.py` uses this module to search the
-kernel's conntrack entries (*flows*), and to delete those that are now forbidden. Their next packets are then
-checked again.
+The nftables rules check only a connection's first packet. So this module searches the kernel's conntrack
+entries (*flows*), and deletes those that are now forbidden. Their next packets are then checked again.
 
-A `PolicyTableModel` is the node agent's in-memory copy of the nftables table that enforces NetworkPolicies. A
-`NetworkLayout` has the CIDRs of the pod network, with one entry in `families` for each IP family in use. A
-pod's *number* is the offset of its address in the node's pod CIDR.
-
-All functions block, and raise OSError. `in_pod_network` runs a function in the network namespace that
-contains the pod network, which is a separate one if the agent is not root.
+All functions block, and raise OSError.
 """
 
 import socket
@@ -50,7 +44,6 @@ class FlowChecker:
             for family in layout.families
             for number in layout.pod_numbers
         }
-        # The gateway is the node's own address in its pod CIDR, which pods use as their DNS server.
         self._dns_address = str(layout.families[0].gateway)
         self._allows = lru_cache(4096)(self._allows_uncached)
 
@@ -90,12 +83,11 @@ class FlowChecker:
         ip = ip_address(address)
         family = self._layout.family(ip.version)
         if family is not None and ip in family.cluster_cidr:
-            # The node runs an HTTP proxy that serves Ingresses, and whose source address is the last one of
-            # the node's pod CIDR. Policies do apply to the proxy, so that address does not count as the node.
+            # The ingress proxy's source address is the last one of the node's pod CIDR. Policies do apply to
+            # the proxy, so that address does not count as the node.
             host_mask = int(family.node_cidr.hostmask)
             if int(ip) & host_mask == host_mask:
                 return False
-        # The address is the node's if it is assigned to this machine.
         return is_assigned(address)
 
 

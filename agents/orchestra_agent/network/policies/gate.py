@@ -23,8 +23,8 @@ class PolicyGate:
 
     def __init__(self) -> None:
         # The creator of this object sets these callbacks before `open`. `save` schedules a write of the
-        # policies to disk; its argument is a function that returns the bytes to write. `record` records an
-        # Event about a pod, and `changed` is called when `error` has changed.
+        # policies to disk; its argument is a function that returns the bytes to write. `changed` is called
+        # when `error` has changed.
         self.save: Callable[[Callable[[], bytes]], None] = lambda _: None
         self.record: Callable[[core.Pod, RecordEvent], None] = lambda _pod, _event: None
         self.changed: Callable[[], None] = lambda: None
@@ -59,7 +59,6 @@ class PolicyGate:
             (await self.enforcer.get()).restore(stored or b"")
 
     async def use(self, layout: NetworkLayout | None) -> None:
-        """Sets the node's layout."""
         before, self._layout = self._layout, layout
         if self.enforcer.actor is not None and layout != before:
             self._set_all(self.enforcer.actor)

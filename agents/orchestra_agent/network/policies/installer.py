@@ -1,15 +1,11 @@
 """Writes one nftables table for NetworkPolicies to the kernel, and keeps a model of its content in memory.
 
-The node agent's `enforcer.py` calls this in threads. A change may take several nftables transactions. Between
-them, no pod may be allowed traffic that both the old and the new state forbid. So `update` never touches the
-table's rules. It first deletes from the sets that list the allowed traffic, and only then adds to them. To
-rebuild a table, the enforcer fills a new one beside it, and a packet has to pass both until the old one is
-deleted.
+A change may take several nftables transactions. Between them, no pod may be allowed traffic that both the old
+and the new state forbid. So `update` never touches the table's rules. It first deletes from the sets that
+list the allowed traffic, and only then adds to them. To rebuild a table, the enforcer fills a new one beside
+it, and a packet has to pass both until the old one is deleted.
 
-The *layout* describes the node's pod network, and `layout.names` has the names of its devices and tables.
-`sets` is the netlink connection that updates the table's nftables sets. A pod is *isolated* if a policy
-restricts its traffic. A *drop* describes packets that the table has dropped. All methods block, and raise
-OSError if they fail. Only one may run at a time.
+All methods block, and raise OSError if they fail. Only one may run at a time.
 """
 
 import os
@@ -28,7 +24,7 @@ from orchestra_agent.network.policies.sets import SetsConnection
 class TableInstaller:
     """One table and its model.
 
-    The table's name is random, so that a restarted node agent gets a table of its own. A late write by the
+    The table's name is random, so that a restarted agent gets a table of its own. A late write by the
     previous agent process then goes to the old table, and cannot make the new one differ from its model.
     """
 
@@ -61,8 +57,7 @@ class TableInstaller:
         return list(self._drops())
 
     def _drops(self) -> Iterator[tuple[str, drops.Drop, int]]:
-        # The table counts dropped packets in one set for each direction (ingress, egress) and IP version.
-        # `take_counts` empties such a set, and returns its keys with their counters.
+        # The table counts dropped packets in one set for each direction and IP version.
         for direction in DIRECTIONS:
             for family in self.layout.families:
                 for key, packets in self._sets.take_counts(self.name, f"{direction}_dropped{family.version}"):

@@ -1,24 +1,12 @@
-"""The node agent's model of its nftables table for NetworkPolicies. It computes the elements to write.
+"""The agent's model of its nftables table for NetworkPolicies. It computes the elements to write.
 
-`installer.py` passes in the desired state, and sends the resulting changes to the kernel. This module does no
-I/O. `table.py` explains the sets. The terms are:
+`table.py` explains the sets, and `classes.py` the classes. The terms are:
 
-- A pod's *number* is the offset of its address in the node's pod CIDR, and determines its network device.
-- A *group* is the pods that the control plane has resolved from a selector in a rule.
-- A *class* is a numbered set of remote addresses that all rules treat alike (`classes.py`). An address is in
-  up to three: the class of the addresses that are in the same groups, the class of those that the same
-  ipBlocks cover, and the class of all addresses. An `AddressClass` describes a class by its groups or blocks.
 - A set of ports (`Ports`) has spans (protocol, first port, last port). ALL_TRAFFIC allows everything. Each
-  distinct set of ports has a number too.
+  distinct set of ports has a number, as each class does.
 - A *row* belongs to one pod and direction. It is a dict from the number of a class to the ports that are
   allowed for that class. A *cell* is one item of a row. In the kernel, a cell is an element of the nftables
   map "ingress" or "egress": its key is (class, pod's device), and its value the number of the set of ports.
-- A *profile* is the object that computes a row from the policies (`profiles.py`). Pods with the same policies
-  and named ports share one.
-
-A `SetChange` adds elements to a named nftables set or map, or deletes them. An `Element` is (key, VALUE,
-value) for an entry of a map, or (key, NOTHING, b"") if only the key is needed. The functions `table.*_key`
-encode a number or a device name as the bytes of a key or of a value.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -63,7 +51,6 @@ class PolicyTableModel:
     """The content of one table. After a failed transaction it is wrong, so replace both model and table."""
 
     def __init__(self, names: KernelNames) -> None:
-        # Its `pod_device` gives the name of the host end of a pod's veth pair.
         self._names = names
         self._classes = AddressClasses()
         # The version of the last desired state.

@@ -1,17 +1,12 @@
 """Computes which ports a pod's NetworkPolicies allow to each class of remote addresses, in one direction.
 
-A *peer* is a set of addresses that a rule names: the pods that a selector matches, or all of the rule's
-ipBlocks. A *class* is the set of peers that an address belongs to, and has a number. `Ports` is a set of
-(protocol number, first port, last port), and ALL_TRAFFIC is the one that allows anything.
-
 A peer is usually identified by a string. The exception is an egress rule with a named port, such as `http`,
 which may be 80 in one destination pod and 8080 in another. These destination pods are a *target group*, and
 the rule has only the group's id. The group is split into one peer for each port number, identified by a
 tuple: here (id, "TCP", 80) and (id, "TCP", 8080). The rule allows each of these peers its own port.
 
 Pods with the same policies and named ports share a *profile*. The allowed ports form a matrix, with a *row*
-for each profile and a column for each class. This module computes one row, and does no I/O. `model.py` writes
-the rows into the node's nftables table.
+for each profile and a column for each class. This module computes one row.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -82,7 +77,6 @@ class AccessProfile:
                     for peer in rule.peers:
                         self._by_peer.setdefault(peer, set()).add(ports)
                 self._targets.update(rule.targets)
-                # `rule.ranges` is the string that identifies the rule's ipBlocks as a peer.
                 if rule.ranges in refused_ranges:
                     self.refusal = f"the ipBlocks of the node's policies overlap over {OVERLAPS_MAX:,} times"
 
@@ -157,5 +151,4 @@ def _union(parts: Iterable[Ports]) -> Ports:
 
 def _weight(ports: Ports) -> int:
     """Returns how much a set of ports counts towards ELEMENTS_MAX."""
-    # `is_range` is true for a span that is long enough to be stored as one range, and not port by port.
     return sum(_RANGE_WEIGHT if is_range(first, last) else last - first + 1 for _, first, last in ports)

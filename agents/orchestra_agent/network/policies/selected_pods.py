@@ -1,9 +1,4 @@
-"""Tracks which NetworkPolicies select each pod of the node, and builds the nftables table's desired state.
-
-It is used by `enforcer.py` in the node agent, and does no I/O. A `PolicyCatalog` has the policies that the
-master (the control plane) has sent, and the addresses of their peers (the pods that their rules select). Its
-`version` increases when a policy changes, but not when only those addresses do.
-"""
+"""Tracks which NetworkPolicies select each pod of the node, and builds the nftables table's desired state."""
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -20,8 +15,7 @@ class PodPolicyEntry:
 
     pod: core.Pod
     # The offset of its address in the node's pod CIDR, or None until it has an address. It is 0 on a node
-    # that cannot give pods their own addresses. There, Orchestra runs all pods in the node's network
-    # namespace, and enforces no policy.
+    # without a pod network, where no policy is enforced.
     number: int | None
     # The policies that select the pod, and the pod's named container ports. None if no policy selects it.
     policies: PodPolicies | None
@@ -41,10 +35,7 @@ class SelectedPods:
         self._entries: dict[str, PodPolicyEntry] = {}
         # The version of the catalog against which the entries were last matched.
         self._version = catalog.version
-        # Maps the ipBlocks of each rule, written as "FIRST_IP-LAST_IP,...", to the namespace of the rule's
-        # policy. If the ranges overlap too often, the table rejects those of the namespace with the most
-        # entries here. A pod whose policies use a rejected range is allowed no traffic in that direction.
-        # The map is cached for `take_desired_state`, and reset to None when the policies change.
+        # Cached for `DesiredTableState.ranges`, and reset to None when the policies change.
         self._ranges: dict[str, str] | None = None
 
     def set_pod(self, pod: core.Pod, number: int | None) -> bool:
@@ -98,7 +89,7 @@ class SelectedPods:
         pods = {entry.number: policies for entry, policies in self.all_selected() if entry.number}
         if self._ranges is None:
             pinned = (selecting.policies for entry, selecting in self.all_selected() if entry.is_pinned)
-            # `policy.rules` has the rules by direction, and `rule.ranges` is "" for a rule without ipBlocks.
+            # `rule.ranges` is "" for a rule without ipBlocks.
             self._ranges = {
                 rule.ranges: policy.namespace
                 for policy in chain(self._catalog.policies(), *pinned)

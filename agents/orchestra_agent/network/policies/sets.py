@@ -1,6 +1,6 @@
 """Changes and reads the sets of the NetworkPolicy table in nftables, directly over netlink.
 
-`installer.py` uses it, because it is about 100 times faster than running the nft program.
+That is about 100 times faster than running the nft program.
 
 An `Element` of a set is sent as a netlink attribute with its key, optionally followed by a second attribute.
 It is the tuple (key, type of the second attribute, bytes of the second attribute), in one of these forms:
@@ -9,9 +9,6 @@ It is the tuple (key, type of the second attribute, bytes of the second attribut
     (key, VALUE, value)             an entry of a map
     (first key, LAST_KEY, last key) a range of ports
     (key, FLAGS, flags)             the end of a range of IP addresses, whose start is a separate element
-
-A `SetChange` is (name of a set, True to add or False to delete, elements). A netlink `Request` is (message
-type, flags, body).
 
 All methods block, and raise OSError. Source: linux/netfilter/nf_tables.h.
 """

@@ -1,10 +1,5 @@
 """Generates the nftables table that enforces NetworkPolicies, and encodes the elements of its sets.
 
-`installer.py` creates the table, and `model.py` computes its elements. The *layout* describes the node's pod
-network. It has a `FamilyRanges` for each IP family, with the pod CIDRs of the node and of the cluster, and
-the `gateway`: the node's own address, which its pods use as their router and DNS server. This module does no
-I/O.
-
 A change of policies or pods changes only the elements, never the rules. The first packet of a connection
 takes the same look-ups however many policies there are:
 
@@ -38,9 +33,9 @@ from orchestra_agent.network.policies.catalog import DIRECTIONS, EGRESS, INGRESS
 ANY_CLASS: Final = 1
 # The number of the set of ports that stands for every packet.
 ALL_PORTS: Final = 0xFFFFFFFF
-# This chain always has rules, so `enforcer.py` looks at it to tell if another program has flushed the table.
+# This chain always has rules, so an empty one shows that another program has flushed the table.
 MAIN_CHAIN: Final = "routed"
-# The IP versions. `family_keyword` returns nft's word for one of them, "ip" or "ip6".
+# The IP versions.
 VERSIONS: Final = (4, 6)
 # The types of the attribute that may follow an element's key: none, a map's value, flags, or the last key of
 # a range. Source: linux/netfilter/nf_tables.h, NFTA_SET_ELEM_DATA, _FLAGS and _KEY_END.
@@ -60,7 +55,6 @@ Element = tuple[bytes, int, bytes]
 class SetChange(NamedTuple):
     """Elements to add to a set or a map, or to delete from it."""
 
-    # The name of the set or map.
     name: str
     is_added: bool
     elements: list[Element]
@@ -146,8 +140,8 @@ def _sets() -> str:
     """Returns the nft text that declares all sets and maps.
 
     The "sets of drops", such as `egress_dropped4`, count the packets that policies have denied. When a policy
-    change forbids an open connection, the node agent deletes it from conntrack. For UDP and SCTP, it also
-    lists the connection in `ended4` or `ended6` for a few seconds, so that the server's replies are dropped.
+    change forbids an open connection, the agent deletes it from conntrack. For UDP and SCTP, it also lists
+    the connection in `ended4` or `ended6` for a few seconds, so that the server's replies are dropped.
     """
     text = """
     set ports { type classid . inet_proto . inet_service; }
@@ -183,9 +177,9 @@ def _sets() -> str:
 def _from_proxy(family: FamilyRanges) -> str:
     """Returns the rule that applies pods' ingress policies to connections from an Ingress proxy.
 
-    Orchestra runs such an HTTP proxy on the node. Other traffic from the node itself (`meta iif 0`) always
-    passes. The proxy's source address is the last one of its node's pod CIDR, such as 10.0.1.255. Several
-    nodes may run on one machine, so the rule matches the last address of any node's pod CIDR.
+    Other traffic from the node itself (`meta iif 0`) always passes. The proxy's source address is the last
+    one of its node's pod CIDR, such as 10.0.1.255. Several nodes may run on one machine, so the rule matches
+    the last address of any node's pod CIDR.
     """
     ip = family_keyword(family.version)
     last = family.node_cidr.hostmask
@@ -226,7 +220,6 @@ def _to_host_namespace_chains(layout: NetworkLayout) -> str:
 
 def _entry_chains(layout: NetworkLayout) -> str:
     """Returns the chains that decide which checks a packet needs, starting at the netfilter hooks."""
-    # The cluster's primary IP family.
     primary = layout.families[0]
     # The protocol numbers 6 and 17, here and below, are TCP and UDP.
     dns = f"{family_keyword(primary.version)} daddr {primary.gateway} meta l4proto {{ 6, 17 }} ct status dnat"

@@ -1,7 +1,7 @@
-"""Finds out what already has the ports that Services want to publish. `publisher.py` calls it for each plan.
+"""Finds out what already has the ports that Services want to publish.
 
-An *occupant* is something that already has a port (see `plan.py`). Each function here yields one type of
-occupant, as (port, occupant) pairs. `programs.py` finds the remaining type, the machine's own programs.
+Each function yields one type of occupant, as (port, occupant) pairs. `programs.py` finds the remaining type,
+the machine's own programs.
 """
 
 import errno

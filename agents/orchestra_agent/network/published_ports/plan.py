@@ -1,4 +1,4 @@
-"""Decides at which addresses a node serves each published port, and how. `publisher.py` calls it. It is pure.
+"""Decides at which addresses a node serves each published port, and how. It is pure.
 
 An *occupant* is something that already has a port: a program, a pod, the proxy for Ingresses, a node port or
 an older Service. The node never serves a port at an address where an occupant has it. The *essential*

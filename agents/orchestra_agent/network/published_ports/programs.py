@@ -1,4 +1,4 @@
-"""Tracks the machine's programs that listen on ports which Services want to publish. `publisher.py` calls it.
+"""Tracks the machine's programs that listen on ports which Services want to publish.
 
 A Service must not take a port from a program that is only restarting, or that has not started yet because the
 machine is booting. So a socket still counts for a while after it has closed, and the list of sockets is saved

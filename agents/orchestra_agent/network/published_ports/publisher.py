@@ -95,7 +95,6 @@ class PortPublisher(Actor):
                 await asyncio.wait_for(self._changed.wait(), interval_s if self._publications else None)
 
     def close(self) -> None:
-        """Releases the locks."""
         while self._locks:
             self._locks.popitem()[1].close()
 

@@ -12,12 +12,9 @@ from orchestra_agent.node.address import NodeAddress
 
 @dataclass(frozen=True, slots=True)
 class PublisherSources:
-    """The components that the publisher reads and changes."""
-
     node: str
     address: NodeAddress
     network: NodeNetwork
-    # The userspace proxy. Its `catalog` has all Services and EndpointSlices.
     proxy: NodePortProxy
     # Returns the node's pods that have not ended, each with whether it shares the node's network.
     pods: Callable[[], Iterable[tuple[core.Pod, bool]]]

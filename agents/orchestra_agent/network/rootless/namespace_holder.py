@@ -1,13 +1,13 @@
 """The helper process `orchestra-net`, which holds the namespaces of a non-root user's pod network.
 
-A node agent is Orchestra's kubelet, and one machine can run several. Those of one Unix user and one cluster
-share a user namespace and a network namespace. The first of them starts this program. The program sends the
-file descriptors of both namespaces to each agent that connects. It also keeps slirp4netns (the "uplink")
-running, which connects the network namespace to the machine's network.
+The agents of one Unix user and one cluster on a machine share a user namespace and a network namespace. The
+first of them starts this program. The program sends the file descriptors of both namespaces to each agent
+that connects. It also keeps slirp4netns (the "uplink") running, which connects the network namespace to the
+machine's network.
 
-The program exits when the last connection is closed. An agent shares its connected socket with its spawner,
-the separate process that starts its containers. The spawner keeps running while the agent restarts, so the
-connection stays open and the pods keep their network.
+The program exits when the last connection is closed. An agent shares its connected socket with its spawner.
+The spawner keeps running while the agent restarts, so the connection stays open and the pods keep their
+network.
 
 Arguments: the file descriptor of a listening Unix socket, that of the network namespace, and optionally the
 word `tunnel`. With that word, slirp4netns forwards a UDP port of the machine into the namespace: the VXLAN

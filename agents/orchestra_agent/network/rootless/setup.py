@@ -1,14 +1,11 @@
-"""Sets up a user namespace and a pod network for a node agent that runs as an ordinary user, if possible.
+"""Sets up a user namespace and a pod network for an agent that runs as an ordinary user, if possible.
 
-The command `orchestra agent` calls `enter_namespaces` before anything else. The agent enters the user
-namespace, but stays in the machine's network. Its pod network is in a separate network namespace, which it
-may share with other agents of the same user (see `_network_id`).
+`enter_namespaces` must run before anything else. The agent enters the user namespace, but stays in the
+machine's network. Its pod network is in a separate network namespace, which it may share with other agents of
+the same user (see `_network_id`).
 
 A helper process, the holder (`namespace_holder.py`), keeps both namespaces alive and passes them to each
 agent over an abstract Unix socket. An agent that finds no holder starts one.
-
-The spawner is the process that starts an agent's containers, and it keeps running while the agent restarts.
-The masters are the control-plane servers.
 """
 
 import asyncio
@@ -87,7 +84,6 @@ def enter_namespaces(settings: AgentSettings) -> None:
     netns.pod_network.unavailable_reason = rootless.why_no_network()
     if netns.pod_network.unavailable_reason or settings.network == HOST:
         # Without a pod network, no holder is needed. With --network=host, pods use the machine's network.
-        # This joins the user namespace of this agent's spawner if one is running, and otherwise creates one.
         user_namespace.enter_for(settings.data_dir)
         return
     _holder.uid = os.geteuid()
@@ -107,7 +103,6 @@ def enter_namespaces(settings: AgentSettings) -> None:
             # The user has no subordinate ids in /etc/subuid, or lacks the programs that map them.
             raise user_namespace.UserNamespaceUnavailable(why)
         os.umask(FILES_UMASK)
-        # `locked` raises if another agent is using this data directory.
         with locked(settings.data_dir):
             id_file.write_text(_holder.network_id)
         _connect_to_holder()
@@ -203,7 +198,6 @@ def _adopt_namespaces(message: str, user_fd: int, network_fd: int) -> None:
         if not _is_in_user_namespace():
             user_namespace.enter(user_fd)
         pod_network = netns.pod_network
-        # `is_rootless` is true once `pod_network.fd` is set, which this function does at its first success.
         # An agent cannot switch to other namespaces, because its pods are in the old ones.
         if not user_namespace.is_current(user_fd) or (
             pod_network.is_rootless and not os.path.sameopenfile(network_fd, pod_network.fd)
@@ -213,8 +207,8 @@ def _adopt_namespaces(message: str, user_fd: int, network_fd: int) -> None:
             raise OSError(message)
         if not pod_network.is_rootless:
             pod_network.fd = os.dup(network_fd)
-            # The source address of outgoing VXLAN packets. They leave the namespace through the tap device of
-            # slirp4netns (a user-space NAT), and `uplink.ADDRESS` is that device's address.
+            # Outgoing VXLAN packets leave the namespace through the tap device of slirp4netns, which has this
+            # address.
             pod_network.tunnel_source = uplink.ADDRESS if _holder.network_id == _TUNNEL else None
 
 

@@ -1,8 +1,7 @@
 """Starts slirp4netns, which connects an ordinary user's (rootless) pod network to the machine's network.
 
 That pod network is in its own network namespace. slirp4netns reads its packets from a tap device, and relays
-them through ordinary sockets of the user. `namespace_holder.py` calls `start`, and repeats the call whenever
-slirp4netns dies.
+them through ordinary sockets of the user.
 
 A Service may have an endpoint on the machine's loopback, such as a local API server. To reach it, the agent
 never brings up the namespace's own `lo` device. Packets to 127.x.y.z thus follow the default route to
@@ -55,7 +54,6 @@ def start(namespace: int, exit_fd: int, *, with_tunnel: bool) -> "subprocess.Pop
 
     `exit_fd` is the read end of a pipe. slirp4netns exits when the write end is closed. Raises: OSError.
     """
-    # `call_in` calls a function, with the remaining arguments, inside the network namespace.
     netns.call_in(namespace, nftables.commit, [_BLOCK_SUBNET_RULES])
     mtu = _MTU_WITH_TUNNEL if with_tunnel else _MTU
     with tempfile.TemporaryDirectory() as folder:
@@ -78,7 +76,6 @@ def start(namespace: int, exit_fd: int, *, with_tunnel: bool) -> "subprocess.Pop
 def _launch(namespace: int, exit_fd: int, flags: list[str]) -> "subprocess.Popen[bytes]":
     """Runs slirp4netns, and waits until it reports that it is ready."""
     ready_read, ready_write = os.pipe()
-    # `find_program` also searches /usr/sbin and /sbin, which an ordinary user's PATH may lack.
     argv = [
         rootless.find_program("slirp4netns") or "slirp4netns", "--enable-sandbox", "--enable-seccomp",
         *flags, f"--cidr={_SUBNET}", f"--ready-fd={ready_write}", f"--exit-fd={exit_fd}",

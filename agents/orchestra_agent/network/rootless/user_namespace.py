@@ -1,17 +1,9 @@
-"""Creates and enters the user namespace of a node agent that runs as an ordinary user.
+"""Creates and enters the user namespace of an agent that runs as an ordinary user.
 
 In that namespace the user is root, and the subordinate ids from /etc/subuid and /etc/subgid are the other
 users and groups, as with rootless podman. The whole agent enters it, so that its child processes can access
-files that belong to any of these ids. One child is the spawner, the process that starts all containers. It
-outlives the agent, so a restarted agent has to enter the namespace that its spawner is in.
-
-`setup.py` in this package calls this module when an agent starts, and so do the commands that delete an
-agent's files. The global `agent_namespace` tells the rest of the process which ids the entered namespace
-maps, or why none was entered.
-
-The functions named `why_...` check the machine, and return a problem in words for the user, or "" if they
-find none. `rootless.why_no_ids` checks that this user can have subordinate ids, and
-`rootless.why_no_namespaces` whether AppArmor restricts user namespaces.
+files that belong to any of these ids. The spawner outlives the agent, so a restarted agent has to enter the
+namespace that its spawner is in.
 
 Source: user_namespaces(7), newuidmap(1).
 """
@@ -53,8 +45,7 @@ def open_spawner_namespace(data_dir: Path) -> int | None:
             or f"the agent's images {rootless.PREDATE_IDS_MESSAGE}: stop their pods, run "
             "`orchestra image prune`, and start the agent again"
         )
-    # The "node tag" is a random number by which `process_tags` recognizes this agent's spawner in /proc. The
-    # agent's first start writes it to the files `tag` and `tag_copy`. If neither exists, no spawner has run.
+    # The agent's first start writes the node's tag. If neither of its files exists, no spawner has run.
     files = SpawnerFiles(data_dir)
     if not files.tag.exists() and not files.tag_copy.exists():
         return None

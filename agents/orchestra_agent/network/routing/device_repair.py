@@ -1,18 +1,7 @@
 """Repairs the devices of a node's pod network after another program, such as a network manager, changed them.
 
-`node_routes.py` calls `repair` after each change of the machine's network. Only what is wrong is written,
-because each write causes a netlink notification, and so another call. All functions block, and raise OSError.
-
-The `NetworkLayout` has the node's own IP `address`, the `names` of its network devices, and one entry in
-`families` for each IP family, whose `node_cidr` is the node's pod CIDR. There are three kinds of device:
-
-- The gateway device is a bridge without ports. It exists to hold two addresses of each pod CIDR: the pods'
-  default `gateway`, and the `proxy_address`, which is the source IP of the node's Ingress proxy.
-- The tunnel device is the VXLAN device to other nodes.
-- A pod's device is the host end of its veth pair. Its name is derived from the pod number: 5 for the pod with
-  the address 10.0.1.5 in 10.0.1.0/24.
-
-`mac_of` derives a MAC address from an IP address.
+`repair` runs after each change of the machine's network. Only what is wrong is written, because each write
+causes a netlink notification, and so another call. All functions block, and raise OSError.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -36,13 +25,11 @@ class KernelSnapshot(NamedTuple):
 
     @classmethod
     def read(cls, kernel: Rtnetlink) -> "KernelSnapshot":
-        """Takes a snapshot."""
         return cls({link.name: link for link in kernel.links()}, kernel.routes(), kernel.neighbours())
 
     def links_with_address(self, ip: Ip) -> set[int]:
         """Returns the ifindex of each device that has the address `ip`."""
-        # The kernel adds a route of the type "local" for each address. `route.to` is its destination network,
-        # and `route.link` is the ifindex of its device.
+        # The kernel adds a route of the type "local" for each address.
         return {route.link for route in self.routes if route.kind == LOCAL and ip in route.to}
 
     def is_up_with_gateway_addresses(self, link: Link | None, layout: NetworkLayout) -> bool:
@@ -100,9 +87,7 @@ def _damaged_pod_links(
 
 def _repair_forwarding(kernel: Rtnetlink, layout: NetworkLayout, snapshot: KernelSnapshot) -> list[str]:
     """Turns forwarding on wherever pods' packets need it. Returns a log text for each changed sysctl."""
-    # This sets the machine-wide sysctls, and returns the names of those that it has changed.
     repaired = devices.start_forwarding(layout)
-    # `family(4)` is None if the pods have no IPv4 addresses.
     if layout.family(4):
         # IPv4 also has a sysctl for each device, which network managers reset.
         not_forwarding = kernel.links_without_forwarding()

@@ -1,14 +1,9 @@
 """Makes the machine's firewall accept pods' packets if possible, and tests whether they really pass.
 
-The agent (Orchestra's kubelet) has its own nftables table, but a rule there cannot accept a packet that a
-firewall drops. So it adds accept rules to iptables, which Docker and ufw use. To detect drops by any other
-firewall, it creates two temporary network namespaces, connects them like pods, and sends real packets.
-`NodeNetwork` runs this check when it creates the pod network and in the background, and reports the result in
-the Node condition PodNetwork.
-
-The *layout* has the node's address ranges and device names. Each of its `families` describes one IP version,
-with the node's pod CIDR (`node_cidr`) and the node's own address in it (`gateway`). A pod number is the
-offset of a pod's address in that CIDR.
+The agent has its own nftables table, but a rule there cannot accept a packet that a firewall drops. So it
+adds accept rules to iptables, which Docker and ufw use. To detect drops by any other firewall, it creates two
+temporary network namespaces, connects them like pods, and sends real packets. The result is reported in the
+Node condition PodNetwork.
 """
 
 import asyncio
@@ -45,13 +40,6 @@ class FirewallMonitor:
     """Repeats the check whenever another program changes the machine's firewall rules.
 
     It calls `on_change` when `problem` changes.
-
-    `pods` manages the network devices of the node's pods. These of its attributes are used here:
-
-    - `device_lock` is held for every change to those devices.
-    - `pool` allocates the pods' addresses.
-    - `rules` writes the agent's own nftables rules, and watches for changes by other programs.
-    - `layout` is None while the node has no pod network.
     """
 
     def __init__(self, pods: PodLinks, on_change: Callable[[], None]) -> None:
@@ -95,7 +83,6 @@ class FirewallMonitor:
             for chain, conditions in of_owner.items():
                 matches.setdefault(chain, []).extend(conditions)
         try:
-            # `in_thread` is like `asyncio.to_thread`, but a cancelled caller waits for the thread.
             programs_with_new_rules = await in_thread(
                 iptables.accept_pod_traffic, layout, self._ports, matches
             )
@@ -149,7 +136,6 @@ class FirewallMonitor:
         if layout is None:
             self._check_needed.clear()
             return ""
-        # `is_current` means that the agent's nftables rules are in the kernel, unchanged by other programs.
         if self._pods.rules.is_current:
             self._check_needed.clear()
             try:

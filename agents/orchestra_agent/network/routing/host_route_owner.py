@@ -1,10 +1,10 @@
 """Elects the node whose nftables rules serve the connections from the machine's own programs to cluster IPs.
 
-Orchestra can run several nodes on one machine. Each has its own node agent (Orchestra's kubelet), nftables
-rules, and routes to the Service CIDRs. The rules of a node whose agent has died become stale, so the
-connections must use the rules of a node whose agent is alive. The agents therefore compete for a lock, which
-is an abstract Unix socket. The winner adds routes with a lower metric, which the kernel prefers to those of
-the other nodes. The other agents connect to the socket, in order to notice when the winner exits.
+Each node of a machine has its own agent, nftables rules, and routes to the Service CIDRs. The rules of a node
+whose agent has died become stale, so the connections must use the rules of a node whose agent is alive. The
+agents therefore compete for a lock, which is an abstract Unix socket. The winner adds routes with a lower
+metric, which the kernel prefers to those of the other nodes. The other agents connect to the socket, in order
+to notice when the winner exits.
 """
 
 import asyncio

@@ -1,15 +1,7 @@
 """Keeps a node's network devices and routes in their desired state, and checks that packets get through.
 
-`sync` is called when the cluster's topology changes. It repairs the node's own devices (`device_repair.py`),
-and then writes the routes to the pod CIDRs of other nodes (`peers.py`). A *path* leads to one such CIDR,
-directly or through a VXLAN tunnel. The path checks (`paths/checks.py`) send ICMP probes along the paths, and
-can override a route so that it uses the tunnel or a smaller MTU. A `wire.NodeNetwork` is the control plane's
-message about one node, with its IP address and its pod CIDRs.
-
-The layout is the node's address ranges and device names. A rootless node agent runs as an ordinary user, and
-has its pod network in a separate network namespace, which slirp4netns connects to the machine's network.
-`netns.pod_network` describes that setup. `netns.in_pod_network` and `netns.pod_network_socket` enter the
-separate namespace if there is one.
+A *path* leads to a pod CIDR of another node, directly or through a VXLAN tunnel. The path checks can override
+a route so that it uses the tunnel or a smaller MTU.
 """
 
 import asyncio
@@ -51,12 +43,10 @@ _RETRY_SECONDS: Final = 5.0
 class NodeRoutes:
     """Maintains the routes to other nodes, and runs the checks of those paths.
 
-    `peers` writes the routes. `topology` has the address ranges of the cluster and of all nodes, as the
-    control plane has sent them. `pods` manages the network devices of this node's pods, and `pods.rules` the
-    nftables rules that implement Services. `layout_lock` is held while the layout changes. `is_connected`
-    returns whether the agent is connected to the control plane, so that the topology is current. `on_change`
-    is called when `state`, `faults` or `send_only_nodes` may have changed. `encrypted_nodes` returns the
-    names of the nodes that may be reached only through WireGuard.
+    `layout_lock` is held while the layout changes. `is_connected` returns whether the agent is connected to a
+    master, so that the topology is current. `on_change` is called when `state`, `faults` or `send_only_nodes`
+    may have changed. `encrypted_nodes` returns the names of the nodes that may be reached only through
+    WireGuard.
     """
 
     def __init__(
@@ -132,7 +122,6 @@ class NodeRoutes:
         # The lock keeps pods' devices from being created or changed during the sync.
         async with self._pods.device_lock:
             nodes = self._nodes_to_route()
-            # A pod's number is the offset of its IP address in the node's pod CIDR. It names the pod's veth.
             pod_numbers = self._pods.linked_pod_numbers(layout)
             try:
                 self.state, device_names = await in_thread(
@@ -144,7 +133,6 @@ class NodeRoutes:
                 return
             # New pods get an MTU that fits all paths.
             self._pods.mtu = self.state.mtu
-            # Creates a new veth for each pod whose veth has been deleted.
             await self._pods.reconnect(layout, device_names)
         self._update_checks(layout if self.state.paths else None)
 
@@ -157,7 +145,6 @@ class NodeRoutes:
             return []
         # Nodes on the same machine need no route. They are filtered out here, because `_sync_kernel` runs in
         # the separate network namespace, where it cannot see the machine's IP addresses.
-        # `is_assigned` returns whether an IP address belongs to this machine.
         return [node for node in nodes if not is_assigned(node.address)]
 
     @netns.in_pod_network
@@ -172,7 +159,6 @@ class NodeRoutes:
         """Does the blocking part of `sync`. Returns the new state, and the names of all devices."""
         names = layout.names
         with Rtnetlink() as kernel:
-            # `snapshot.links` has the network devices after the repair, by name.
             snapshot = device_repair.repair(kernel, layout, pod_numbers)
             state = self._peers.sync(
                 kernel, snapshot, layout, nodes, overrides, serves_host=self._serves_host, encrypted=encrypted
@@ -238,8 +224,8 @@ class NodeRoutes:
                 await self._pods.wait_for_starts()
 
     def _on_notification(self, message: bytes) -> None:
-        # If this machine also runs a control plane server, it may hold the control plane's virtual IP
-        # address. That address is renewed twice a second, which causes notifications but changes no route.
+        # If this machine also runs a master, it may hold the virtual IP. That address is renewed twice a
+        # second, which causes notifications but changes no route.
         if rtnetlink.is_about_virtual_ip(message):
             return
         # Changes of the neighbour table (ARP, NDP) matter only on this node's own devices. For all other
@@ -271,7 +257,6 @@ class NodeRoutes:
         from orchestra_agent.network.routing.paths.sockets import ProbeSockets
 
         with contextlib.ExitStack() as stack:
-            # The prober sends probes through its `transport`, and handles replies and other nodes' probes.
             prober = checks.prober
             try:
                 prober.transport = stack.enter_context(ProbeSockets(layout, prober.on_reply, prober.on_probe))

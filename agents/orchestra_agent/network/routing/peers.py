@@ -2,18 +2,11 @@
 
 A node on the same Ethernet link is reached by a direct route, as with flannel's host-gw. Any other node is
 reached through the tunnel. A node to which traffic must be encrypted is instead reached through the mesh's
-WireGuard device, or not at all. The subpackage `routing.paths` sends test packets ("probes") to other nodes.
-If they do not get through, it asks for the tunnel or a lower MTU (`RouteOverride`). `node_routes.py` calls
-`PeerRoutes.sync` after each relevant change.
+WireGuard device, or not at all. If probes do not get through, a `RouteOverride` asks for the tunnel or a
+lower MTU.
 
-A node's gateway address is its own address in its pod CIDR, and its gateway device is the network device that
-holds this address. Several nodes may share a machine, so each node marks its routes with a metric of its own
-(for the exception, see _HOST_ROUTE_METRIC).
-
-The `layout` has this node's addresses and device names, and one "family" for each IP version in use. A
-family's `node_cidr` is this node's pod CIDR, and its `cluster_cidr` is that of the whole cluster. The
-`snapshot` has the kernel's links, routes and neighbours as they were read before the sync. A
-`wire.NodeNetwork` is the control plane's protobuf message with one node's address and pod CIDRs.
+Several nodes may share a machine, so each node marks its routes with a metric of its own (for the exception,
+see _HOST_ROUTE_METRIC).
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -138,7 +131,7 @@ class PeerRoutes:
         """Sets the routes and the tunnel for these nodes, and returns how each node is reached.
 
         If `overrides` is None, they are recovered from the kernel's routes, so that they survive a restart of
-        the node agent. The call blocks. Raises: OSError.
+        the agent. The call blocks. Raises: OSError.
 
         `serves_host` means that this node's nftables rules serve cluster IPs for the machine's programs that
         run outside of pods. If several nodes share a machine, it is true for one of them. `encrypted` has the
@@ -245,8 +238,8 @@ class PeerRoutes:
             allows_direct = False
             if hop is not None and hop.link in links and _can_reach(layout, address):
                 link = links[hop.link]
-                # `hop.is_direct` means that no router lies in between. `node.vxlan` means that the other node
-                # must be reached by VXLAN even then.
+                # `node.vxlan` means that the other node must be reached by VXLAN even if no router lies in
+                # between.
                 allows_direct = hop.is_direct and link.is_ethernet and not (node.vxlan or self._always_vxlan)
             else:
                 unroutable.append(node.name)
@@ -327,9 +320,8 @@ def _ensure_tunnel_device(
     link = snapshot.links.get(name)
     if link is None or link.alias != alias:
         kernel.delete_link(name)
-        # If the node agent is not root, the pod network is in a separate network namespace behind
-        # slirp4netns, and `tunnel_source` is the tunnel's source address there. Otherwise it is None.
-        # slirp4netns opens a socket for each UDP source port, so behind it the tunnel uses a single port.
+        # A rootless agent's tunnel is behind slirp4netns, which opens a socket for each UDP source port. So
+        # that tunnel uses a single port.
         source = netns.pod_network.tunnel_source
         vni = vni_of(primary.node_cidr)
         kernel.add_vxlan(
@@ -416,7 +408,6 @@ def _replace_routes(
     kernel: Rtnetlink, present: list[Route], wanted: set[Route], gateway_link: int, metric: int
 ) -> None:
     """Adds the `wanted` routes that are missing, and deletes this node's other routes."""
-    # ORCHESTRA_PROTOCOL is the routing protocol number (`proto` in `ip route`) of all routes that agents add.
     # A route is this node's if it has its metric, or uses its gateway device (see _HOST_ROUTE_METRIC).
     own_routes = {
         # In IPv6, the kernel lists a blackhole route with the loopback device.

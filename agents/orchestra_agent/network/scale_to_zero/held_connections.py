@@ -1,8 +1,7 @@
 """Holds the TCP connections that a proxy has accepted for a Service that is scaled to zero.
 
-Such a Service is *asleep*, and *waking* it means asking the control plane to scale its workload up. Two
-proxies of the node agent use this module: the userspace proxy for Service ports, and the HTTP proxy for
-Ingresses. Each has one `HeldConnections`, and one `ConnectionGate` for each port of a Service that can sleep.
+The userspace proxy and the ingress proxy each have one `HeldConnections`, and one `ConnectionGate` for each
+port of a Service that can sleep.
 
 Nothing is read from a held connection, so its bytes wait in the kernel's buffer and at its client.
 """

@@ -1,11 +1,7 @@
 """Bookkeeping and limits for the packets that a node holds for Services that are scaled to zero.
 
-Such a Service has no pods until a client needs it, so the client's first packets are held while one starts.
-
-The packets themselves wait in a netfilter queue in the kernel until the node agent gives a *verdict* on each:
-drop it or let it continue. `packet_holder.py` does that, and uses this module, which does no I/O, to track
-them. A `ServiceKey` is a Service's namespace and name. A *frontend* (`NatFrontend`) is an IP address,
-protocol and port of a Service that clients connect to.
+The packets themselves wait in a netfilter queue in the kernel until the agent gives a *verdict* on each: drop
+it or let it continue.
 
 A packet expires after HOLD_SECONDS. Times, such as `now`, are in seconds on the event loop's clock.
 """
@@ -36,8 +32,8 @@ class Packet(NamedTuple):
     source_port: int
     # In bytes.
     size: int
-    # Whether it arrived on a network device, as opposed to being sent by a program on the node.
-    # `packet_holder.py` uses this, with `source`, to recognize clients outside the cluster.
+    # Whether it arrived on a network device, as opposed to being sent by a program on the node. With
+    # `source`, it identifies clients outside the cluster.
     is_forwarded: bool
 
 

@@ -1,11 +1,10 @@
-"""Reads from the kernel how long Services have been idle, so that the control plane can scale them to zero.
+"""Reads from the kernel how long Services have been idle, so that the leader can scale them to zero.
 
-This is part of the node agent (Orchestra's kubelet). `idle_ms` blocks, so `packet_holder.py` calls it in a
-thread. It may raise OSError. It reads two sources:
+`idle_ms` blocks, and may raise OSError. It reads two sources:
 
-- The nftables set USED_SET has an element for each `NatFrontend` (an IP address, protocol and port of a
-  Service). The element's timeout restarts whenever a connection begins or ends (`netfilter/sleep_rules.py`),
-  so the time that is left gives the time since the last use.
+- The nftables set USED_SET has an element for each `NatFrontend`. The element's timeout restarts whenever a
+  connection begins or ends (`netfilter/sleep_rules.py`), so the time that is left gives the time since the
+  last use.
 - Connection tracking shows whether a TCP connection is still open.
 
 The netlink constants are from linux/netfilter/nf_tables.h and nfnetlink_conntrack.h.
@@ -38,8 +37,6 @@ class WatchedService(NamedTuple):
     endpoint_ips: Collection[str]
 
 
-# An agent that is not root has its pod network, and these nftables rules, in a separate network namespace.
-# The decorator then runs the function in that namespace.
 @netns.in_pod_network
 def idle_ms(table: str, services: Mapping[str, WatchedService]) -> dict[str, int]:
     """Returns for how long each Service has had no connection. `table` names the node's nftables table."""

@@ -1,9 +1,6 @@
 """Waits until a pod that was just scaled up from zero listens on its port.
 
-Unlike Kubernetes, Orchestra can scale an idle workload to zero. The node then holds new connections to the
-workload's Service until a pod has started. A pod without a readiness probe is ready before it listens, and
-would refuse these connections. So the modules that hold them (`packet_holder.py` and `held_connections.py`)
-pass them on to the pod only after `until_listening` has returned.
+A pod without a readiness probe is ready before it listens, and would refuse the held connections.
 """
 
 import asyncio
@@ -49,7 +46,6 @@ async def until_listening(
 async def _refuses(host: str, port: int, sources: Collection[str], connect_s: float) -> bool:
     """Returns whether an endpoint refuses a connection. Any other error counts as no refusal."""
     try:
-        # The socket is non-blocking, and is in the network namespace from which `host` can be reached.
         with netns.socket_towards(host, socket.SOCK_STREAM) as probe:
             is_loopback = host.startswith("127.") or host == "::1"
             for source in sources:

@@ -1,21 +1,9 @@
 """Holds the first packets of connections to Services that are scaled to zero, until there is an endpoint.
 
-A Service *sleeps* when its workload has been scaled to zero because it was idle: it had no connections for
-some time. Packets are held only on nodes whose pods have their own IP addresses (a "pod network").
-
 While a Service sleeps, the node's nftables rules send the first packet of each connection to a netfilter
-queue, and `PacketHolder` asks the control plane to *wake* the Service, that is, to scale it up. Once the
-rules forward to a pod and that pod listens, the packet traverses the rules again. So the node agent never
-proxies a connection. If the agent dies, a held packet is lost and the client retransmits it.
-
-`KernelServices` is the agent's object that writes the rules, and it calls
-`attach`, `release` and `detach`. Its `is_current` is true if it has written its nftables tables, and no other
-program has changed them since.
-
-A `Ruleset` is the agent's model of the rules. A *frontend* is an IP address, protocol and port that clients
-connect to. `rules.owner(frontend)` is the (namespace, name) of its Service, and `rules.target(frontend)` has
-the endpoints to which its connections go. `rules.layout` is the node's network configuration, such as the
-cluster's pod CIDR for each IP family and the name of the nftables table.
+queue, and `PacketHolder` asks the leader to wake the Service. Once the rules forward to a pod and that pod
+listens, the packet traverses the rules again. So the agent never proxies a connection. If the agent dies, a
+held packet is lost and the client retransmits it. Packets are held only on nodes with a pod network.
 """
 
 import asyncio
@@ -47,8 +35,7 @@ _CONNECT_S: Final = 0.05
 class PacketHolder:
     """Holds packets in the kernel, and reports the idle time of traffic through the nftables rules.
 
-    `waker` sends the requests to wake Services, and answers the control plane's queries for idle times.
-    `catalog` has the cluster's Services and EndpointSlices. `record` records an Event about the node.
+    `record` records an Event about the node.
     """
 
     def __init__(
@@ -74,7 +61,6 @@ class PacketHolder:
         # Whether the kernel has refused to create the queue. No connection could then wake a Service, so
         # `_tick` wakes all that sleep.
         self._is_unsupported = False
-        # The waker reports a Service's shortest idle time among all functions that are added like this.
         waker.add_source(self.idle_ms)
 
     async def attach(self, rules: Ruleset) -> None:
@@ -157,7 +143,6 @@ class PacketHolder:
         for packet in queue.packets(_PACKETS_PER_READ):
             # A packet whose Service was just deleted is filed under an empty key until the next `release`.
             service = rules.owner(packet.frontend) or ("", "")
-            # `add` returns this packet if too many are held, or the earlier SYN that this one retransmits.
             to_drop = self._held.add(service, packet, self._loop.time())
             self._drop(to_drop)
             self._wake(service)
@@ -193,8 +178,8 @@ class PacketHolder:
 
     async def idle_ms(self, services: Sequence[str]) -> Mapping[str, int]:
         """Returns for how many ms each Service (NAMESPACE/NAME) has had no connection. Raises: OSError."""
-        # Before the control plane scales a workload to zero, it marks the endpoints as not ready and asks for
-        # the idle time once more. So wait for writes of nftables rules that are in progress: they may remove
+        # Before the leader scales a workload to zero, it marks the endpoints as not ready and asks for the
+        # idle time once more. So wait for writes of nftables rules that are in progress: they may remove
         # those endpoints, and until then a new connection could reach a pod after the measurement.
         await self._rule_writer.wait_for_syncs()
         has_pod_network = self._rule_writer.has_layout
@@ -239,11 +224,9 @@ def _release_verdict(packet: Packet, rules: Ruleset) -> PacketVerdict:
     outside = rules.target(packet.frontend._replace(from_outside=True))
     inside = rules.target(packet.frontend)
     family = rules.layout.family(packet.source.version)
-    # `is_forwarded` means that the packet came in on a network device, and not from a program on the node.
     is_outside = packet.is_forwarded and family is not None and packet.source not in family.cluster_cidr
     # Whether the destination is a LoadBalancer's IP address for which this node has no local endpoint.
     has_moved = outside is not None and outside.rank is Rank.LOAD_BALANCER and not outside.endpoints
-    # PASS lets the packet continue without DNAT, and REPEAT sends it through the rules again.
     if is_outside and has_moved and inside and inside.endpoints:
         return PacketVerdict.PASS
     return PacketVerdict.REPEAT

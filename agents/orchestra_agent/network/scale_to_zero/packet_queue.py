@@ -1,12 +1,8 @@
-"""A netfilter queue (NFQUEUE), in which the kernel keeps each packet until the node agent gives a verdict.
+"""A netfilter queue (NFQUEUE), in which the kernel keeps each packet until the agent gives a verdict.
 
-Orchestra can scale an idle Service's workload to zero. `packet_holder.py` uses this queue to hold the packets
-for such a Service until it has a pod again. The kernel remembers a queued packet's network interface and
-addresses, so once the packet is released, firewalls and NetworkPolicies treat it like any other. When the
-socket closes, the kernel drops the packets that are still queued.
-
-A `NetworkLayout` describes the node's pod network. It has the name of the node's nftables table, and for each
-IP family the IP version and the address of the pods' gateway.
+The kernel remembers a queued packet's network interface and addresses, so once the packet is released,
+firewalls and NetworkPolicies treat it like any other. When the socket closes, the kernel drops the packets
+that are still queued.
 
 All functions block briefly, and raise OSError.
 Source: linux/netfilter/nfnetlink_queue.h, nf_tables_compat.h and xt_NFQUEUE.h.
@@ -67,13 +63,13 @@ _NFTA_TARGET_NAME = 1
 _NFTA_TARGET_REV = 2
 _NFTA_TARGET_INFO = 3
 
-# The node agent gets this much of each packet, which has room for IPv6's extension headers.
+# The agent gets this much of each packet, which has room for IPv6's extension headers.
 _COPIED_BYTES: Final = 256
 # IPv6's hop-by-hop options, routing, and destination options headers.
 _EXTENSION_HEADERS: Final = (0, 43, 60)
 # Other programs number their queues from 0, so Orchestra's numbers start far above.
 _FIRST_NUMBER = 0x4F52
-# Several node agents may run on one machine, so each adds its own offset, below this limit, to _FIRST_NUMBER.
+# Several agents may run on one machine, so each adds its own offset, below this limit, to _FIRST_NUMBER.
 _OFFSET_LIMIT = 8192
 # How many consecutive queue numbers a node tries.
 _ATTEMPTS = 64
@@ -153,7 +149,6 @@ def _decode(packet_id: int, data: bytes, size: int, *, is_forwarded: bool) -> Pa
     """Reads the addresses and ports from the start of an IPv4 or IPv6 packet.
 
     size: the length of the whole packet, of which `data` may be only the start.
-    is_forwarded: whether the packet came in on a network device, and not from a program on the node.
     """
     ip_version = data[0] >> 4
     if ip_version == 4:
@@ -170,7 +165,6 @@ def _decode(packet_id: int, data: bytes, size: int, *, is_forwarded: bool) -> Pa
             protocol = data[offset]
             offset += 8 + data[offset + 1] * 8
     source_port, port = struct.unpack_from("!HH", data, offset)
-    # A frontend is the address, protocol and port to which the client connects.
     frontend = NatFrontend(ip_address(destination), protocol, port)
     return Packet(packet_id, frontend, ip_address(source), source_port, size, is_forwarded)
 
@@ -179,8 +173,7 @@ def _decode(packet_id: int, data: bytes, size: int, *, is_forwarded: bool) -> Pa
 def open_queue(layout: NetworkLayout) -> PacketQueue:
     """Creates a queue, and adds the nftables rules that send it the packets for Services scaled to zero.
 
-    The rules go into QUEUE_CHAIN, to which other rules of the table send only such packets. The decorator
-    runs this function in the pod network's namespace, which is a separate one if the agent is not root.
+    The rules go into QUEUE_CHAIN, to which other rules of the table send only such packets.
     """
     queue = PacketQueue(layout)
     table = layout.names.table

@@ -1,19 +1,10 @@
-"""The node's side of scaling to zero: asks the control plane to wake Services, and reports their use.
+"""The node's side of scaling to zero: asks the leader to wake Services, and reports their use.
 
-In Orchestra, a Service *sleeps* while its workload is scaled to zero for lack of traffic, and waking it
-scales the workload up. Meanwhile the node agent (Orchestra's kubelet) *holds* its traffic, that is, keeps it
-waiting. Three components do so:
+The packet holder, the userspace proxy and the ingress proxy each call `wake` while they hold traffic, and
+register a source of *idle times*: how long each Service has had no traffic. The leader sends an IdleQuery
+before it puts a workload to sleep, and gets the minimum over these sources.
 
-- `packet_holder.py`, on nodes that forward traffic for cluster IPs with nftables;
-- the userspace proxy, with which the agent itself relays connections to Services;
-- the ingress proxy.
-
-Each calls `wake` while it holds traffic, and registers a source of *idle times*: how long each Service has
-had no traffic. The master (a control plane server) sends an IdleQuery before it puts a workload to sleep, and
-gets the minimum over these sources.
-
-Services are named NAMESPACE/NAME here. The catalog is the node's copy of all Services and their endpoints. A
-session is one stream from the agent to the master, and the outbox queues the messages for it.
+Services are named NAMESPACE/NAME here.
 """
 
 import asyncio
@@ -136,6 +127,5 @@ class ServiceWaker(Actor):
             self._unused_since.setdefault(service, self._now())
         else:
             self._unused_since.pop(service, None)
-        # `is_asleep` means that the Service can scale to zero, and has no ready endpoint.
         if not self._catalog.is_asleep(key):
             self._woken.pop(service, None)

@@ -1,8 +1,7 @@
-"""The node agent's in-memory cache of all Services and EndpointSlices.
+"""The agent's in-memory cache of all Services and EndpointSlices.
 
-`daemon/updates.py` fills it with the objects that a master (a control-plane server) sends. Other parts of the
-agent, such as the userspace Service proxy and the DNS server, read it. The agent also saves it to disk, so
-that Services keep working when the agent starts while no master is reachable.
+The agent also saves it to disk, so that Services keep working when the agent starts while no master is
+reachable.
 """
 
 from collections.abc import Callable, Collection, Iterator
@@ -47,19 +46,15 @@ class ServiceCatalog:
             on_change(key)
 
     def service_keys(self) -> list[ServiceKey]:
-        """Returns the namespace and name of every Service."""
         return [(namespace, name) for namespace, names in self._services.items() for name in names]
 
     def service(self, key: ServiceKey) -> core.Service | None:
-        """Returns a Service, or None if there is none with this key."""
         return self._services.get(key[0], {}).get(key[1])
 
     def services(self, namespace: str) -> Collection[core.Service]:
-        """Returns the Services of a namespace."""
         return self._services.get(namespace, {}).values()
 
     def all_services(self) -> Iterator[core.Service]:
-        """Yields the Services of all namespaces."""
         for by_name in self._services.values():
             yield from by_name.values()
 
@@ -80,7 +75,6 @@ class ServiceCatalog:
 
     def scales_to_zero(self, key: ServiceKey) -> bool:
         """Whether Orchestra scales a Service's workload to zero replicas whenever it is idle."""
-        # `service_may_sleep` reads this from an annotation on the EndpointSlices.
         return self.service(key) is not None and service_may_sleep(self.slices(key))
 
     def is_asleep(self, key: ServiceKey) -> bool:

@@ -1,12 +1,7 @@
 """Chooses the endpoints to which a node sends a Service's new connections, as kube-proxy does.
 
-The node's nftables rules, its Ingress proxy and its userspace proxy all get their endpoints from
-`endpoints_of`. The userspace proxy is a TCP and UDP proxy inside the node agent. It forwards what nftables
-cannot, such as an IPv4 node port to IPv6 endpoints. `routes_of` computes its configuration.
-
-Orchestra can scale an idle workload to zero. An annotation marks the EndpointSlices of such a workload's
-Service, and `service_may_sleep` returns whether it is present. While that Service has no ready endpoint it is
-"asleep": the nodes accept new connections, and keep them waiting until a pod has started.
+The node's nftables rules, its ingress proxy and its userspace proxy all get their endpoints from
+`endpoints_of`.
 
 In a cluster of several sites, a node prefers the endpoints at its own site. By default they only get a higher
 weight, because Kubernetes' conformance tests expect that a client reaches more than one endpoint.
@@ -178,9 +173,9 @@ def endpoints_of(
     The EndpointSlice controller has already applied `publishNotReadyAddresses` to the conditions.
 
     `node` and `zone` are this node's name and zone. `local_only` means that the traffic policy is Local.
-    `offline` means that the objects were loaded from this node's disk, and the control plane has not
-    confirmed them yet. Readiness may have changed, so a port without a ready endpoint uses the unready ones.
-    A caller that asks about many ports passes `index_ports(slices)` as `index`.
+    `offline` means that the objects were loaded from this node's disk, and no master has confirmed them yet.
+    Readiness may have changed, so a port without a ready endpoint uses the unready ones. A caller that asks
+    about many ports passes `index_ports(slices)` as `index`.
 
     Endpoints on the `site_nodes`, the nodes of this node's site, have the weight SITE_WEIGHT. With
     `site_only`, other endpoints are left out if there is one at this site.

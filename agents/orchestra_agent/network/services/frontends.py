@@ -1,14 +1,8 @@
 """Computes where the kernel sends a new connection to each address and port of a Service.
 
 A frontend is an address, protocol and port that clients connect to, such as a cluster IP or a node port. Its
-target lists the endpoints behind it. `netfilter/kernel_services.py` calls `frontends_of` for each changed
-Service, and writes the result to nftables. Text that users wrote reaches nftables only through this module,
-and only as parsed addresses and numbers. This module does no I/O.
-
-A master is a control-plane server, which serves the Kubernetes API. A Service scales to zero if its workload
-is stopped when idle; the imported `service_may_sleep` tests for that. A `NetworkLayout` has the node's name,
-its address and topology zone, and its IP `families`, the primary one first. Each family has the cluster's pod
-and Service ranges, and the `gateway`, which is the node's own address in the pod network.
+target lists the endpoints behind it. Text that users wrote reaches nftables only through this module, and
+only as parsed addresses and numbers.
 
 Source: Kubernetes, "Virtual IPs and Service Proxies".
 """
@@ -43,8 +37,6 @@ KUBERNETES_SERVICE: Final = ("default", "kubernetes")
 
 
 class NatFrontend(NamedTuple):
-    """An address, protocol and port that clients connect to."""
-
     # The unspecified address (0.0.0.0 or ::) stands for every address of the machine.
     ip: Ip
     # An IANA protocol number.

@@ -5,8 +5,7 @@ address first has to reach the master and come back in an EndpointSlice, and a c
 Nodes get EndpointSlices in the order of their changes. So once the node has the pod's own endpoint, it also
 has those of the workloads that started before, on which the pod may depend.
 
-`pods/sandboxes/network_attachment.py` calls this for the pods of Compose projects, and for pods with
-dependencies.
+This is for the pods of Compose projects, and for pods with dependencies.
 """
 
 import asyncio
@@ -18,7 +17,7 @@ from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 
 
 class OwnNames:
-    """Watches the catalog, the node's copy of all Services and EndpointSlices, for pods that wait."""
+    """Watches the catalog for pods that wait."""
 
     def __init__(self, catalog: ServiceCatalog) -> None:
         self._catalog = catalog

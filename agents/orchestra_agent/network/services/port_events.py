@@ -1,11 +1,8 @@
 """Builds the Events on a Service whose node port conflicts with another program on the node.
 
-The node agent (Orchestra's kubelet and kube-proxy) serves a node port in one of two ways. Its userspace proxy
-listens on the port and relays the connections, which fails if another program has bound the port. Or its
-nftables rules redirect the packets, and then the other program gets no clients. `daemon/reporter.py` records
-the Events for the first case, and `netfilter/shadowed_ports.py` those for the second.
-
-A `RecordEvent` is the data of an Event: its type, reason and message, and the container that it is about.
+The agent serves a node port in one of two ways. Its userspace proxy listens on the port and relays the
+connections, which fails if another program has bound the port. Or its nftables rules redirect the packets,
+and then the other program gets no clients.
 """
 
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent

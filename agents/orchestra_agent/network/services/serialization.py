@@ -1,10 +1,7 @@
-"""The file format in which the node agent (like the kubelet) saves Services and EndpointSlices.
+"""The file format in which the agent saves Services and EndpointSlices.
 
-`ServiceCatalog`, the agent's cache of these objects, uses it so that Services work after a restart of the
-agent while the control plane is unreachable. The file is one protobuf message of the type `Orders`, a list
-of updates for the agent. Here each update holds one Service or EndpointSlice.
-
-A second, textual format lists sockets, which `published_ports/programs.py` has to remember.
+The file is one `Orders` message, in which each update holds one Service or EndpointSlice. A second, textual
+format lists sockets, for published ports.
 """
 
 from collections.abc import Iterable
@@ -45,10 +42,10 @@ def _encode_update(obj: core.Service | discovery.EndpointSlice) -> bytes:
 def _strip_metadata(obj: core.Service | discovery.EndpointSlice) -> None:
     metadata = obj.metadata
     metadata.resourceVersion = ""
-    # Orchestra can scale an idle workload to zero, and start it again at the next connection. The annotation
-    # WAKES marks the EndpointSlices of such a workload's Service. It must stay, so that the agent makes new
-    # connections wait until the Service has a ready endpoint. The agent also needs a Service's DNS aliases,
-    # the address to which its published ports are limited, and the weights of endpoints.
+    # The annotation WAKES marks the EndpointSlices of a Service that scales to zero. It must stay, so that
+    # the agent makes new connections wait until the Service has a ready endpoint. The agent also needs a
+    # Service's DNS aliases, the address to which its published ports are limited, and the weights of
+    # endpoints.
     for name in set(metadata.annotations) - {WAKES, DNS_ALIASES, HOST_IP, ENDPOINT_WEIGHT}:
         del metadata.annotations[name]
     del metadata.managedFields[:]

@@ -1,8 +1,8 @@
 """Corrects the readiness of endpoints by what this node knows better than the masters. It does no I/O.
 
 In a cluster of several sites, the link to the masters may be down for minutes, and the EndpointSlices on this
-node are then out of date. `daemon/sites.py` installs a `SiteView` in the Service catalog, so that the
-nftables rules, the userspace proxy, the Ingress proxy and DNS all see the same corrected slices:
+node are then out of date. A `SiteView` is installed in the Service catalog, so that the nftables rules, the
+userspace proxy, the Ingress proxy and DNS all see the same corrected slices:
 
 - An endpoint on a node that does not answer probes is not ready, unless no ready endpoint would be left.
 - After a cut, the masters still list the pods of this site as not ready until their nodes have reported.

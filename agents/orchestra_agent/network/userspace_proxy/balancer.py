@@ -1,11 +1,7 @@
-"""Load balancing in the node agent's userspace proxy: picks an endpoint for each connection or UDP flow.
+"""Load balancing in the userspace proxy: picks an endpoint for each connection or UDP flow.
 
-The node agent is the daemon on each node. Like kube-proxy's former userspace mode, its proxy accepts
-connections for a Service, and relays them to the Service's endpoints.
-
-`proxy.py` has one balancer for each port that it serves, and a *route* is such a port with its endpoints. The
-balancer picks two endpoints at random, and takes the one with fewer connections. With session affinity, a
-client gets the endpoint that it had before.
+Each port has one balancer. It picks two endpoints at random, and takes the one with fewer connections. With
+session affinity, a client gets the endpoint that it had before.
 
 Source: M. Mitzenmacher, "The Power of Two Choices in Randomized Load Balancing".
 """
@@ -55,12 +51,11 @@ class PortBalancer:
         # The futures from `futures_for_first_answers`. Each completes when its endpoint has no unanswered
         # connection left.
         self._all_answered: dict[Address, asyncio.Future[None]] = {}
-        # The remaining fields are set by other modules of the proxy. They are for Orchestra's scale to zero,
-        # which removes all pods of an idle Service, and starts them again for the next connection.
-        # The gate holds connections until a pod has started. It is None if the Service cannot scale to zero.
+        # The remaining fields are set by other modules of the proxy. They are for scale to zero. The gate
+        # holds connections until a pod has started. It is None if the Service cannot scale to zero.
         self.gate: ConnectionGate | None = None
         # True if the Service can scale to zero, and the agent has loaded it from disk at startup and has not
-        # yet synced with the control plane. It may have no pods by now, so connections wait longer for one.
+        # yet synced with a master. It may have no pods by now, so connections wait longer for one.
         self.may_be_asleep = False
         # The next two fields tell whether the Service is idle. This one counts the open TCP connections from
         # clients. Unlike `active`, it includes those that have no endpoint yet.

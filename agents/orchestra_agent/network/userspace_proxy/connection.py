@@ -1,11 +1,6 @@
-"""One TCP connection through the node agent's userspace proxy: finds an endpoint, and copies bytes both ways.
+"""One TCP connection through the userspace proxy: finds an endpoint, and copies bytes both ways.
 
-`proxy.py` creates one for each client that it accepts. A connection has two *sides*: the socket to the
-client, and the socket to the endpoint (the backend). The *balancer* chooses among the endpoints of one port
-of a Service, which are in its `route.addresses`.
-
-Unlike Kubernetes, Orchestra can stop all pods of an idle Service ("scale to zero"), and start them again when
-a client connects. While `gate.holds` is true, new connections wait at the balancer's *gate* for such a pod.
+A connection has two *sides*: the socket to the client, and the socket to the endpoint (the backend).
 
 This uses asyncio's transports rather than streams: bytes go from one socket's callback into the other
 socket's buffer, and a full buffer pauses reading on the other side.
@@ -152,7 +147,7 @@ class _Backend(ProxySide):
 
 
 class ConnectionRegistry(Protocol):
-    """The part of the userspace proxy (`proxy.py`) that a connection uses."""
+    """The part of the userspace proxy that a connection uses."""
 
     # The endpoints that have failed to accept a connection. The balancer chooses them last.
     unhealthy: UnhealthyEndpoints
@@ -207,13 +202,11 @@ class ProxiedConnection:
         started_at = accepted_at
         max_wait_s = _WAIT_FOR_ENDPOINT_S
         peer = transport.get_extra_info("peername")
-        # The balancer needs the client's IP address for session affinity.
         client_ip = str(peer[0]) if peer else ""
         tried: set[Address] = set()
         while not transport.is_closing():
             gate = self._balancer.gate
             if gate is not None and gate.holds:
-                # `hold` waits for a pod. It returns False if the connection is refused, as after a timeout.
                 if not await gate.hold(transport):
                     transport.abort()
                     return
@@ -232,15 +225,12 @@ class ProxiedConnection:
             address = self._balancer.choose(client_ip, tried, now, self._proxy.unhealthy)
             if address is None:
                 # There is no endpoint, or none accepts. A restarting program may accept again without any
-                # change to the EndpointSlices, so all endpoints are retried after a pause.
-                # `may_be_asleep` means that the Service can scale to zero, and that a restarted agent has not
-                # yet learned from the control plane whether it has pods. One may have to start first, so the
-                # client may wait for up to HOLD_SECONDS before the timeouts begin.
+                # change to the EndpointSlices, so all endpoints are retried after a pause. If the Service
+                # `may_be_asleep`, a pod may have to start first, so the client may wait for up to
+                # HOLD_SECONDS before the timeouts begin.
                 if self._balancer.may_be_asleep and now < accepted_at + HOLD_SECONDS:
                     started_at = now
                 wait_s = min(started_at + max_wait_s - now, _RETRY_S if tried else _WAIT_FOR_ENDPOINT_S)
-                # Waits until the endpoints change or `wait_s` has passed. It returns False at once if
-                # `wait_s` is not positive, or if too many connections wait already.
                 if not await self._balancer.wait_for_change(wait_s):
                     transport.abort()
                     return
@@ -266,8 +256,8 @@ class ProxiedConnection:
         except (OSError, ValueError, OverflowError) as error:
             # ValueError and OverflowError: the EndpointSlice has an invalid address or port.
             self._release(address)
-            # UNREACHABLE has the errors which suggest that the whole machine is down. The other endpoints at
-            # its IP address then count as unhealthy too.
+            # The whole machine may be down. The other endpoints at its IP address then count as unhealthy
+            # too.
             unreachable = isinstance(error, TimeoutError) or getattr(error, "errno", 0) in UNREACHABLE
             self._proxy.unhealthy.add(address, unreachable=unreachable)
             return None

@@ -1,13 +1,7 @@
-"""The UDP part of the userspace proxy for Services. `proxy.py` creates its objects.
-
-The proxy runs in the node agent (Orchestra's kubelet). Each Service port has a *balancer*, which knows the
-port's current endpoints (`route.addresses`) and counts the connections to each.
+"""The UDP part of the userspace proxy for Services.
 
 Each client (an IP address and port) gets a *flow*: a socket of its own towards one endpoint, which the
 balancer chooses. The endpoint's replies arrive at that socket, and are sent on to the client.
-
-Unlike Kubernetes, Orchestra can scale a Service to zero: it removes the pods of an idle Service, and starts
-them again when traffic arrives. The proxy holds that traffic back until a pod has started.
 """
 
 import asyncio
@@ -101,7 +95,6 @@ class DatagramPort:
             return
         balancer = self._balancer()
         is_held = False
-        # The `gate` holds traffic until a pod has started. It is None unless the Service can scale to zero.
         if balancer is not None and balancer.gate is not None:
             is_held = self._hold(balancer, len(data), partial(self._send, data, client))
         if not is_held:
@@ -128,7 +121,6 @@ class DatagramPort:
             # The flow to a removed endpoint is closed only now, at the client's next datagram, so that the
             # endpoint's last reply could still arrive.
             flow.close()
-        # The client's IP address is for session affinity. `tried` is empty, so no endpoint is excluded.
         endpoint = balancer.choose(client[0], tried=set(), now=asyncio.get_running_loop().time())
         return None if endpoint is None else _Flow(self, client, balancer, endpoint)
 

@@ -1,8 +1,4 @@
-"""Opens and closes the listening sockets of the node agent's userspace proxy, and retries ports in use.
-
-`proxy.py` uses it for Services, and `load_balancer/service_health.py` for health check node ports. A
-`ProxyPort` is a (port, protocol, host) to listen at; an empty host stands for the node's address.
-"""
+"""Opens and closes the listening sockets of the userspace proxy, and retries ports in use."""
 
 import asyncio
 import errno
@@ -44,8 +40,8 @@ class NodePortListeners:
         self._accept = accept
         self._receive = receive
         self._on_port = on_port
-        # Provides the TCP sockets. The default, `OwnSockets`, opens them in this process. The node agent
-        # instead gets them from a separate process, so that they stay open while the agent restarts.
+        # Provides the TCP sockets. The default, `OwnSockets`, opens them in this process. The agent instead
+        # gets them from the spawner, so that they stay open while the agent restarts.
         self.sockets: SocketProvider = OwnSockets()
         self._wanted: set[ProxyPort] = set()
         # The open ports. After an update, a wanted port is missing only if binding it has failed.
@@ -54,7 +50,6 @@ class NodePortListeners:
         self._provider_addresses: list[tuple[str, int]] | None = None
         # The ports that could not be bound, each with the event loop time at which that was last reported.
         self._reported: dict[ProxyPort, float] = {}
-        # The delay before binding is retried doubles from 200 ms up to 10 s.
         self._backoff = Backoff(200, 10_000, rng=rng)
         self._retry: asyncio.TimerHandle | None = None
         self._retry_task: asyncio.Task[None] | None = None

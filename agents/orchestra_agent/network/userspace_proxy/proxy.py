@@ -1,16 +1,12 @@
-"""The node agent's userspace proxy: forwards TCP and UDP from ports of the node to the endpoints of Services.
+"""The agent's userspace proxy: forwards TCP and UDP from ports of the node to the endpoints of Services.
 
 It serves what the node's nftables rules cannot, such as the host ports of a rootless agent, or a node port
 whose endpoints have another IP family than the node. If hostNetwork pods cannot reach cluster IPs,
 `network/fallback` gives each Service a loopback address instead, and this proxy serves those too.
 
-Its input is the catalog, the node's copy of all Services and EndpointSlices. The catalog is *offline* if it
-was loaded from the node's disk, and the control plane has not confirmed it yet. Endpoints may have become
-ready meanwhile, so a port without a ready endpoint then uses the unready ones.
-
 A *place* (`ProxyPort`) is a (port, protocol, host) to listen at, and a *route* is a place with its endpoints.
-Orchestra can scale an idle workload to zero, and its Service is then *asleep*. Each place of a Service that
-can sleep has a *gate*, which holds the connections that arrive during the sleep until a pod has started.
+Each place of a Service that can sleep has a *gate*, which holds the connections that arrive during the sleep
+until a pod has started.
 
 After `sync`, an endpoint that is no longer ready gets no new connections, and keeps its open ones. Some of
 them may still be in the pod's listen backlog, and would be reset if the pod stopped now. So `sync` returns a
@@ -74,12 +70,10 @@ class NodePortProxy:
         self._host_ports: dict[ServiceKey, list[ProxyRoute]] = {}
         # The places at which each Service's published ports are served.
         self._published: dict[ServiceKey, frozenset[ProxyPort]] = {}
-        # For each place, the object that holds its route, and chooses an endpoint for each connection.
         self._balancers: dict[ProxyPort, PortBalancer] = {}
         # Whether the listening sockets may differ from those that `_balancers` needs.
         self._places_changed = True
         self._syncing = asyncio.Lock()
-        # Tracks the UDP flows of all ports, and ends the idle ones.
         self._flows = FlowTable()
         self._listeners = NodePortListeners(
             address, self._accept, self._report_port, self._rng, self._receive
@@ -89,7 +83,6 @@ class NodePortProxy:
         self._awaited_answers: list[asyncio.Future[None]] = []
         # The unfinished tasks that `sync` has returned.
         self._answer_waits: set[asyncio.Task[None]] = set()
-        # The endpoints that have refused a connection or timed out. They are chosen last until they recover.
         self.unhealthy = UnhealthyEndpoints(self._tcp_endpoints, self._rng)
         self._closed = False
         # Called with a Service, a port that cannot be bound, and the reason. Once the port has been bound, it
@@ -189,8 +182,8 @@ class NodePortProxy:
                 self._places_changed = False
                 try:
                     routes = (balancer.route for balancer in self._balancers.values())
-                    # `listens` is False if a hostNetwork pod needs to bind the port itself. The route is then
-                    # kept only for accepted connections that still wait for an endpoint.
+                    # A route that does not listen is kept only for accepted connections that still wait for
+                    # an endpoint.
                     await self._listeners.listen([route.proxy_port for route in routes if route.listens])
                 except BaseException:
                     self._places_changed = True
@@ -277,7 +270,6 @@ class NodePortProxy:
         can_sleep = self._waker is not None and self.catalog.scales_to_zero(key)
         for balancer in self._balancers_of(key):
             # An offline catalog may list endpoints of a Service that has since been scaled to zero.
-            # `may_be_asleep` extends the time for which a connection waits for a working endpoint.
             balancer.may_be_asleep = can_sleep and self.catalog.offline
             if can_sleep:
                 self.sleeping.update(balancer, sleeps=self.catalog.is_asleep(key))
@@ -328,7 +320,6 @@ class NodePortProxy:
         return True
 
     def dismiss(self, connection: "ProxiedConnection") -> None:
-        """Unregisters a connection that has ended."""
         self._connections.discard(connection)
 
     def ports(self) -> list[int]:
@@ -352,7 +343,6 @@ class NodePortProxy:
             await asyncio.sleep(_DRAIN_CHECK_S)
         while self._connections and asyncio.get_running_loop().time() < until:
             for connection in tuple(self._connections):
-                # Idle: the endpoint sent last, and neither side has sent anything since the previous check.
                 if connection.is_idle():
                     connection.close()
             await asyncio.sleep(_DRAIN_CHECK_S)

@@ -1,20 +1,10 @@
 """The userspace proxy's part in scaling to zero (docs/how-to/scale-to-zero.md).
 
-The proxy runs in the node agent. It forwards Service traffic where nftables rules cannot, for example from
-a node port to endpoints of another IP family.
+While a Service sleeps, the proxy holds its TCP connections and UDP datagrams, asks the master to scale the
+workload up, and delivers them once a pod listens. The proxy also reports how long each Service has been idle.
 
-A Service *sleeps* while its workload is scaled to zero. The proxy then holds its TCP connections and UDP
-datagrams, asks the master (the control plane) to scale the workload up, and delivers them once a pod listens.
-The proxy also reports how long each Service has been idle.
-
-Each port of a Service has a `PortBalancer`, which spreads traffic over the endpoints. Its `route` has the
-Service and the endpoints' addresses, and `used_at` is the event loop time of its last traffic, or 0. Its
-`gate` holds the TCP connections, whereas datagrams are queued here. A gate has three flags:
-
-- `is_asleep`: the Service sleeps and the port has no endpoint, so traffic has to wake the Service.
-- `is_shut`: the gate is asleep, or has connections waiting for a new endpoint to start listening.
-- `holds`: traffic has to wait. It is set when the Service falls asleep, and stays set until this module calls
-  `gate.release`, which it does as soon as `is_shut` is false.
+A port's gate holds the TCP connections, whereas datagrams are queued here. This module releases a gate as
+soon as it is no longer shut.
 """
 
 import asyncio
@@ -73,7 +63,6 @@ class SleepingPorts:
         self._datagrams: dict[PortBalancer, _Datagrams] = {}
         # The sum of the sizes of all held datagrams.
         self._size = 0
-        # The waker calls `idle_ms` when it reports idle times to the master.
         waker.add_source(self.idle_ms)
 
     def update(self, port: PortBalancer, *, sleeps: bool) -> None:
@@ -82,7 +71,6 @@ class SleepingPorts:
         `sleeps` is whether the Service is scaled to zero now.
         """
         if port.gate is None:
-            # The gate calls `opened` when it stops waiting for a new endpoint to listen.
             # With `waits_for_half_closed`, a client that has sent a FIN stays held, as it may want a reply.
             port.gate = ConnectionGate(
                 self.held_connections,
@@ -111,13 +99,11 @@ class SleepingPorts:
             held.task = asyncio.create_task(self._deliver(port, held))
         size += OVERHEAD_BYTES
         if held.size + size <= PORT_BYTES_MAX and self._size + size <= _BYTES_MAX:
-            # `hold_s` is the longest time, in seconds, for which traffic is held.
             held.queue.append(_Datagram(self._now() + self.held_connections.hold_s, size, send))
             held.size += size
             self._size += size
         port.used_at = self._now()
         if port.gate is not None and port.gate.is_asleep:
-            # This asks the master to scale the workload up.
             self.held_connections.wake(port.gate.service)
         return True
 

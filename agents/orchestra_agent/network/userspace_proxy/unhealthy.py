@@ -1,11 +1,8 @@
-"""Passive health checking for the node agent's userspace proxy: tracks endpoints that failed to accept.
-
-The node agent is the daemon on each node. Like kube-proxy's former userspace mode, its proxy accepts
-connections, for example at a node port, and forwards each to an endpoint: a pod's IP address and port.
+"""Passive health checking for the userspace proxy: tracks endpoints that failed to accept.
 
 An endpoint is unhealthy after it has refused a connection or timed out, and the proxy then chooses it last. A
-background task probes it until it accepts, so that no client has to try it. This works even while the control
-plane is down and cannot remove the endpoint from the EndpointSlices.
+background task probes it until it accepts, so that no client has to try it. This works even while the masters
+are down and cannot remove the endpoint from the EndpointSlices.
 """
 
 import asyncio

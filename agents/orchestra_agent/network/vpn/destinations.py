@@ -1,7 +1,6 @@
 """Turns the grants of the VPN's clients into the addresses and ports that they may connect to.
 
 A *grant* names Services as an RBAC rule does, and an *access* is the set of grants that some clients share.
-`gateway.py` calls this module, which does no I/O.
 
 Only cluster IPs and the pods of headless Services are destinations. External IPs and load balancer addresses
 are not: a user who may edit a Service could set them to any address.
@@ -32,8 +31,6 @@ class Destination(NamedTuple):
 
 
 class ServicePort(NamedTuple):
-    """One port of a Service."""
-
     name: str
     number: int
     destinations: frozenset[Destination]

@@ -59,7 +59,6 @@ def save_config(data_dir: Path, config: bytes) -> None:
 
 
 def delete_config(data_dir: Path) -> None:
-    """Deletes the saved configuration."""
     if (data_dir / VPN_FOLDER / VPN_CONFIG_FILE).exists():
         (data_dir / VPN_FOLDER / VPN_CONFIG_FILE).unlink()
         SystemDisk().sync_directory(data_dir / VPN_FOLDER)

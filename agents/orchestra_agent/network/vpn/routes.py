@@ -12,8 +12,8 @@ sets a bit in the mark of the packets from and to clients, and routing rules sto
    other devices' reverse path filters, which ignore the mark, drop the replies.
 
 The kernel delivers packets for its own addresses before it consults these rules. So without the table, a
-client can still send datagrams to this machine, but it gets no reply, and cannot open a TCP connection.
-`gateway.py` calls this module, whose functions block.
+client can still send datagrams to this machine, but it gets no reply, and cannot open a TCP connection. The
+functions block.
 """
 
 from ipaddress import IPv4Network

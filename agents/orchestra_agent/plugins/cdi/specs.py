@@ -1,4 +1,4 @@
-"""Parses and validates one CDI spec file. `folders.py` reads the files.
+"""Parses and validates one CDI spec file.
 
 Source: cncf-tags/container-device-interface, SPEC.md.
 """

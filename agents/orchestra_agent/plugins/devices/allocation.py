@@ -1,4 +1,4 @@
-"""Decisions about the devices of device plugins, without I/O. `manager.py` acts on them.
+"""Decisions about the devices of device plugins, without I/O.
 
 Source: Kubernetes, pkg/kubelet/cm/devicemanager.
 """

@@ -1,8 +1,7 @@
 """Registers device plugins, follows the health of their devices, and allocates the devices to containers.
 
-`pods/devices.py` calls `allocate` before a pod starts, `before_start` before each of its containers, and
-`release` when it has stopped. Allocations are saved, so a container keeps its devices over restarts of
-itself, the plugin, the agent and the machine.
+Allocations are saved, so a container keeps its devices over restarts of itself, the plugin, the agent and the
+machine.
 
 A kubelet rejects a pod whose plugin is not running at that moment, as is usual after a reboot. Here such a
 pod waits for the plugin.

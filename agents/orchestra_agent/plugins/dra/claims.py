@@ -1,4 +1,4 @@
-"""Decisions about the ResourceClaims of a node's pods, without I/O. `manager.py` acts on them.
+"""Decisions about the ResourceClaims of a node's pods, without I/O.
 
 Source: Kubernetes, pkg/kubelet/cm/dra. The messages are the kubelet's, which its tests compare.
 """

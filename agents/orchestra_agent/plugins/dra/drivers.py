@@ -64,7 +64,6 @@ class DriverInstance:
         return await self._call("NodePrepareResources", request, pb.NodePrepareResourcesResponse)
 
     async def unprepare(self, claims: Sequence[pb.Claim]) -> None:
-        """Unprepares claims."""
         request = pb.NodeUnprepareResourcesRequest(claims=claims)
         await self._call("NodeUnprepareResources", request, pb.NodeUnprepareResourcesResponse)
 
@@ -121,7 +120,6 @@ class Drivers:
         await self._remember(plugin.name)
 
     async def unregister(self, plugin: Plugin) -> None:
-        """Stops using an instance."""
         instances = self._instances.get(plugin.name, [])
         for instance in [each for each in instances if each.plugin.socket == plugin.socket]:
             instances.remove(instance)

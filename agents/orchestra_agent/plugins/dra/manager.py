@@ -1,7 +1,7 @@
 """Calls DRA drivers to prepare a pod's ResourceClaims before it starts, and to unprepare them afterwards.
 
-`pods/devices.py` calls `ClaimManager`, and retries what fails. Pods may share a claim: the first one prepares
-it, and the last one unprepares it.
+The caller retries what fails. Pods may share a claim: the first one prepares it, and the last one unprepares
+it.
 
 Source: Kubernetes, pkg/kubelet/cm/dra/manager.go.
 """

@@ -1,14 +1,8 @@
-"""Checkpoints: a pod's state as JSON, from which a restarted node agent continues to run the pod.
+"""Checkpoints: a pod's state as JSON, from which a restarted agent continues to run the pod.
 
-The task that runs a pod (`pods/worker.py`) saves a checkpoint before it acts on a change of state, for
-example by starting a container. `pods/managers/recovery.py` loads the checkpoints when the agent starts. They
-are kept in the memory of the spawner, the process that is the parent of all containers and outlives the
-agent. So they last as long as the containers, and cause no disk writes. After a reboot there are none, and
-`machine_from_status` rebuilds the state.
-
-A "plan" is the part of a pod's or a container's spec that the state machine (`PodMachine`) needs, and a
-`BackoffPlan` has the delays of the crash-loop back-off. `Stage` is the step of its lifecycle that a pod is
-in, and `Phase` is that of a container. Neither is Kubernetes' `status.phase`.
+The pod's worker saves a checkpoint before it acts on a change of state, for example by starting a container.
+Checkpoints are kept in the spawner's memory, so they last as long as the containers, and cause no disk
+writes. After a reboot there are none, and `machine_from_status` rebuilds the state.
 
 Other releases of the agent read these checkpoints, so the JSON keys must never change.
 """
@@ -74,7 +68,7 @@ def dump(state: PodState, pod: core.Pod, ports: Mapping[str, Sequence[HostPort]]
     """Returns a checkpoint of the state, the manifest and the ports. Equal states give equal text.
 
     `ports` has each container's ports, by the container's name. Unlike in Kubernetes, the node may assign a
-    container another port than its containerPort, to avoid a conflict. A `HostPort` records both numbers.
+    container another port than its containerPort, to avoid a conflict.
     """
     return json.dumps({
         "version": _VERSION,
@@ -195,13 +189,12 @@ def machine_from_status(
     for container in state.containers:
         if container.plan.name in started:
             status = started[container.plan.name]
-            # Runs, which are the starts of a container, are numbered from 1.
+            # Runs are numbered from 1.
             container.run = status.restartCount + 1
             container.phase = Phase.RUNNING
             if status.state.HasField("terminated"):
                 container.phase = Phase.DONE
                 container.termination = _read_termination(status.state.terminated, container.run)
-    # CLOSED is the stage of a pod that has ended, and is only kept until it is deleted.
     state.stage = Stage.CLOSED if is_finished else Stage.RUNNING
     state.failure = (pod_status.reason, pod_status.message) if is_finished and pod_status.reason else None
     # No container has survived, so this ends those marked as RUNNING above.

@@ -1,22 +1,7 @@
 """The state machine of a single container: its start, probes, exit, restart back-off and graceful stop.
 
-`machine.PodMachine` passes each event about a container to this module, and decides in which order the
-containers of a pod start and stop. Nothing here does I/O: transitions change the `ContainerState` and append
-instructions, which the pod's worker (the task that runs the pod) carries out. The table at the end of the
-file lists all transitions. An "event" is an input of this machine (the class `Event`), and not a Kubernetes
-Event, which the instruction `RecordEvent` creates. `ReportStatus` sends the pod's status to the control
-plane.
-
-A run is one start of a container; each restart is a new run with the next number. The `plan` of a container
-or a pod holds the settings from its manifest. A `Moment` is the time by the monotonic and the wall clock.
-
-A container has a `Phase`. In BACKOFF it waits for its next start, and in DONE it is not restarted unless the
-whole pod is. `container_stops.py` has the phases of a graceful stop, and `container_probes.py` decides about
-readiness.
-
-A pod has a `Stage`. Unlike in Kubernetes, a deleted pod is first DRAINING: its containers keep running until
-no node routes new connections to it. Then follow Stage.STOPPING, while they are stopped, and CLOSING, while
-its sandbox is removed. A pod is RESTARTING while a RestartAllContainers rule restarts all its containers.
+Transitions change the `ContainerState` and append instructions. The table at the end of the file lists them
+all. `PodMachine` decides in which order the containers of a pod start and stop.
 """
 
 from collections.abc import Callable
@@ -115,12 +100,11 @@ class ContainerMachine:
         # The run's image and that image's stop signal are set by the event ImagesReady.
         container.image = ""
         container.image_signal = 0
-        # `message` is the status's `waiting.message`. If the last start was blocked (it failed for lack of an
-        # image or of configuration), that error stays in the status during this attempt.
+        # If the last start was blocked, its error stays in the status during this attempt.
         if not container.start_blocked:
             container.message = ""
-        # `plan.target` is an ephemeral container's targetContainerName. If that container is running, the
-        # ephemeral container joins the PID namespace of its current run, such as "web/2".
+        # If its target is running, an ephemeral container joins the PID namespace of the target's current
+        # run, such as "web/2".
         target = self._pod.container(container.plan.target) if container.plan.target else None
         target_run = f"{target.plan.name}/{target.run}" if target is not None and target.is_running else ""
         self._output.append(StartContainer(container.plan.name, container.run, target_run))
@@ -144,7 +128,6 @@ class ContainerMachine:
     def _on_started(self, container: ContainerState, event: Started, now: Moment) -> None:
         container.phase = Phase.RUNNING
         container.started_ns = event.at_ns
-        # The uid, the gid and the supplementary groups of the process.
         container.user = event.user
         # Probe delays, and the run time that resets the back-off, are measured from the actual start.
         container.run_began_ns = now.monotonic_ns
@@ -177,9 +160,8 @@ class ContainerMachine:
 
     def _on_post_start_done(self, container: ContainerState, event: PostStartDone, now: Moment) -> None:
         if container.post_start_done:
-            # Two results can arrive, because a restarted node agent runs an unfinished hook again.
+            # Two results can arrive, because a restarted agent runs an unfinished hook again.
             return
-        # The message is the hook's error, or "" if the hook has succeeded.
         if event.message:
             self._record(
                 container, "Warning", "FailedPostStartHook", f"PostStartHook failed: {event.message}"
@@ -203,7 +185,6 @@ class ContainerMachine:
             return
         self._record(container, "Warning", "Failed", f"Error: {event.message}")
         if event.reason == CONFIG_ERROR:
-            # The node cannot provide the container's environment variables or volumes.
             self._retry_blocked_start(
                 container, CONFIG_ERROR, event.message, self._pod.plan.backoff_initial_ns, now
             )
@@ -277,7 +258,6 @@ class ContainerMachine:
             container.last_termination = container.termination
         container.termination = termination
         self._output += (StopProbes(container.plan.name, container.run), ReportStatus())
-        # The first of the container's `restartPolicyRules` that matches the exit code.
         rule = container.plan.rule_for(termination.code)
         if self._pod.stage is not Stage.RUNNING:
             container.phase = Phase.DONE
@@ -318,7 +298,6 @@ class ContainerMachine:
         if not wait_ns:
             self.start(container, now)
             return
-        # The title is `name_namespace(uid)`, as the kubelet names a pod in messages.
         title = self._pod.plan.title
         delay = format_duration(wait_ns)
         container.message = f"back-off {delay} restarting failed container={container.plan.name} pod={title}"

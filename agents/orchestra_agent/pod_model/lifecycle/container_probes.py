@@ -1,7 +1,6 @@
 """The part of a container's state machine that starts its probes, and derives its readiness from the results.
 
-A Docker health check (see `health.py`) is handled like a readiness probe. `container_machine.py` calls this
-module, and explains the terms. Nothing here does I/O.
+A Docker health check is handled like a readiness probe.
 """
 
 from orchestra_agent.pod_model.lifecycle.events import HealthCheckResult, Moment, ProbeResult
@@ -28,7 +27,6 @@ class ContainerProbes:
     @staticmethod
     def set_initial_readiness(container: ContainerState) -> None:
         """Sets the initial readiness of a container that has passed its startup probe, or that has none."""
-        # A regular init container is one that is not a sidecar.
         container.ready = (
             ProbeType.READINESS not in container.plan.probes
             and not container.plan.is_regular_init
@@ -62,7 +60,6 @@ class ContainerProbes:
         EndpointSlices, so a Service that has no other ready pod can still send connections to it.
         """
         pod = self._pod
-        # `failure` is set if the whole pod has failed, for example by activeDeadlineSeconds or an eviction.
         return (
             pod.deleted
             and pod.failure is None

@@ -1,8 +1,6 @@
 """The part of a container's state machine that stops it: the preStop hook, the stop signal, and SIGKILL.
 
-A graceful stop passes through the phases PRE_STOP (the hook runs), SIGNAL_QUEUED (a sidecar waits for other
-containers to exit) and STOPPING (the container has been sent a signal). `container_machine.py` and
-`machine.py` call this module, and the first explains the terms. Nothing here does I/O.
+A graceful stop passes through the phases PRE_STOP, SIGNAL_QUEUED and STOPPING.
 """
 
 from orchestra.base.units import NS_PER_SECOND
@@ -76,7 +74,6 @@ class ContainerStops:
         if not container.plan.is_sidecar or self._pod.stage is not Stage.STOPPING:
             return True
         later_init_containers = self._pod.init_containers[self._pod.init_containers.index(container) + 1 :]
-        # A container is active while it is starting, running or stopping.
         return not any(other.is_active for other in (*self._pod.app_containers, *later_init_containers))
 
     def send_delayed_signal(self, container: ContainerState, now: Moment) -> None:
@@ -101,7 +98,6 @@ class ContainerStops:
 
     def finish_pre_stop(self, container: ContainerState, event: PreStopDone, now: Moment) -> None:
         """Continues a graceful stop after the preStop hook has ended."""
-        # The message is the hook's error, or "" if the hook has succeeded.
         if event.message:
             self._record(container, "Warning", "FailedPreStopHook", f"PreStopHook failed: {event.message}")
         if self.may_stop(container):

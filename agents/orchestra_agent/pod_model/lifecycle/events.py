@@ -1,11 +1,8 @@
-"""The input of a pod's state machine (`machine.py`). These are internal events, not Kubernetes Event objects.
+"""The input of a pod's state machine. These are internal events, not Kubernetes Event objects.
 
-The state machine does no I/O. It emits instructions, such as to start a container, which an asyncio task of
-the node agent (the pod's *worker*) carries out. Most events report the outcome of such an instruction.
-
-An event about a container has the container's name and its `run`. A run is one start of a container: the
-first is number 1, and each restart is the next. The state machine ignores events about earlier runs. Points
-in time are in nanoseconds since the epoch, unless their names mention the monotonic clock.
+Most report the outcome of an instruction. An event about a container has the container's name and its `run`,
+and the state machine ignores events about earlier runs. Points in time are in nanoseconds since the epoch,
+unless their names mention the monotonic clock.
 
 To *open* the pod's sandbox is to create it, as CRI's RunPodSandbox does, and to set up the pod's volumes.
 """
@@ -104,7 +101,7 @@ class ImagesReady:
 
 @dataclass(frozen=True, slots=True)
 class HealthCheckChosen:
-    """A container with Docker options is about to start with this health check (see `health.py`), or none."""
+    """A container with Docker options is about to start with this health check, or none."""
 
     container: str
     run: int
@@ -217,7 +214,7 @@ class PreStopDone:
 
 @dataclass(frozen=True, slots=True)
 class ContainersAdded:
-    """Ephemeral containers were added to the running pod. Each ContainerPlan is the parsed spec of one."""
+    """Ephemeral containers were added to the running pod."""
 
     plans: tuple[ContainerPlan, ...]
 
@@ -226,8 +223,8 @@ class ContainersAdded:
 class PodDeleted:
     """The pod was deleted.
 
-    A ready pod is drained before it stops: it keeps running until the master (the control plane) confirms
-    that no node routes new connections to it.
+    A ready pod is drained before it stops: it keeps running until the master confirms that no node routes new
+    connections to it.
     """
 
     grace_ns: int

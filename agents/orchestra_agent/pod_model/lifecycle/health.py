@@ -4,8 +4,6 @@ A container is *starting* until its check passes, and then *healthy*. After `ret
 *unhealthy*, until the check passes again. While it is starting, failures in the *start period* do not count.
 Unlike a liveness probe, the check never restarts the container.
 
-`pods/probing/probes.py` runs the checks, and `container_probes.py` updates their `Health`.
-
 Source: moby's daemon/health.go, and the function `merge` in daemon/commit.go.
 """
 

@@ -1,10 +1,6 @@
-"""The output of a pod's state machine (`machine.py`): instructions, which the pod's worker carries out.
+"""The output of a pod's state machine: instructions, which the pod's worker carries out.
 
-The worker (`pods/worker.py`) is the task of the node agent that does all I/O for one pod. It reports the
-outcome of an instruction to the state machine as an event from `events.py`.
-
-An instruction about a container has the container's name and its `run`. A run is one start of a container:
-the first is number 1, and each restart is the next.
+The worker reports the outcome of an instruction to the state machine as an event.
 """
 
 from dataclasses import dataclass
@@ -41,7 +37,6 @@ class SignalContainer:
 
     container: str
     run: int
-    # The signal's number, such as 15 for SIGTERM.
     number: int
 
 
@@ -91,7 +86,6 @@ class StopProbes:
 class SetTimer:
     """Send TimerFired after a delay. This replaces an earlier timer with the same purpose and container."""
 
-    # The timer's purpose, such as a restart back-off or the termination grace period.
     timer: Timer
     # "" and 0 for a timer of the pod.
     container: str
@@ -103,8 +97,8 @@ class SetTimer:
 class AwaitDrain:
     """A notice that a deleted pod now waits for its traffic to stop. It needs no action; tests check for it.
 
-    The wait ends when the master (the control plane) confirms that no node routes connections to the pod any
-    more, or when a timer expires. The state machine then emits the instructions that stop the containers.
+    The wait ends when the master confirms that no node routes connections to the pod any more, or when a
+    timer expires. The state machine then emits the instructions that stop the containers.
     """
 
 

@@ -1,23 +1,17 @@
 """The lifecycle of one pod on its node, as a state machine without I/O: events in, instructions out.
 
-The pod's worker (`pods/worker.py`) carries out the instructions, and sends their outcomes back as events. The
-current time is passed with each event, as a `Moment` with the wall clock and the monotonic clock, and timers
-are instructions. `container_machine.py` decides about single containers. This module decides about their
-order and about the whole pod.
+The pod's worker carries out the instructions, and sends their outcomes back as events. The current time is
+passed with each event, and timers are instructions. `ContainerMachine` decides about single containers. This
+module decides about their order and about the whole pod.
 
-- A pod's `Stage` is OPENING while its volumes and its sandbox are prepared, and then RUNNING, or RESTARTING
-  after a container's `restartPolicyRules` have asked to restart all containers. It ends through DRAINING
-  (only after a deletion), STOPPING, CLOSING while the sandbox is removed, and CLOSED.
-- A `Phase` belongs to a container, which is "active" while it is starting, running or stopping.
-- A run is one start of a container. Events about a container carry the number of its run, so that a late
-  event about an earlier run is ignored.
+- A pod's `Stage` is OPENING and then RUNNING, or RESTARTING after a container's `restartPolicyRules` have
+  asked to restart all containers. It ends through DRAINING (only after a deletion), STOPPING, CLOSING and
+  CLOSED.
+- Events about a container carry the number of its run, so that a late event about an earlier run is ignored.
 - A sidecar is `initialized` once it runs and has passed its startup probe, if any. An init container lets the
   next container start once it `is_init_complete`: a sidecar must be initialized, and any other init
   container must have exited with code 0.
-- The class `Event` is an input of this machine. In contrast, the instruction `RecordEvent` records a
-  Kubernetes Event.
-- A `plan` holds the settings of a pod or a container. The pod's "deadline" is its `activeDeadlineSeconds`.
-- A deleted pod is drained before it stops: it keeps running until the master (the control plane) confirms
+- Unlike in Kubernetes, a deleted pod is drained before it stops: it keeps running until the master confirms
   that no node routes new connections to it.
 """
 
@@ -82,7 +76,7 @@ class PodMachine:
         return self._take_instructions()
 
     def resume(self, now: Moment) -> list[Instruction]:
-        """Continues from a saved state, as after the node agent's restart. Restarts timers, probes, hooks."""
+        """Continues from a saved state, as after the agent's restart. Restarts timers, probes, hooks."""
         for container in self.state.containers:
             if container.phase is Phase.RUNNING and container.post_start_done:
                 self._containers.probes.start(container, now)
@@ -116,7 +110,7 @@ class PodMachine:
         """Marks all containers as ended, because the node has rebooted or its container runtime has died.
 
         `unknown_exit` is the exit code, signal, reason and message to record for active containers. The
-        default is for the death of the runtime's process (the "spawner"), which kills all containers.
+        default is for the death of the spawner, which kills all containers.
 
         If the pod may run again, it restarts with a new sandbox and its first init container: its stage is
         then OPENING, and the caller must call `begin`. Otherwise the pod has ended, and the caller must call
@@ -170,7 +164,6 @@ class PodMachine:
         if name:
             container = self.state.container(name)
             run = getattr(event, "run", 0)
-            # `handle` returns False if it has ignored the event as outdated.
             if (
                 container is not None
                 and container.run == run
@@ -245,14 +238,12 @@ class PodMachine:
             if container.phase is Phase.WAITING:
                 start(container, now)
             if not container.is_init_complete:
-                # `init_failed` means that an init container has failed and will not be restarted.
                 if pod.init_failed:
                     self._stop_all(now, pod.grace_ns)
                 return
         for container in pod.app_containers:
             if container.phase is Phase.WAITING:
                 start(container, now)
-        # A pod is complete once every app container has ended and will not be restarted.
         if pod.is_complete:
             self._stop_all(now, pod.grace_ns)
 
@@ -307,8 +298,6 @@ class PodMachine:
                 for container in pod.app_containers
             )
             pod.stage = Stage.DRAINING
-            # `skip_drain` is set if no confirmation can come, as when the node is not connected to a master.
-            # `extra_drain_ns` is the additional time that the confirmation needs in a large cluster.
             if was_ready and event.grace_ns and not event.skip_drain:
                 self._output.append(AwaitDrain())
                 self._set_pod_timer(Timer.DRAIN, DRAIN_WAIT_NS + event.extra_drain_ns)
@@ -378,8 +367,6 @@ class PodMachine:
         """Signals sidecars in reverse order after the app containers have exited, then closes the sandbox."""
         pod = self.state
         for container in reversed(pod.init_containers):
-            # SIGNAL_QUEUED: the sidecar's stop signal is held back until `may_stop`, which is true once the
-            # containers that started after the sidecar have exited.
             if container.phase is Phase.SIGNAL_QUEUED and self._containers.stops.may_stop(container):
                 self._containers.stops.send_delayed_signal(container, now)
         if not any(container.is_active for container in pod.containers):

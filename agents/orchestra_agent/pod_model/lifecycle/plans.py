@@ -1,8 +1,7 @@
-"""Extracts from a Pod's spec the settings that the pod's state machine (`machine.py`) needs.
+"""Extracts from a Pod's spec the settings that the pod's state machine needs.
 
-A plan, in this package, is an immutable set of such settings with the defaults applied: `PodPlan` for the
-pod, `ContainerPlan` for each container, and `ProbePlan` for each probe. `plan_of` builds them all. Durations
-are in nanoseconds.
+A plan, in this package, is an immutable set of such settings with the defaults applied. Durations are in
+nanoseconds.
 """
 
 from collections.abc import Mapping
@@ -130,8 +129,8 @@ class BackoffPlan:
 DOCKER_BACKOFF = BackoffPlan(
     initial_ns=NS_PER_SECOND // 10, max_ns=60 * NS_PER_SECOND, reset_ns=10 * NS_PER_SECOND
 )
-# Orchestra serves Ingresses with a built-in HAProxy, which runs in static pods and has to recover quickly.
-# These settings replace the back-off and the probes of those pods, which are probed once a second.
+# The proxy's static pods have to recover quickly. These settings replace the back-off and the probes of those
+# pods, which are probed once a second.
 _PROXY_BACKOFF = BackoffPlan(
     initial_ns=NS_PER_SECOND // 10, max_ns=5 * NS_PER_SECOND, reset_ns=10 * NS_PER_SECOND
 )

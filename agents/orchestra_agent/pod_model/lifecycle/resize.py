@@ -1,15 +1,12 @@
 """Decisions for the in-place resize of a pod: whether the node has room, and in which order limits change.
 
-`pods/containers/resizing.py` carries them out. The check for room is also used when the node admits a pod.
+The check for room is also used when the node admits a pod.
 
 A container has three sets of resources, which differ only while a resize is pending or in progress:
 
 - desired: the resources in its manifest;
 - allocated: the resources that the node has granted to it;
 - applied: the resources that are in force in its cgroup.
-
-A `PodState` is the node's record of one pod. It has a `ContainerState` for each container, which holds the
-allocated and applied resources. Its `plan` has settings from the container's spec, such as the name.
 
 Source: Kubernetes' KEP 1287 (in-place update of pod resources) and pkg/kubelet/allocation.
 """
@@ -104,7 +101,6 @@ def is_resize_requested(state: PodState, pod: core.Pod) -> bool:
 
 def is_in_progress(state: PodState) -> bool:
     """Whether allocated resources have yet to be applied to the cgroup of a container or of the pod."""
-    # `pod_limits` is set from the start of a resize until the pod's cgroup has its final limits.
     is_pod_cgroup_resizing = state.pod_limits is not None
     return is_pod_cgroup_resizing or any(
         container_state.applied != container_state.allocated for container_state in state.containers
@@ -132,7 +128,6 @@ def with_amounts(pod: core.Pod, state: PodState, *, applied: bool = False) -> co
 
 def check_resize(desired: core.Pod, allocated: core.Pod, node: NodeResources) -> ResizeRefusal | None:
     """Returns why a resize is not possible now, or None. Lowering a request is never refused."""
-    # `pod_amounts` returns the whole pod's requests by resource name, in millicores or bytes.
     before = pod_amounts(allocated.spec)
     after = pod_amounts(desired.spec)
     for name in _RESIZABLE:

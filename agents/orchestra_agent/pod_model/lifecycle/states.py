@@ -1,15 +1,13 @@
 """The state of a pod and its containers on their node.
 
-The state machines in `machine.py` and `container_machine.py` write it, except for the fields about resizing
-and the network. Those are written by the pod's worker (`pods/worker.py`), the asyncio task that starts and
-stops the pod's containers. The rest of the node agent only reads the state.
+The state machines write it, except for the fields about resizing and the network, which the pod's worker
+writes. The rest of the agent only reads it.
 
-`checkpoint.py` saves the attributes as JSON under their names, so that a restarted agent can continue. If you
-rename one, add it with its old name to `_KEY_BY_ATTRIBUTE` in that module, so that older checkpoints still
-load. The enums' class names and values are saved too, and must not change.
+`checkpoint.py` saves the attributes as JSON under their names. If you rename one, add it with its old name to
+`_KEY_BY_ATTRIBUTE` in that module, so that older checkpoints still load. The enums' class names and values
+are saved too, and must not change.
 
-A run is one start of a container: the first is number 1, and each restart is the next. A `plan` is the
-immutable settings of a pod or container, taken from the pod's spec with the defaults applied.
+A run is one start of a container: the first is number 1, and each restart is the next.
 """
 
 from dataclasses import dataclass
@@ -265,7 +263,6 @@ class PodState:
         return [*self.init_containers, *self.app_containers, *self.ephemeral_containers]
 
     def container(self, name: str) -> ContainerState | None:
-        """Returns the container with this name, or None."""
         return next((container for container in self.containers if container.plan.name == name), None)
 
     @property

@@ -1,26 +1,7 @@
-"""Builds the PodStatus that the node agent reports, from the state of the pod's state machine.
+"""Builds the PodStatus that the agent reports, from the state of the pod's state machine.
 
-It follows the rules of the kubelet, whose role the agent has, for the phase, the container statuses and the
-conditions. `pods/reporting.py` calls `status_of`.
-
-A pod's `Stage` is more detailed than its phase. It is OPENING while the volumes and the sandbox are prepared,
-and then RUNNING. A deleted pod is DRAINING until no node routes new connections to it. STOPPING stops the
-containers, CLOSING removes the sandbox, and CLOSED is the end. RESTARTING restarts all containers in place.
-A pod's `failure` is the (reason, message) with which it has failed as a whole, for instance by an eviction.
-Its `sandbox_error` is why the sandbox cannot be created yet, or "".
-
-`Phase` is the state of one container, not the pod's phase. WAITING waits for the sandbox or for earlier
-containers, STARTING pulls the image and creates the process, BACKOFF waits for another start, and DONE is not
-restarted. This module names no other value. A container `is_active` while it starts, runs or stops.
-
-A run is one start of a container. These attributes of a `ContainerState` are used here:
-- `plan` holds the settings from the container's manifest.
-- `run` is the number of the newest run, or 0 before the first.
-- `termination` describes the most recent exit. When the next run has started, that value becomes
-  `last_termination`, and `termination` is None again.
-- `start_blocked` means that the last start failed for lack of an image or configuration. `reason` is then the
-  waiting reason to report, such as ErrImagePull.
-- `message` says why the container is waiting.
+It follows the kubelet's rules for the phase, the container statuses and the conditions. `Phase` is the state
+of one container, not the pod's phase.
 """
 
 from collections.abc import Mapping, Sequence
@@ -52,7 +33,6 @@ class StatusFacts:
 
 def phase_of(state: PodState) -> str:
     """Returns the pod's phase. Source: Kubernetes, "Pod Lifecycle", and the kubelet's getPhase."""
-    # `is_complete` means that all app containers, or a failed init container, have ended permanently.
     is_over = state.stage in (Stage.CLOSING, Stage.CLOSED) or state.is_complete
     if is_over and not any(container.is_active for container in state.containers):
         succeeded = state.failure is None and all(container.succeeded for container in state.app_containers)
@@ -70,7 +50,7 @@ def phase_of(state: PodState) -> str:
 def is_preparing(state: PodState) -> bool:
     """Whether the pod is still Pending, and so far no step has failed and no container has exited.
 
-    `pods/reporting.py` delays the report of such a status briefly, since a newer one is likely to follow.
+    The report of such a status is delayed briefly, since a newer one is likely to follow.
     """
     return (
         phase_of(state) == "Pending"
@@ -146,7 +126,7 @@ def _container_status(
     uid: str,
 ) -> core.ContainerStatus:
     name = container.plan.name
-    # A regular init container (one that is not a sidecar) is reported as ready once it has succeeded.
+    # A regular init container is reported as ready once it has succeeded.
     ready = (
         container.succeeded
         if container.plan.is_regular_init
@@ -157,9 +137,8 @@ def _container_status(
         ready=ready,
         restartCount=container.restart_count,
         image=container.image or spec.image,
-        # `image_ids` has pairs of (name of an image volume, image ID). The name "" is the container's image.
+        # The name "" is the container's own image.
         imageID=dict(container.image_ids).get("", ""),
-        # Whether the postStart hook has finished and the startup probe has passed, if there are any.
         started=container.startup_passed,
     )
     if spec.lifecycle.stopSignal:
@@ -171,13 +150,10 @@ def _container_status(
         if part.terminated.message:
             limit = _MESSAGES_BYTES_MAX // len(state.containers)
             part.terminated.message = part.terminated.message.encode()[:limit].decode(errors="ignore")
-    # `allocated` has the resources that the node has granted, as tuples such as ("limits", "cpu", "1"), which
-    # `from_amounts` converts to ResourceRequirements. It is None until the agent begins to run the pod, and
-    # always for an ephemeral container.
+    # `allocated` is None until the agent begins to run the pod, and always for an ephemeral container.
     if container.allocated:
         status.allocatedResources.MergeFrom(from_amounts(container.allocated).requests)
-        # A running container shows `applied`, the resources in force in its cgroup, which lag behind
-        # `allocated` during a resize.
+        # The resources in force in a running container's cgroup lag behind `allocated` during a resize.
         amounts = (container.applied or ()) if container.is_running else container.allocated
         status.resources.CopyFrom(from_amounts(amounts))
     elif container.allocated is not None or container.plan.is_ephemeral:
@@ -196,8 +172,7 @@ def _container_status(
             mount_status.recursiveReadOnly = "Enabled" if is_recursive else "Disabled"
     for port in facts.ports.get(name, ()):
         # `status.ports` is Orchestra's extension of ContainerStatus. If a pod has no IP address of its own,
-        # the agent may assign a container a free port of the node in place of the declared one. `host_port`
-        # is the port that is really used, and `host` is the IP address to listen on.
+        # the agent may assign a container a free port of the node in place of the declared one.
         entry = status.ports.add(
             containerPort=port.container_port,
             hostPort=port.host_port,
@@ -294,7 +269,6 @@ def _add_conditions(
     succeeded = status.phase == "Succeeded"
     has_sandbox = state.stage in (Stage.RUNNING, Stage.DRAINING, Stage.STOPPING)
     add_condition("PodReadyToStartContainers", has_sandbox)
-    # An init container is complete when it has succeeded, and a sidecar when it has started once.
     incomplete = [
         container.plan.name for container in state.init_containers if not container.is_init_complete
     ]
@@ -351,18 +325,14 @@ def _add_conditions(
     if state.failure is not None and is_eviction(*state.failure):
         add_condition("DisruptionTarget", True, "TerminationByKubelet")
         status.conditions[-1].message = state.failure[1]
-    # PENDING and IN_PROGRESS are the condition types PodResizePending and PodResizeInProgress.
     if status.phase not in FINISHED and state.resize_condition is not None:
         resize_type, reason, message = state.resize_condition
-        # A PENDING `resize_condition` says why the node has no room for a resize. A pod state saved by
-        # Orchestra 0.5.0 may hold an IN_PROGRESS condition there instead, which is ignored.
+        # A pod state saved by Orchestra 0.5.0 may hold an IN_PROGRESS condition here, which is ignored.
         if resize_type == PENDING:
             add_condition(PENDING, True, reason)
             status.conditions[-1].message = message
     if status.phase not in FINISHED and is_in_progress(state):
         add_condition(IN_PROGRESS, True, "Error" if state.resize_error else "")
-        # `resize_error` is why the last attempt to apply the resize failed. `resize_generation` is the pod's
-        # metadata.generation that requested the resize.
         if state.resize_error:
             status.conditions[-1].message = state.resize_error
         if state.resize_generation:

@@ -1,7 +1,6 @@
 """The exit statuses that a node reports for containers whose real exit was never observed.
 
-The spawner is the process that is the parent of all containers and records their exits. If it dies, or the
-node reboots, the containers end and their exit statuses are lost.
+If the spawner dies or the node reboots, the containers end and their exit statuses are lost.
 """
 
 from typing import NamedTuple

@@ -1,10 +1,8 @@
 """Checks whether this node supports a pod's operating system, isolation, AppArmor profiles and sysctls.
 
-The pod's worker (`pods/worker.py`) calls this before it starts the pod, and rejects the pod if a check fails.
-
-Nodes differ in what they support. The node agent may run as root or as an unprivileged ("ordinary") user, and
-its containers may get Linux namespaces or be plain processes. A node "has no pod network" if it cannot give
-pods network namespaces. All its pods then use the host's network, even if they do not set `hostNetwork`.
+Nodes differ in what they support. The agent may run as root or as an unprivileged ("ordinary") user, and its
+containers may get Linux namespaces or be plain processes. On a node without a pod network, all pods use the
+host's network, even if they do not set `hostNetwork`.
 """
 
 from orchestra.objects.pods.isolation import (
@@ -45,18 +43,14 @@ def unsupported_pod_failure(
     containers = (*pod.spec.initContainers, *pod.spec.containers)
     if unsupported.apparmor and any(needs_apparmor(pod, each) for each in containers):
         return "AppArmor", f"Cannot enforce AppArmor: {unsupported.apparmor}"
-    # A pod asks for a user namespace with `hostUsers: false`.
     if unsupported.user_namespaces and has_user_namespace(pod.spec):
         return "NodeIsolation", f"cannot make {USER_NAMESPACE_REQUIREMENT}: {unsupported.user_namespaces}"
     unprivileged_uid = str(agent_uid) if agent_uid else ""
-    # `missing` names a feature that the pod needs and this node lacks, such as "privileged" or
-    # "runAsUser 1000". The numbers are passed as strings because the scheduler takes them from node labels.
+    # The numbers are passed as strings because the scheduler takes them from node labels.
     missing = first_unmet_requirement(runtime_requirements(pod), isolation, unprivileged_uid, str(id_count))
     if missing:
         why = "has no namespaces" if isolation == "host" else "runs as an ordinary user"
         return "NodeIsolation", f"this node's agent {why}: it cannot provide {missing}"
-    # A pod is confined if it was created in a namespace that enforces Pod Security `baseline` or
-    # `restricted`.
     if is_confined(pod) and not own_network and not pod.spec.hostNetwork:
         return "NodeIsolation", "this node has no pod network, and Pod Security forbids sharing the node's"
     for sysctl in pod.spec.securityContext.sysctls:

@@ -1,9 +1,7 @@
-"""The node agent's cache of the ConfigMaps and Secrets that its pods refer to.
+"""The agent's cache of the ConfigMaps and Secrets that its pods refer to.
 
-The master (the control plane) pushes these objects over the agent's session, a long-lived stream. Each
-session begins with the full list for this node, followed by changes. The protobuf message `wire.Order` is
-like a watch event: it has one `object`, and says whether that was `removed`. This file calls it an "update".
-Environment variables, volumes and image pulls read the cache through a `ConfigLookup`.
+The leader pushes these objects over the session, which begins with the full list for this node, followed by
+changes.
 """
 
 from collections.abc import Callable
@@ -22,7 +20,7 @@ ConfigKey: TypeAlias = tuple[str, str, str]
 # Takes a kind and a name, and returns that object from the pod's namespace, or None if it does not exist.
 # Raises: NotKnownYet.
 ConfigLookup: TypeAlias = Callable[[str, str], Config | None]
-# An update's `object` is a wrapper with a oneof, also named "object". This maps the oneof's fields to kinds.
+# Maps the fields of the oneof in an update's `object` to kinds.
 _KINDS: Final = {"config_map": CONFIG_MAP, "secret": SECRET}
 
 
@@ -114,7 +112,7 @@ class ConfigCache:
 
     def dump(self) -> bytes:
         """Serializes all objects for `load`. The result contains Secrets in plain text."""
-        # `Orders` is a batch of updates, and `synced` says that the batch completes the full list.
+        # `synced` says that the batch completes the full list.
         updates = wire.Orders(synced=self.complete)
         for config in self._objects.values():
             envelope = updates.orders.add().object

@@ -1,9 +1,8 @@
 """Computes the ports on which containers listen in a pod that has its own network namespace and IP address.
 
 Orchestra tells a program which port to listen on through the environment variables PORT and PORT_<NAME>, so
-the listening port can differ from the declared containerPort. Each port is returned as a `HostPort`. Despite
-its name, `HostPort.host_port` is here the listening port at the pod's address, and not Kubernetes' hostPort.
-`pods/sandboxes/network_attachment.py` is the main caller.
+the listening port can differ from the declared containerPort. Despite its name, `HostPort.host_port` is here
+the listening port at the pod's address, and not Kubernetes' hostPort.
 """
 
 import itertools
@@ -42,7 +41,6 @@ def listening_ports(pod: core.Pod, address: str) -> dict[str, list[HostPort]]:
         for port in container.ports:
             protocol = port.protocol or "TCP"
             name = container.name
-            # `port_if_set_in_env` returns the hostPort if `env` sets the port's variable to it, or else 0.
             number = port_if_set_in_env(container, port, port.hostPort) or port.containerPort
             if name not in runs_alone and owners.setdefault((protocol, number), name) != name:
                 number = next(spare)

@@ -1,8 +1,7 @@
-"""Interprets a pod's Docker options (see `orchestra/objects/pods/docker_options.py`) for this node.
+"""Interprets a pod's Docker options for this node.
 
-`pods/containers/docker_start.py` and `pods/sandboxes/docker_sandbox.py` call it when they start a container
-and create a sandbox. It is imported only for pods that have the annotation. Where the node cannot do what an
-option asks, a function also returns a warning, which becomes an Event with the reason FieldIgnored.
+This module is imported only for pods that have the annotation. Where the node cannot do what an option asks,
+a function also returns a warning, which becomes an Event with the reason FieldIgnored.
 
 Source: moby's daemon/oci_linux.go, and the function GetExecUser of moby/sys/user.
 """

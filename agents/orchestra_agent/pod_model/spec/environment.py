@@ -1,8 +1,5 @@
 """Computes a container's environment variables, and expands `$(NAME)` references in its command.
 
-`pods/containers/container_spec.py` calls this for each start of a container. Downward API volumes use
-`field_value` and `resource_value`.
-
 Some nodes cannot isolate their pods. If a node cannot give pods their own network namespaces, they all use
 its IP address, even without `hostNetwork`, and it chooses free ports for them. Without mount namespaces, a
 volume cannot appear at its mountPath, and stays at its path on the node. So containers get variables that
@@ -11,9 +8,6 @@ Kubernetes lacks:
 - HOST and PORT: the IP address and port on which the program should listen for its first containerPort;
 - HOST_<NAME> and PORT_<NAME>: the same for named ports;
 - VOLUME_<NAME>: the path of each volume in `volumeMounts`.
-
-A `Config` is a ConfigMap or a Secret, and a `ConfigLookup` finds one by its kind and name. `Quantity.nanos`
-is an amount in billionths.
 
 Source: Kubernetes, "Define Dependent Environment Variables", and third_party/forked/golang/expansion.
 """
@@ -43,7 +37,7 @@ class NodeFacts:
     """The node's properties from which variables are computed. Each pod gets a copy with its own values."""
 
     name: str
-    # The node's IP address. The node agent updates it when the machine's address changes.
+    # The node's IP address. The agent updates it when the machine's address changes.
     address: str
     # The node's allocatable CPU and memory. The downward API reports them for a container without limits.
     cpu_millis: int
@@ -289,7 +283,6 @@ def _file_value(reference: core.FileKeySelector, sources: VariableSources) -> st
     from orchestra_agent.pod_model.spec.env_file import env_file_value
 
     text = sources.files(reference.volumeName, reference.path)
-    # The file has lines of the form KEY='value'.
     value = None if text is None else env_file_value(text, reference.key)
     where = f'file {reference.path} of volume "{reference.volumeName}"'
     if value is not None:

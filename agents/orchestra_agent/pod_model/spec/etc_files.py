@@ -1,8 +1,6 @@
 """Generates a pod's /etc/hostname, /etc/hosts and /etc/resolv.conf.
 
-`pods/sandboxes/sandbox.py` passes them to the container runtime when it creates the pod's sandbox.
-
-The contents follow those that the kubelet generates, including its handling of dnsPolicy and dnsConfig.
+The contents follow the kubelet's, including its handling of dnsPolicy and dnsConfig.
 """
 
 from collections.abc import Iterable, Sequence
@@ -73,8 +71,7 @@ def pod_files(
         elif aliases:
             files["/etc/hosts"] = node_hosts + aliases
         return files
-    # The host name honors hostnameOverride and setHostnameAsFQDN. The qualified name is "" without a
-    # `spec.subdomain`.
+    # The qualified name is "" without a `spec.subdomain`.
     name = hostname_of(pod, dns.domain)
     if name == pod.spec.hostnameOverride:
         names = [name]

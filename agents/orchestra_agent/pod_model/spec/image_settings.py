@@ -1,12 +1,7 @@
 """Merges an image's configuration with a container's spec, which overrides it as in Kubernetes.
 
-The modules in `pods/containers` call this when they start a container. Two things are specific to Orchestra:
-
-- `orchestra push` builds an image from a folder of files. Without a base image, the result is a "pushed
-  folder": it contains only /app, and its container sees the node's own files at other paths, such as /usr.
-- The node agent can tell a program where to listen, through the environment variables HOST and PORT.
-
-`orchestra push` marks its images with the label `orchestra.dev/built-by=push` (`BUILT_BY` and `PUSH`).
+Two things are specific to Orchestra: a pushed folder contains only /app, and sees the node's own files at
+other paths; and the agent can tell a program where to listen, through the variables HOST and PORT.
 """
 
 import re

@@ -1,7 +1,6 @@
 """Computes cgroup limits and OOM scores from a pod's resource requests and limits.
 
-The agent (the node daemon, like the kubelet) uses them when it creates a pod's sandbox, starts a container,
-or resizes a pod. An "amount" is a quantity as an integer: CPU in millicores, and memory in bytes.
+An "amount" is a quantity as an integer: CPU in millicores, and memory in bytes.
 
 Source: Kubernetes' pkg/kubelet/cm (ResourceConfigForPod) and pkg/kubelet/qos (GetContainerOOMScoreAdjust).
 """
@@ -40,9 +39,6 @@ def container_limits(pod: core.Pod, container: core.Container) -> ResourceLimits
 
 def limits_of_pod(pod: core.Pod, pids: int) -> ResourceLimits:
     """Returns the limits of the pod's cgroup. `pids` limits its processes and threads; 0 means no limit."""
-    # Each request or limit comes from the pod's own `spec.resources` if it is set there. Otherwise it is the
-    # largest sum over containers that run at the same time. `spec.overhead` is added. `pod_limits` omits a
-    # resource that neither the pod itself nor every one of its containers limits.
     limits = pod_limits(pod.spec)
     requests = pod_amounts(pod.spec, "requests")
     return ResourceLimits(

@@ -1,15 +1,8 @@
 """Chooses a container's AppArmor profile, and lists the security settings that this node cannot enforce.
 
-In the node agent (Orchestra's kubelet), `pods/containers/runner.py` calls this for each start of a container,
-and records the ignored settings as Warning Events.
-
-Before it starts a pod, the agent checks in `admission.py` whether the pod needs an unsupported feature, and
-may reject it. Ephemeral containers are added later, so this module checks them itself. A pod that is already
-running when the agent is upgraded is not rejected, and only gets the warnings.
-
-In this module, `isolation` is NAMESPACES if containers get Linux namespaces; otherwise they are plain
-processes, for which nothing can be mounted. `unsupported.apparmor` is the reason why the node cannot enforce
-AppArmor, or "" if it can.
+Admission may reject a pod that needs an unsupported feature. Ephemeral containers are added later, so this
+module checks them itself. A pod that is already running when the agent is upgraded is not rejected, and only
+gets the warnings.
 """
 
 from collections.abc import Iterator
@@ -58,8 +51,7 @@ def _apparmor_profile(pod: core.Pod, container: core.Container, *, is_image: boo
     """Returns the name of the container's AppArmor profile, or "" for none.
 
     As under containerd, a container that runs an image gets the default profile unless its manifest chooses
-    another. Orchestra can also run a program that is installed on the node, with the node's files as the
-    container's root. `is_image` is false for such a container, and by default it gets no profile.
+    another. A container that runs on the node's files (`is_image` is false) gets no profile by default.
     """
     profile = restrictions.apparmor_of(pod, container)
     if profile.type == "Localhost":

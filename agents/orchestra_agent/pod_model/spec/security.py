@@ -1,12 +1,10 @@
 """Merges the securityContexts of a pod and a container into the `Security` that the runtime applies.
 
-In the agent (the node's daemon, like the kubelet), `pods/containers/container_spec.py` calls this for each
-start of a container. The container's fields override the pod's. The defaults depend on the container's root
-file system:
+The container's fields override the pod's. The defaults depend on the container's root file system:
 
 - A container that runs an image (`of_image`) has the defaults of Kubernetes with containerd.
-- Orchestra can also run a program of the node, with the node's file system as the root. Such a container has
-  stricter defaults: set-uid bits have no effect, it cannot create device files, and it has a seccomp filter.
+- A container that runs on the node's files has stricter defaults: set-uid bits have no effect, it cannot
+  create device files, and it has a seccomp filter.
 """
 
 import posixpath
@@ -23,7 +21,6 @@ from orchestra_agent.runtime.contract import Security
 RUNTIME_DEFAULT = "default"
 UNCONFINED = ""
 
-# CAPABILITIES has the names of all Linux capabilities, in the order of their bit numbers.
 ALL_CAPABILITIES = (1 << len(CAPABILITIES)) - 1
 # containerd's default capabilities, except MKNOD. Only containers that run an image get MKNOD by default.
 _DEFAULT_NAMES = (
@@ -59,9 +56,9 @@ def security_of(
 ) -> Security:
     """Returns the user and the privileges of a container. Raises: SecurityFailure.
 
-    agent_user: the container's default uid. It is 0 if the agent is root. If the agent is rootless (runs as
-        an ordinary user), it is the agent's own uid on the machine, with one exception: it is 0 for a
-        container that runs an image, if the agent can map other users with /etc/subuid.
+    agent_user: the container's default uid. It is 0 if the agent is root. If the agent is rootless, it is the
+    agent's own uid on the machine, with one exception: it is 0 for a container that runs an image, if the
+    agent can map other users with /etc/subuid.
     image_user: the image's USER. It applies only if `agent_user` is 0, because changing users needs root.
     of_image: whether the container's root file system is its image, rather than the node's files.
     """
@@ -108,7 +105,6 @@ def security_of(
         user=user,
         group=group,
         groups=tuple(sorted(set(groups))),
-        # Whether the process also gets the groups that /etc/group lists for its user.
         named_groups=pod_context.supplementalGroupsPolicy != "Strict",
         capabilities=ALL_CAPABILITIES
         if privileged
@@ -120,15 +116,14 @@ def security_of(
         seccomp=UNCONFINED if privileged else _seccomp(container_context, pod_context, default_seccomp),
         devices=_devices(pod, container),
         image_user=image_user,
-        # True if the pod's Kubernetes namespace enforces the Pod Security level baseline or restricted. A
-        # container without an image then sees only the node's programs and libraries, not its other files.
+        # A confined container without an image sees only the node's programs and libraries, not its other
+        # files.
         confined=is_confined(pod),
         of_image=of_image,
         # If a volume covers /etc/passwd or /etc/group, this tells the runtime to look up the user and the
         # groups in the image's own files underneath.
         hides_accounts=of_image and any(map(_hides_account_files, container.volumeMounts)),
-        # The ingress proxy is HAProxy, which Orchestra runs as a static pod. Its capabilities are ambient
-        # (see capabilities(7)), so that it has them without being root.
+        # The proxy's capabilities are ambient (see capabilities(7)), so that it has them without being root.
         is_ambient=is_ingress_proxy(pod),
         # HAProxy also runs with SCHED_BATCH (see sched(7)). Otherwise it preempts a backend pod whenever that
         # pod sends it a response, which lowered the measured throughput by a third.

@@ -1,12 +1,11 @@
 """Computes the environment variables for Services, such as WEB_SERVICE_HOST, named as in Kubernetes.
 
-`pods/containers/runner.py` calls this for each start of a container. Normally the values are the Service's
-cluster IP and ports.
+Normally the values are the Service's cluster IP and ports.
 
-Orchestra also supports nodes without a pod network, whose pods share the machine's network. Cluster IPs do
-not work there, and the node agent proxies Services in user space. The values are then the node's address and
-the Service's node ports. Two kinds of Services use a loopback address of the proxy instead: those without
-node ports, and those with externalTrafficPolicy Local, whose node ports may not answer on this node.
+On a node without a pod network, cluster IPs do not work, and the agent proxies Services in user space. The
+values are then the node's address and the Service's node ports. Two kinds of Services use a loopback address
+of the proxy instead: those without node ports, and those with externalTrafficPolicy Local, whose node ports
+may not answer on this node.
 
 Source: Kubernetes, pkg/kubelet/envvars.
 """
@@ -77,7 +76,6 @@ def _variables_of_service(
     service: core.Service, host: str, ports: list[tuple[core.ServicePort, int]]
 ) -> dict[str, str]:
     """Returns the variables of one Service. `ports` pairs each of its ports with the number to connect to."""
-    # `variable_name` appends a name to a prefix, in upper case and with "_" for each invalid character.
     name = variable_name(prefix="", name=service.metadata.name)
     variables = {}
     for port, number in ports:

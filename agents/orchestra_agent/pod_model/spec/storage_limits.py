@@ -1,7 +1,5 @@
 """Checks whether a pod exceeds its ephemeral-storage limits or the sizeLimit of an emptyDir volume.
 
-`pods/managers/evictions.py` measures the disk usage, calls this module, and evicts such a pod.
-
 Source: Kubernetes' pkg/kubelet/eviction (localStorageEviction), with the same messages.
 """
 
@@ -22,7 +20,6 @@ def volume_limits(pod: core.Pod) -> dict[str, int]:
     limits = {}
     for volume in pod.spec.volumes:
         empty_dir = volume.volumeSource.emptyDir
-        # In protobuf, a Quantity keeps its text, such as "1Gi", in the field `string`.
         if volume.volumeSource.HasField("emptyDir") and not empty_dir.medium and empty_dir.sizeLimit.string:
             limits[volume.name] = parse_quantity(empty_dir.sizeLimit.string).value()
     return limits
@@ -43,8 +40,7 @@ def exceeded_limit_message(
     for name, limit in volume_limits(pod).items():
         if 0 < limit < volumes.get(name, 0):
             return f'Usage of EmptyDir volume "{name}" exceeds the limit "{quantity_of_bytes(limit)}". '
-    # The pod's limit is the total of its containers' limits. If one container has no storage limit, neither
-    # has the pod, and the key is missing. Both `pod_limits` and `amounts_of` return storage in bytes.
+    # If one container has no storage limit, neither has the pod, and the key is missing.
     limit = pod_limits(pod.spec).get(STORAGE, 0)
     if 0 < limit < total:
         quantity = quantity_of_bytes(limit)

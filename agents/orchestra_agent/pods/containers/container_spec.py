@@ -1,15 +1,12 @@
 """Builds the `ContainerSpec` from which the container runtime starts a container, out of the pod's spec.
 
-`runner.py` calls `container_spec` for each run (each start of a container, numbered from 1). Orchestra runs
-containers in more ways than Kubernetes does:
+Orchestra runs containers in more ways than Kubernetes does:
 
-- The root file system may be an image, or the node's own files. A "pushed folder" is an image that
-  `orchestra push` has built from a user's folder. Its container runs on the node's files, with that folder
-  mounted at /app.
+- The root file system may be an image, or the node's own files, with a pushed folder mounted at /app.
 - On a node without Linux namespaces, containers are plain processes and nothing can be mounted for them.
   Environment variables then give them the real paths of their volumes.
-- The node agent may be an unprivileged user. If /etc/subuid and /etc/subgid give that user ranges of ids, the
-  agent runs in a user namespace. `user_ids.agent_namespace.count` is the number of uids in it, or else 0.
+- The agent may be an unprivileged user. If /etc/subuid and /etc/subgid give that user ranges of ids, the
+  agent runs in a user namespace.
 """
 
 import os
@@ -49,20 +46,16 @@ class StartContext:
     """The inputs for a container's start that do not come from the pod's spec."""
 
     settings: AgentSettings
-    # The inputs for environment variables: the node's and the pod's addresses, and default variables.
     node: NodeFacts
     # `namespaces` if containers get Linux namespaces, or `host` if they are plain processes.
     isolation: str
-    # The pod's directory on the node, which has its volumes and logs.
     directory: PodDirectory
-    # The process that starts containers (the spawner) may mount volumes in a mount namespace of its own. Then
-    # this is the path at which the agent sees that namespace's "/", such as "/proc/self/fd/7". Else it is "".
+    # The spawner may mount volumes in a mount namespace of its own. Then this is the path at which the agent
+    # sees that namespace's "/", such as "/proc/self/fd/7". Else it is "".
     spawner_root: str = ""
-    # The Services, ConfigMaps, Secrets and files from which environment variables get their values.
     variable_sources: VariableSources = field(default_factory=VariableSources)
     # The directory with the token and other files of the pod's ServiceAccount, or None if it gets none.
     service_account_dir: Path | None = None
-    # The container's unpacked image (None if it has none), its layers, and the directories of image volumes.
     images: ContainerImages = field(default_factory=ContainerImages)
     # Why this node cannot run images, or "" if it can.
     why_no_images: str = ""
@@ -71,12 +64,9 @@ class StartContext:
 
 
 def _with_base_variables(pod: core.Pod, context: StartContext, security: Security) -> NodeFacts:
-    """Returns a copy of `context.node` with this container's default environment variables.
+    """Returns a copy of `context.node` with this container's default variables, from the image or the node.
 
-    Its field `base` has these defaults, which come from the image or the node. `environment_of` later
-    overwrites HOSTNAME, HOST and PORT with generated values, except for the variables in the field
-    `kept_image_variables`. So an image that sets HOSTNAME=0.0.0.0 as its listening address keeps that value.
-    No variable is kept without an image, or for an image that `orchestra push` has built.
+    `kept_image_variables` is empty without an image, and for an image that `orchestra push` has built.
     """
     base = dict(context.node.base)
     image = context.images.image
@@ -86,7 +76,6 @@ def _with_base_variables(pod: core.Pod, context: StartContext, security: Securit
     if image is None:
         return replace(context.node, base=base)
     base = image_settings.image_variables(image, base)
-    # `of_image` means that the root file system is an image, and not the node's files.
     if security.of_image and pod.spec.hostNetwork:
         base.setdefault("HOSTNAME", os.uname().nodename)
     return replace(context.node, base=base, kept_image_variables=image_settings.kept_variables(image, base))
@@ -95,11 +84,10 @@ def _with_base_variables(pod: core.Pod, context: StartContext, security: Securit
 def _root(pod: core.Pod, images: ContainerImages) -> Root:
     """Chooses the container's root file system."""
     if images.image is not None and not is_pushed_folder(images.image):
-        # `config.volumes` has the paths of the image's VOLUME instructions.
         return Root("image", images.layers, images.image.config.volumes)
     if is_confined(pod) or is_ingress_proxy(pod):
-        # A pod that was admitted under the Pod Security level baseline or restricted (`is_confined`) sees
-        # only the node's programs and libraries (`visible_paths`). So does the node's proxy for Ingresses.
+        # A pod that was admitted under the Pod Security level baseline or restricted sees only the node's
+        # programs and libraries. So does the proxy.
         return Root("programs", images.layers, shown=visible_paths())
     # The container sees the node's files, by default through a writable overlay ("node"). If the pod's
     # annotation NODE_FILES is "live", they are read-only instead, and later changes on the node show at once.
@@ -115,7 +103,6 @@ def _security(pod: core.Pod, container: core.Container, image_user: str, *, of_i
     A container on the node's files runs as the agent's user.
     """
     id_count = user_ids.agent_namespace.count
-    # `host_uid` is the agent's uid outside of its user namespace.
     user = 0 if of_image and id_count else user_ids.host_uid()
     security = security_of(pod, container, user, image_user, of_image=of_image)
     highest_id = max(security.user or 0, security.group or 0, *security.groups)
@@ -144,11 +131,10 @@ def container_spec(
     """Builds the runtime's description of one run, and creates the files and directories that it needs.
 
     name: the runtime's name of the run, `<pod uid>/<container>/<run>`.
-    ports: the container's ports, or None if it should get no HOST and PORT variables, by which Orchestra
-        tells a program where to listen.
+    ports: the container's ports, or None if it should get no HOST and PORT variables.
     target: the name of the run whose PID namespace an ephemeral container joins, or "".
     Raises: EnvironmentFailure, SecurityFailure, VolumeFailure, OSError, and NotKnownYet if the agent has yet
-        to receive the ConfigMaps or Secrets from a master.
+    to receive the ConfigMaps or Secrets from a master.
     """
     can_mount = context.isolation == "namespaces"
     image = context.images.image
@@ -160,16 +146,13 @@ def container_spec(
     keeps_image_variables = bool(node.kept_image_variables)
     if keeps_image_variables and ports is not None and node.pod_address != node.address:
         # The pod has its own IP address, so replace the generated HOST, unless the image sets HOST itself.
-        # The new value is the wildcard address, so that a server that binds to $HOST also listens on
-        # localhost. But if the container's command, args or env values mention HOST, as in
-        # `--advertise=$(HOST)`, it is the pod's address, because other pods may be told to connect to it.
         variables = {"HOST": image_settings.listening_address(container, node.pod_address), **node.base}
         node = replace(node, base=variables, kept_image_variables=variables)
     # The environment is computed twice: subPathExpr needs it, and it includes the volumes' paths.
     environment_without_volumes = environment_of(
         pod, container, node, ports, volumes={}, sources=context.variable_sources
     )
-    # Whether the root file system is an image, which is the same as `security.of_image`.
+    # The same as `security.of_image`.
     in_image = image is not None and not is_pushed_folder(image)
     mounts = mounts_of(
         pod,
@@ -190,7 +173,6 @@ def container_spec(
         environment = environment_of(pod, container, node, ports, paths, context.variable_sources)
     run = int(name.rpartition("/")[2])
     message_path, message_mounts = make_message_file(container, context.directory, run, can_mount=can_mount)
-    # This variable tells the program where to write its termination message.
     own_variables = {TERMINATION_LOG_VARIABLE: message_path}
     # Kubernetes adds the token's mount when a pod is created, so an ephemeral container does not get it.
     # Orchestra does the same for an ephemeral container whose root file system is an image.

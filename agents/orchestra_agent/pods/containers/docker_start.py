@@ -1,10 +1,9 @@
 """Prepares one start of a container with Docker options: its user, limits, devices, layer and volumes.
 
-`runner.py` imports this module only for a pod with the annotation `orchestra.dev/docker-options`. It builds
-the container's spec as for any other container, with the image from `DockerStart.with_options`, and then lets
-`complete` add the rest. `pod_model/spec/docker_containers.py` has the decisions that need no I/O.
+This module is imported only for a pod with the annotation `orchestra.dev/docker-options`. The container's
+spec is built as usual, with the image from `DockerStart.with_options`, and then `complete` adds the rest.
 
-Such a container keeps these files for all its runs (its starts), in the folder `PodDirectory.kept_files`:
+Such a container keeps these files for all its runs, in the folder `PodDirectory.kept_files`:
 
     layer-IMAGE      the writable layer. IMAGE is a hash of the image's id, so a new image gets a new layer.
     populated-IMAGE  an empty file, once a run with that image has started. Like Docker, later runs then

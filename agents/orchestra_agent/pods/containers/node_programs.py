@@ -1,9 +1,8 @@
 """An allowlist of the node's programs, libraries and configuration files, for containers without an image.
 
-Unlike Kubernetes, Orchestra can run a container without an image, on the node's own files.
-`container_spec.py` restricts such a container to the paths listed here if its pod's namespace enforces the
-Pod Security level baseline or restricted, or if it is the HTTP proxy that serves Ingresses. This is an
-allowlist, because it is impossible to list all places where a machine's owner may keep secrets.
+Such a container is restricted to these paths if its pod's namespace enforces the Pod Security level baseline
+or restricted, or if it is the proxy. This is an allowlist, because it is impossible to list all places where
+a machine's owner may keep secrets.
 """
 
 import glob
@@ -37,7 +36,7 @@ def visible_paths() -> tuple[str, ...]:
     """Returns the allowed paths that exist on the node now, omitting those below another returned path."""
     paths = [f"{prefix}/{name}" for prefix in _PREFIXES for name in _BELOW_PREFIX]
     paths += [path for name in _IN_ETC for path in glob.glob(f"/etc/{name}")]
-    # A container inherits the node agent's PATH, so its `python3` may be the Python that runs Orchestra.
+    # A container inherits the agent's PATH, so its `python3` may be the Python that runs Orchestra.
     pythons = {sys.prefix, sys.base_prefix}
     paths += [
         f"{prefix}/{name}"

@@ -1,19 +1,9 @@
 """Pulls the images of one pod's containers and image volumes, and holds them until the pod ends.
 
-This is part of the agent, the daemon on each node, like the kubelet. Each use of an image registers a name,
-the "holder", with the node's image store, which never garbage-collects an image that has a holder. This
-module also restarts a container whose image has changed in the manifest.
+Each use of an image registers a name, the "holder", with the node's image store, which never garbage-collects
+an image that has a holder. This module also restarts a container whose image has changed in the manifest.
 
-`runner.py` calls `fetch` before each run (each start of a container), which the number `run` identifies. The
-pod's worker (the task that manages the pod) calls `update` after each change. A `WorkerContext` has the
-objects that all workers share. The module `events` has the inputs of the pod's state machine, which are not
-Kubernetes Events. `PodState` is that machine's state: the pod is in a `Stage`, and each container is in a
-`Phase`. A container's `plan` has the settings from its spec, and its `image` is the one that it started with.
-
-Orchestra can run a container without an image, on the node's own files. A node that cannot use Linux
-namespaces cannot use ordinary images, and `why_no_images` then gives the reason. It can still use a "pushed
-folder": an image that `orchestra push` has made of a user's directory, and uploaded to the registry of the
-masters (the control plane servers). Such an image has only /app, and all other files come from the node.
+A node without Linux namespaces cannot use ordinary images, only pushed folders.
 """
 
 import asyncio
@@ -89,8 +79,7 @@ class PodImages:
         self._pulls: dict[str, tuple[str, asyncio.Task[ContainerImages]]] = {}
         # After a restart of the agent, hold the images of the containers that are still running.
         for container in state.containers:
-            # An active container is starting, running or stopping. `context.images` is the node's image
-            # store, or None if the agent has none. The volume name "" stands for the container's own image.
+            # The volume name "" stands for the container's own image.
             if container.is_active and context.images is not None:
                 for volume, image_id in container.image_ids:
                     context.images.hold(image_id, self._holder(container.plan.name, volume))
@@ -163,7 +152,6 @@ class PodImages:
                 if self._context.why_no_images and _may_run_without_image(container, error):
                     return ContainerImages()
                 container_state = self._state.container(container.name)
-                # `pull_backoff_ns` is the delay after the last failed pull, or 0 if there is no such failure.
                 has_failed_before = container_state is not None and container_state.pull_backoff_ns
                 if error.reason == PULL_ERROR and has_failed_before:
                     report.record_backoff()
@@ -181,14 +169,11 @@ class PodImages:
             report.record_success(fetched[volume])
         image_ids = tuple((volume, image.id) for volume, image in fetched.items())
         own_image = fetched.pop("", None)
-        # The image's STOPSIGNAL, or 0 if it has no valid one or the container's spec overrides it.
         signal = stop_signal(container, own_image.config) if own_image is not None else 0
         self._send(events.ImagesReady(container.name, run, container.image, image_ids, signal))
-        # `flatten` returns one directory in which all layers of an image are merged.
         volumes = {name: await images.flatten(image) for name, image in fetched.items()}
         if own_image is None:
             return ContainerImages(volumes=volumes)
-        # `stacks_layers` says whether the container runtime can combine layers with overlayfs.
         is_stacked = own_image.layers and self._context.runtime.stacks_layers
         return ContainerImages(
             own_image, own_image.layers if is_stacked else (await images.flatten(own_image),), volumes
@@ -220,8 +205,7 @@ class PodImages:
         lookup = self._context.configs.lookup(pod.metadata.namespace)
         docker_configs = []
         for reference in pod.spec.imagePullSecrets:
-            # As in Kubernetes, the pull is tried without a Secret that is missing. NotKnownYet means that the
-            # masters have not yet sent the node its Secrets.
+            # As in Kubernetes, the pull is tried without a Secret that is missing.
             with contextlib.suppress(NotKnownYet):
                 secret = lookup(SECRET, reference.name)
                 if isinstance(secret, core.Secret):

@@ -1,8 +1,4 @@
-"""Adapts a container whose image is a "pushed folder" to the node that it runs on.
-
-A pushed folder is an image that `orchestra push` has built without a base image. It contains only /app, and
-the container takes all other files, such as Python, from the node. `runner.py` calls `adapt_to_node` for each
-run (each start of such a container).
+"""Adapts a container whose image is a pushed folder to the node that it runs on.
 
 On a node that cannot give containers Linux namespaces, nothing can be mounted at /app. Each run then gets its
 own writable copy of the folder, and the paths in its command, environment variables and working directory
@@ -40,9 +36,6 @@ async def adapt_to_node(
 ) -> ContainerSpec:
     """Checks the node's Python version, and returns the spec with which the pushed folder runs on this node.
 
-    `spec` tells the container runtime how to start the container. `context` has what the node has prepared
-    for the start, such as the container's unpacked image and the pod's directory on the node.
-
     Raises: EnvironmentFailure if the version does not fit, VolumeFailure, OSError.
     """
     image = context.images.image
@@ -70,7 +63,6 @@ def with_own_copy(
 
     A volume with a mountPath below /app becomes a symbolic link in the copy. Raises: OSError.
     """
-    # The runtime identifies a container as POD/CONTAINER/RUN, where RUN is the number of the run.
     _, container, run = spec.container.split("/")
     # The copy goes into the directory that would otherwise hold this run's writable overlayfs layer.
     layer = directory.layer(container, int(run))

@@ -1,13 +1,10 @@
 """In-place resize: changes the limits of a pod's cgroups, and restarts containers whose resizePolicy says so.
 
-Each pod's worker (the task that runs the pod on this node) has one `PodResizer`. The worker calls `sync` when
-the manifest (the Pod object) changes or a container starts or ends, and `before_start` is called before each
-run (each start of a container). The decisions are in `pod_model/lifecycle/resize.py`.
+The pod's worker calls `sync` when the manifest changes or a container starts or ends, and `before_start` is
+called before each run.
 
-A container's resources are first desired (in the manifest), then allocated (granted by the node), and finally
-applied (in force in its cgroup). Its `ContainerState` records the allocated and the applied ones, and has the
-container's name in `plan.name`. In this module, "limits" are a cgroup's settings (`ResourceLimits`). So they
-also include the CPU request, which determines the cgroup's share of CPU time.
+In this module, "limits" are a cgroup's settings (`ResourceLimits`). So they also include the CPU request,
+which determines the cgroup's share of CPU time.
 
 The kernel dictates the order of the changes. With cgroup v1 it refuses a pod's CPU quota that is below that
 of one of its containers. So the pod's limits are raised first, then the limits of the running containers
@@ -39,9 +36,6 @@ _RETRY_S = 5.0
 class PodResizer:
     """Allocates and applies the resources in one pod's manifest, once the node has room for them.
 
-    state: the node's record of the pod and its containers, which also has the progress of a resize. Its
-        `resize_condition` is the pod's condition PodResizePending as (type, reason, message), or None.
-    context: what the workers of all pods share, such as the container runtime and the node agent's settings.
     send: delivers an event to the pod's state machine.
     spawn: runs a coroutine as a background task of the pod's worker.
     on_change: called when the allocation or the progress of a resize may have changed.
@@ -119,7 +113,6 @@ class PodResizer:
     def _allocate(self) -> None:
         pod = self.pod
         state = self._state
-        # `resources_for` returns the node's allocatable resources, and the requests of all other pods.
         refusal = resize.check_resize(pod, self.allocated(), self._context.resources_for(pod.metadata.uid))
         if refusal is not None:
             condition = (resize.PENDING, refusal.reason, refusal.message)
@@ -167,10 +160,8 @@ class PodResizer:
         """
         state = self._state
         after = self.allocated()
-        # The limit on the processes and threads of one pod, which a resize leaves as it is.
+        # A resize leaves this limit as it is.
         pids = self._context.settings.pod_pids_max
-        # `state.pod_limits` has the current limits of the pod's cgroup during a resize, and is None
-        # otherwise.
         if state.pod_limits is None:
             pod_as_applied = resize.with_amounts(self.pod, state, applied=True)
             before = limits_of_pod(pod_as_applied, pids)

@@ -1,23 +1,13 @@
 """Starts the containers of one pod, and runs their lifecycle hooks and probes.
 
-This is part of the node agent, Orchestra's kubelet. The pod's worker (`pods/worker.py`) calls this module
-with the instructions of the pod's state machine, and the outcomes go back to that machine as events.
+The instructions come from the pod's state machine, and the outcomes go back to it as events.
 
-- A run is one start of a container. The first is number 1, and each restart is the next.
-- A container's root file system is usually its image (`spec.root.base == "image"`). Unlike in Kubernetes, a
-  container may instead see the node's own file system, and run a program that is installed there.
-- A pushed folder is an image without a base image, which `orchestra push` builds from a user's source folder.
-  Its container gets /app from the image, and all other files, such as Python, from the node.
-  So its `spec.root.base` is not "image". `spec.root.layers` has the layers of the image or the pushed folder,
-  and is empty if the container uses neither.
+- `spec.root.base` is "image" only for an ordinary image, and not for a container that sees the node's files,
+  with or without a pushed folder. `spec.root.layers` has the layers of the image or the pushed folder, and is
+  empty if the container uses neither.
 - A pod may have no network namespace of its own, as on a node without a pod network. Unlike in Kubernetes,
   the node then allocates a port (`host_port`) for each containerPort, possibly with another number. It tells
   the program where to listen through the environment variables HOST and PORT.
-- The `WorkerContext` has what all pods of the node share, such as the agent's settings and the container
-  runtime. The runtime's `isolation` says whether containers get Linux namespaces, and its `unsupported` says
-  which security features the node lacks.
-- The spawner is the process that starts containers. It may have its own mount namespace, whose "/" the agent
-  sees at the path `spawner_root`.
 """
 
 import asyncio
@@ -119,12 +109,10 @@ class ContainerRunner:
         return f"{self.pod.metadata.uid}/{container}/{run}"
 
     def manifest_of(self, name: str) -> core.Container:
-        """Returns the manifest of the container with this name."""
         return container_of(self.pod, name)
 
     async def start(self, instruction: instructions.StartContainer) -> None:
         """Starts a container, sends Started or StartFailed, and removes the files of its earlier runs."""
-        # Wait for the first attempt to get the pod's ServiceAccount token.
         await self._tokens.first_attempt_done.wait()
         name = self.name(instruction.container, instruction.run)
         spec = None
@@ -182,7 +170,6 @@ class ContainerRunner:
         else:
             if self.devices is not None:
                 await self.devices.started(instruction.container, instruction.run, running.pid)
-            # `running.user` has the process's uid, gid and supplementary groups.
             await self._send(
                 events.Started(instruction.container, instruction.run, running.started_ns, running.user)
             )
@@ -220,9 +207,8 @@ class ContainerRunner:
         context = self._context
         network = self._network
         if is_ingress_proxy(self.pod):
-            # This pod is the node's proxy for Ingress traffic. Write its configuration files first.
+            # Write the proxy's configuration files first.
             await context.prepare_proxy(self.pod)
-        # The result's `image` is the container's image or pushed folder, or None if it uses neither.
         images = await self._images.fetch(self.pod, self.manifest_of(instruction.container), instruction.run)
         if docker is not None:
             if docker.lacks_health_check(images):
@@ -245,18 +231,15 @@ class ContainerRunner:
             self._variable_sources(is_docker=is_docker),
             service_account_dir=self._tokens.folder,
             images=images,
-            # A message that says why this node cannot run images, or "" if it can.
             why_no_images=context.why_no_images,
             is_docker=is_docker,
         )
-        # Each has a `container_port` from the manifest, and the `host_port` on which the program must listen.
         ports = network.ports.get(instruction.container, ())
         # A guess at whether the program is written to read HOST and PORT. A third-party image usually is not.
         reads_port_variables = not is_docker and (
             images.image is None or expects_port_variables(container, images.image.config)
         )
         remapped = [port for port in ports if port.host_port != port.container_port]
-        # The container whose PID namespace an ephemeral container joins.
         target = f"{self.pod.metadata.uid}/{instruction.target}" if instruction.target else ""
         # With None, the container gets no HOST and PORT variables.
         ports_for_variables = ports if reads_port_variables or remapped else None
@@ -279,7 +262,6 @@ class ContainerRunner:
         if images.image is not None and spec.root.base != "image":
             from orchestra_agent.pods.containers import pushed_folders
 
-            # Checks the node's Python version, and adjusts the spec so that the folder's program runs here.
             spec = await pushed_folders.adapt_to_node(spec, self.pod, container, start_context)
         if self.devices is not None:
             spec = await self.devices.complete(spec, container, instruction.run)
@@ -309,7 +291,7 @@ class ContainerRunner:
                 service_variables, address=context.node.address, loopback_lookup=context.loopback_addresses
             )
         services = variables(context.services(namespace))
-        # `masters_service` is the API server's Service, `kubernetes`, or None until the agent receives it.
+        # `masters_service` is None until the agent receives the Service `kubernetes`.
         api_service = variables(filter(None, [context.network.masters_service]))
         if is_docker:
             # A Service named `redis` would set REDIS_PORT=tcp://..., which breaks many images. Programs also
@@ -415,16 +397,14 @@ class ContainerRunner:
             if prober is not None:
                 prober.stop()
             handlers = self._handlers(instruction.container, instruction.run)
-            # Orchestra can copy a persistent volume, as for a snapshot, and briefly pauses the pod's
-            # processes for that. The prober ignores failures during such a pause.
+            # Copying a persistent volume, as for a snapshot, briefly pauses the pod's processes. The prober
+            # ignores failures during such a pause.
             was_paused = partial(self._context.volumes.was_paused, self.pod.metadata.uid)
             prober = Prober(
                 self.manifest_of(instruction.container), instruction.run, handlers, self._send, was_paused
             )
             prober.counts = self.probe_counts.setdefault(instruction.container, prober.counts)
             self._probers[instruction.container] = prober
-        # `age_ns` is the time since the run began, which counts towards initialDelaySeconds. `only_readiness`
-        # is set while a deleted pod's container is stopping, and ends the other probes.
         prober.start(
             instruction.startup_passed, instruction.age_ns, only_readiness=instruction.only_readiness
         )

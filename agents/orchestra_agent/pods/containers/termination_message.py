@@ -1,12 +1,8 @@
 """A container's termination message: a file that the container can write, and that is read when it exits.
 
-`container_spec.py` creates the file for each run (each start of a container), and `runner.py` reads it. The
-file is in the `PodDirectory`, the folder in which the node keeps a pod's files, and is named after the run's
-number.
-
-Normally the file is mounted at terminationMessagePath. But Orchestra can also run containers as plain
-processes, without a mount namespace, and then nothing can be mounted. The environment variable
-TERMINATION_LOG has the file's path in both cases, so that one manifest works on all nodes.
+Normally the file is mounted at terminationMessagePath. But nothing can be mounted for a container without a
+mount namespace. The environment variable TERMINATION_LOG has the file's path in both cases, so that one
+manifest works on all nodes.
 """
 
 import os

@@ -1,8 +1,7 @@
-"""Finds and opens the log files of one container, for `reader.py`.
+"""Finds and opens the log files of one container.
 
-Each run (each start of a container, numbered from 1) has its own log: `N.log` for run N, and `N.log.1`,
-`N.log.2` and so on for its older, rotated parts. The container runtime writes and rotates them
-(`runtime/spawner/containers/log_capture.py`).
+Each run has its own log: `N.log` for run N, and `N.log.1`, `N.log.2` and so on for its older, rotated parts.
+`runtime/spawner/containers/log_capture.py` writes and rotates them.
 
 A file consists of records in the CRI log format, one per line. A long line of output is split over several
 records, all but the last of which are tagged P, for partial.

@@ -1,12 +1,7 @@
 """Reads a container's log across its rotated files, and optionally follows it as it grows.
 
-It serves `kubectl logs`, `kubectl attach`, and termination messages. Each run (each start of a container) has
-its own log. The parameter `path` names the file that is being written, which rotation renames and replaces. A
-record is one line of a log file, in the CRI log format (see `records.py`). Only one chunk of records is in
-memory at a time, so a slow client slows down the reading.
-
-A `Renderer` converts records to the text that the client gets. A `LogWatch` waits for changes in the log's
-directory.
+The parameter `path` names the file that is being written, which rotation renames and replaces. Only one chunk
+of records is in memory at a time, so a slow client slows down the reading.
 """
 
 import asyncio
@@ -89,7 +84,6 @@ class _Reader:
         index = 0
         offset = 0
         if query.tail_lines >= 0:
-            # The file in which the first of these lines begins, and the offset within that file.
             index, offset = start_of_tail(self._files, query.tail_lines, self._end_offset)
         for _ in range(index):
             os.close(self._files.pop(0))

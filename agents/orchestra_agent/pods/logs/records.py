@@ -4,7 +4,7 @@ A record is one line in the CRI log format: `<timestamp of 30 bytes> <stdout|std
 text always begins at byte 40. The tag F (full) ends a line of output, and P (partial) means that the line
 continues in the next record. A chunk is a piece of the file that begins at the start of a record.
 
-`reader.py` passes every chunk that it reads to this module, so the speed of `orchestra logs` depends on it.
+Every chunk that is read passes through this module, so the speed of `orchestra logs` depends on it.
 """
 
 from collections.abc import Iterator, Sequence

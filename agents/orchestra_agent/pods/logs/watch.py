@@ -1,7 +1,4 @@
-"""Waits until a container writes to its log, with inotify and by polling.
-
-`reader.py` uses it to follow a log, as for `kubectl logs --follow`.
-"""
+"""Waits until a container writes to its log, with inotify and by polling."""
 
 import asyncio
 import contextlib
@@ -24,7 +21,6 @@ class LogWatch:
         self._watch: FolderWatch | None = None
         with contextlib.suppress(OSError):
             # This fails if the limit fs.inotify.max_user_instances is reached. `wait` then relies on polling.
-            # `writes=True` reports each write to a file at once, and not only when the file is closed.
             self._watch = FolderWatch(directory, self._event.set, writes=True)
 
     async def wait(self) -> None:
@@ -38,6 +34,5 @@ class LogWatch:
         self._event.clear()
 
     def close(self) -> None:
-        """Stops watching."""
         if self._watch is not None:
             self._watch.close()

@@ -2,12 +2,7 @@
 
 A container depends on the address if it has it in a downward API variable, or listens on it. It can listen on
 it only if its pod shares the node's network: with hostNetwork, or on a node that has no pod network. Only
-containers with restart policy Always are restarted. The node agent (Orchestra's kubelet) calls
-`address_changed` from `agent.py`.
-
-A run is one start of a container, numbered from 1. A worker is the task that runs one pod. The `PodRegistry`
-has all workers by pod uid, and its `tell` sends one a message. In a container's state, `plan` has the
-settings from its manifest, and `is_active` means that it is starting, running or stopping.
+containers with restart policy Always are restarted.
 """
 
 from __future__ import annotations
@@ -58,8 +53,6 @@ def depends_on_former_address(
 ) -> bool | None:
     """Whether a running container on the node's network depends on one of the node's former addresses.
 
-    `ports` are the container's declared ports. In each, `host_port` is the node's port on which the container
-    really listens: the manifest's hostPort, or else one that the node has chosen. `host` is the hostIP or "".
     `sockets` are all listening sockets of the node. Returns None if the container does not listen yet.
     """
     if any(entry.valueFrom.fieldRef.fieldPath in _ADDRESS_FIELDS for entry in container.env):
@@ -131,7 +124,6 @@ class AddressChangeHandler:
                 self._candidates.discard(run)
             if depends:
                 to_restart.append(run)
-        # The old address still works if one of the machine's network interfaces still has it.
         old_address_works = any(is_assigned(address) for address in self._former)
         parallel = _PARALLEL_RESTARTS_WHILE_IN_USE if old_address_works else _PARALLEL_RESTARTS
         for start in range(0, len(to_restart), parallel):
@@ -190,7 +182,6 @@ def _is_wait_over(run: Run, worker: PodWorker) -> bool:
     container_state = worker.state.container(name)
     return (
         container_state is None
-        # The container has ended permanently, or waits in a back-off before its next start.
         or container_state.phase in (Phase.DONE, Phase.BACKOFF)
         or (container_state.run > number and container_state.ready)
     )

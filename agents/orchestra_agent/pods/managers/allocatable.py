@@ -1,8 +1,4 @@
-"""Tracks the node's allocatable resources, and how much of them its pods request.
-
-Pod workers (the tasks that run the pods) use this to admit new pods and in-place resizes. The node agent also
-reports the capacity and the allocatable resources in the Node's status.
-"""
+"""Tracks the node's allocatable resources, and how much of them its pods request."""
 
 from collections.abc import Callable, Container, Mapping
 
@@ -42,17 +38,15 @@ class Allocatable:
     def resources_for(self, uid: str) -> NodeResources:
         """Returns the allocatable resources, and how much of them all pods except the pod `uid` request."""
         if uid.startswith(PROXY_UID_PREFIX):
-            # This is a static pod of Orchestra's ingress proxy. These pods are always admitted, because an
-            # empty NodeResources limits nothing. The loop below does not count their requests either.
+            # The proxy's pods are always admitted, because an empty NodeResources limits nothing. The loop
+            # below does not count their requests either.
             return NodeResources()
         used = {"pods": 0}
         for worker in self._registry.active_workers():
-            # A pod stops counting as soon as its deletion begins, so that its replacement can start. A
-            # complete pod is one whose containers have all ended permanently, or can never start.
+            # A pod stops counting as soon as its deletion begins, so that its replacement can start.
             is_counted = not worker.state.deleted and not worker.state.is_complete
             if is_counted and worker.uid != uid and not worker.uid.startswith(PROXY_UID_PREFIX):
                 used["pods"] += 1
-                # The requests that the node has granted to the pod. An in-place resize changes them.
                 for name, amount in worker.resizer.requests.items():
                     used[name] = used.get(name, 0) + amount
         of_plugins = self.device_resources()
@@ -70,8 +64,6 @@ class Allocatable:
 
         It also sets the CPU weight of the pods' parent cgroup, in proportion to the allocatable CPU.
         """
-        # `missing` is the reason why cgroups or some of their controllers are unavailable. `version` is 1 or
-        # 2, or 0 without cgroups.
         if runtime.cgroups.missing or not runtime.cgroups.version:
             log.warning(
                 "this node does not enforce all resource limits of pods",

@@ -1,10 +1,6 @@
 """Evicts pods when the node runs low on memory, disk space or process IDs, or when they exceed disk limits.
 
-This corresponds to the kubelet's eviction manager, and also provides the node's pressure conditions. The node
-agent runs one `EvictionManager`. `node/pressure.py` measures the node and ranks the pods. A `Shortage` is an
-eviction signal, such as available memory, that is below its threshold in `settings.eviction`. A worker is the
-task that runs one pod, and the registry has all workers. A "run" is one start of a container. Runs are
-numbered from 1, and a container's `state.run` is the number of its latest run.
+This corresponds to the kubelet's eviction manager, and also provides the node's pressure conditions.
 """
 
 from __future__ import annotations
@@ -202,7 +198,6 @@ class EvictionManager:
 
     def _is_evicting(self) -> bool:
         """Whether an evicted pod is still stopping. Freeing its resources may already end the pressure."""
-        # `failure` is the pod's (reason, message) once the agent has decided to fail it.
         return any(
             worker.state.failure is not None and events.is_eviction(*worker.state.failure)
             for worker in self._registry.active_workers()
@@ -212,9 +207,7 @@ class EvictionManager:
         return [
             worker
             for worker in self._registry.active_workers()
-            # OPENING: the pod's volumes and sandbox are being prepared.
             if worker.state.stage in (Stage.OPENING, Stage.RUNNING)
-            # Static pods, and pods with a system-critical priority, are never evicted.
             and not pressure.is_never_evicted(worker.pod)
         ]
 
@@ -254,11 +247,9 @@ class EvictionManager:
     ) -> Candidate:
         """Describes a pod's use of memory or process IDs.
 
-        `used` has the usage of each pod by its uid, and of each container by the name "uid/container/run",
-        which `worker.runner.name` returns.
+        `used` has the usage of each pod by its uid, and of each container by the name "uid/container/run".
         """
-        # `allocated` returns the pod with the resource requests that the node has granted. An in-place resize
-        # that the node has refused must not protect the pod from eviction.
+        # An in-place resize that the node has refused must not protect the pod from eviction.
         pod = worker.resizer.allocated()
         resource = _RESOURCE_OF.get(signal, "")
         # (name, used, requested) of each container.
@@ -282,7 +273,6 @@ class EvictionManager:
     async def _evict(self, worker: PodWorker, why: str, signal: str) -> None:
         """Sends the pod's worker the message to fail the pod, without a grace period."""
         self.counts[signal] += 1
-        # `title` is the pod's "namespace/name".
         log.warning("evicting a pod", pod=worker.title, why=why)
         await self._registry.tell(worker, events.PodFailed(events.EVICTED, why, grace_ns=0))
 
@@ -317,10 +307,9 @@ def _exceeded_limit(worker: PodWorker) -> str | None:
     for container in pod.spec.containers:
         # The log files of all runs are in one directory, so any run's file leads to it.
         logs = directory.log(container.name, run=1).parent
-        # In Orchestra a container may have no image. This folder is then its default working directory.
+        # The default working directory of a container without an image.
         work = directory.work(container.name)
         state = worker.state.container(container.name)
-        # The writable layer of the container's latest run: the files that it wrote outside of volumes.
         layer = directory.written_files(container.name, state.run if state is not None else 0)
         containers[container.name] = sum(disk_use(path).size for path in (logs, work, layer))
     return exceeded_limit_message(pod, volumes, containers, directory.disk_use().size)

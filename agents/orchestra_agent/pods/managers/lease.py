@@ -1,14 +1,11 @@
 """Enforces the node's lease, which fences pods that must never run on two nodes at once.
 
 A pod with the annotation `orchestra.dev/at-most-one: "true"` is "leased": it runs only while its node holds
-the lease. The lease is the promise of the masters (the control plane) not to start the node's leased pods
-elsewhere until a certain time. It is not a Kubernetes Lease object.
+the lease, the masters' promise not to start the node's leased pods elsewhere until a certain time.
 
-Once the node agent has requested a lease, each heartbeat that a master acknowledges renews it. When only a
-third of its duration is left, the agent stops the leased pods gracefully.
-
-Containers are started by the *spawner*, a process that keeps running if the agent dies. The agent calls it
-through `Runtime`. At the expiry, the spawner kills any leased pod that is left. Times are by CLOCK_BOOTTIME.
+Once the agent has requested a lease, each heartbeat that a master acknowledges renews it. When only a third
+of its duration is left, the agent stops the leased pods gracefully. At the expiry the spawner, which outlives
+the agent, kills any leased pod that is left. Times are by CLOCK_BOOTTIME.
 """
 
 import asyncio
@@ -36,9 +33,6 @@ class NodeLease:
         self, session: MasterSession, runtime: Runtime, registry: PodRegistry, until_ns: int
     ) -> None:
         self._session = session
-        # Holds the expiry of the lease that the masters have granted (`lease_until_ns`), and whether the
-        # heartbeats ask for a lease (`lease_wanted`), which they do from the first `session.request_lease()`.
-        # Its `version` increases at each change.
         self._registration = session.registration
         self._runtime = runtime
         self._registry = registry
@@ -55,7 +49,6 @@ class NodeLease:
             self._session.request_lease()
         while True:
             seen_version = self._registration.version
-            # `stop_at_ns` returns the time at which the last third of the lease begins.
             if self._registration.stop_at_ns(self._enforced_ns) > self._registration.now():
                 return
             await self._registration.wait_for_change(seen_version)
@@ -73,7 +66,7 @@ class NodeLease:
                 until_ns = registration.lease_until_ns
                 await self._runtime.set_lease(until_ns)
                 self._enforced_ns = until_ns
-                # This increments `version`, and so wakes `wait_until_held`.
+                # This wakes `wait_until_held`.
                 registration.notify()
                 continue
             left_s = (registration.stop_at_ns(self._enforced_ns) - registration.now()) / NS_PER_SECOND
@@ -83,7 +76,6 @@ class NodeLease:
             if left_s <= 0:
                 for worker in leased_workers:
                     log.warning("the lease expires: stopping a pod that must not run twice", pod=worker.title)
-                    # This sends the event to the pod's worker, the task that runs the pod.
                     await self._registry.tell(worker, events.PodFailed(LEASE_LOST, _MESSAGE))
             try:
                 # The timeout is needed without leased pods too, because one may start during the wait.

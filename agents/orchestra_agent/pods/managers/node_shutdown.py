@@ -1,13 +1,8 @@
 """Graceful node shutdown: detects it, moves pods to other nodes, and stops the rest, critical pods last.
 
-`daemon/shutdown.py` calls these functions when the node agent is told to stop. The agent receives the same
-signal when it is restarted and when its machine shuts down, so it asks the init system which case it is.
-Unlike a kubelet, it first has its pods "moved": the control plane deletes them and replaces them elsewhere.
-
-The masters are the control plane servers, and "the master" is their leader. The agent's session is its long
-gRPC stream to that master. A worker is the task that runs one pod, and iterating over the `PodRegistry`
-yields all workers of the node. A pod is critical if it has the priority of system-cluster-critical or a
-higher one.
+The agent receives the same signal when it is restarted and when its machine shuts down, so it asks the init
+system which case it is. Unlike a kubelet, it first has its pods "moved": the leader deletes them and replaces
+them elsewhere. A pod is critical if it has the priority of system-cluster-critical or a higher one.
 """
 
 from __future__ import annotations
@@ -83,7 +78,6 @@ def _is_movable(worker: PodWorker) -> bool:
 
 def _has_move_begun(registry: PodRegistry) -> bool:
     """Whether the master has deleted a pod of this node, in order to replace it elsewhere."""
-    # `deleted` is true as soon as the deletion has been requested, even if the pod still runs.
     return any(worker.state.deleted for worker in registry)
 
 
@@ -99,12 +93,11 @@ async def move_pods(
         return False
     loop = asyncio.get_running_loop()
     deadline = loop.time() + seconds
-    # The number of sessions so far. If it changes, the agent has reconnected, possibly to a new leader.
+    # If this changes, the agent has reconnected, possibly to a new leader.
     session_count = session.registration.sessions
     # This message is the request to move the pods.
     session.outbox.announce_shutdown(seconds, critical_seconds)
     log.info("the machine shuts down: moving its pods", pods=len(registry), seconds=seconds)
-    # `wait_until_gone` returns True once all movable pods are gone, and False if the time runs out first.
     if await registry.wait_until_gone(_is_movable, min(_MOVE_START_TIMEOUT_S, seconds)):
         return True
     # If the session has broken, the leader may have shut down too. Give another master time to take over.
@@ -126,17 +119,13 @@ async def wait_for_last_copies(
 ) -> None:
     """Waits up to `seconds` until the replicated volumes of stopped pods have been copied to another node.
 
-    A replicated volume is a PersistentVolume on this node's disk, which Orchestra periodically copies to
-    another node. Its "last copy" is made after its pods have stopped, so that their replacements on the other
-    node lose no data. `catalog` has the PersistentVolumes that the master has sent to this node, and `node`
-    is this node's name.
+    The last copy is made after a volume's pods have stopped, so that their replacements lose no data.
     """
     from orchestra.objects.volumes.failover_readiness import awaited_copies
 
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(seconds):
-            # `awaited_copies` returns the volumes that still need their last copy, except those whose
-            # replication is broken or blocked. This polls, because no single event signals all changes.
+            # This polls, because no single event signals all changes.
             while session.connected and awaited_copies(catalog.volumes.values(), node, registry.pods()):  # noqa: ASYNC110
                 await asyncio.sleep(_COPY_POLL_S)
 

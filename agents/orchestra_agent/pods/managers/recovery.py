@@ -1,18 +1,8 @@
-"""Takes over the running pods when the node agent has restarted. `agent.py` calls this at start-up.
+"""Takes over the running pods when the agent has restarted.
 
-The container runtime starts containers through the "spawner", a separate process that outlives the agent. The
-runtime also keeps each pod's checkpoint: the serialized state of the pod's state machine. A pod's worker (the
-task that runs the pod) saves the checkpoint before it acts, so the checkpoint has every container that may be
-running. Starts and stops that were decided but not carried out are carried out now, and each worker is told
-which of its containers have exited while the agent was down.
-
-The runtime names a container `<pod uid>/<container>/<run>`, where the run counts the container's starts. A
-pod's usual stages are OPENING (its sandbox is being created), RUNNING, STOPPING (its containers are being
-stopped), CLOSING (its sandbox is being removed) and CLOSED. A container has a `phase` of its own, and a
-`plan` with the settings from its spec. It `is_active` while it is starting, running or stopping.
-
-`RecoveredState` is what the runtime has kept: the checkpoints, the uids of the pods with a sandbox, the
-running containers, and the exits that no checkpoint includes yet.
+A pod's worker saves its checkpoint in the spawner before it acts, so the checkpoint has every container that
+may be running. Starts and stops that were decided but not carried out are carried out now, and each worker is
+told which of its containers have exited while the agent was down.
 """
 
 from collections.abc import Iterator
@@ -36,7 +26,6 @@ async def recover_pods(recovered: RecoveredState, context: WorkerContext, regist
     restored_uids: set[str] = set()
     for uid, text in recovered.checkpoints.items():
         try:
-            # `backoff` has the delays of the crash-loop back-off.
             machine, pod, host_ports = checkpoint.load(text, context.backoff)
         except (ValueError, KeyError, TypeError) as error:
             log.error("a pod's checkpoint cannot be read, stopping the pod", uid=uid, why=error)
@@ -98,7 +87,6 @@ def _missed_events(
         elif name in recovered.running:
             if container.phase is Phase.STARTING:
                 running = recovered.running[name]
-                # `user` has the uid and the group ids with which the container has started.
                 yield events.Started(container.plan.name, container.run, running.started_ns, running.user)
         elif container.phase is Phase.STARTING:
             # The agent died before it requested the start, or before it learned that the start had failed.
@@ -119,6 +107,5 @@ def _missed_events(
         machine.state.stage = Stage.STOPPING
     elif machine.state.stage is Stage.CLOSED and machine.state.deleted:
         # The pod was deleted and has stopped, but the agent died before it cleaned up. Repeating the event
-        # makes the state machine remove the pod's checkpoint and files. `skip_drain` means not to wait until
-        # nodes have stopped routing traffic to the pod.
+        # makes the state machine remove the pod's checkpoint and files.
         yield events.PodDeleted(grace_ns=0, skip_drain=True)

@@ -1,10 +1,6 @@
-"""Runs static pods: the pods whose manifest files are in a folder on the node.
+"""Runs static pods, with or without a connection to a master.
 
-They run with or without a connection to the control plane. The node agent has one `StaticPodManager`, which
-watches the folder. When a file changes, its pod is stopped, and then replaced by one with a new uid. A worker
-is the task that runs one pod, and its `title` is the pod's "namespace/name". The `PodRegistry` has all
-workers of the node, by their pod's uid. `registry.tell` sends a worker one of the messages in the module
-`events`, which are not Kubernetes Events.
+When a manifest file changes, its pod is stopped, and then replaced by one with a new uid.
 """
 
 import asyncio
@@ -138,7 +134,7 @@ class StaticPodManager:
         await self._apply()
 
     def _record_failure(self, why: str) -> None:
-        """Records a Warning Event about the node. It concerns no particular container."""
+        """Records a Warning Event about the node."""
         self._record(instructions.RecordEvent("Warning", "FailedStaticPod", why, container=""))
 
     async def run(self) -> None:
@@ -225,7 +221,7 @@ class StaticPodManager:
             log.warning("ignoring the manifest of a static pod", why=why)
             self._record_failure(why)
         wanted = {pod.metadata.uid: pod for path, pod in self._wanted.items() if path not in self._duplicates}
-        # Orchestra's built-in proxy for Ingresses runs as static pods too, but has no file in this folder.
+        # The proxy runs as static pods too, but has no file in this folder.
         workers = [
             worker for worker in self._registry if is_static(worker.pod) and not is_ingress_proxy(worker.pod)
         ]
@@ -237,14 +233,10 @@ class StaticPodManager:
             self._protected_uids = set()
         for worker in workers:
             unwanted = worker.uid not in wanted and worker.uid not in self._protected_uids
-            # `state.deleted` is true once the worker has handled a PodDeleted message.
             if unwanted and not worker.state.deleted:
                 log.info("stopping a static pod: its file was removed or changed", pod=worker.title)
-                # The pod's terminationGracePeriodSeconds.
                 grace_period_ns = worker.state.plan.grace_ns
-                # Normally a deleted pod keeps running until the control plane confirms that no node routes
-                # new connections to it. The control plane sends no such confirmation when a static pod's file
-                # is removed, so `skip_drain` skips that wait.
+                # No master confirms the drain of a static pod whose file is removed.
                 await self._registry.tell(worker, events.PodDeleted(grace_period_ns, skip_drain=True))
         titles = {worker.title for worker in workers}
         for uid, pod in wanted.items():

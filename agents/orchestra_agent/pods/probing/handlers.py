@@ -1,13 +1,8 @@
 """Runs one probe or lifecycle hook against a container, by its handler: exec, HTTP, TCP, gRPC or sleep.
 
-`probes.py` calls it for probes, and `pods/containers/runner.py` for hooks. Most messages copy the kubelet's.
-
-Unlike in Kubernetes, a program may listen on another port than its declared containerPort. On a node without
-a pod network, all pods use the node's IP address, even without `hostNetwork`. The node agent may then pick a
-free port and pass it to the program in a variable such as PORT. Handlers connect to that port.
-
-A `HostPort` is not Kubernetes' hostPort. It has the declared `container_port`, the `host_port` on which the
-program really listens, and in `host` the IP address on which it listens, or "".
+Most messages copy the kubelet's. Unlike in Kubernetes, a program may listen on another port than its declared
+containerPort, as on a node without a pod network. Handlers then connect to that port, the
+`HostPort.host_port`.
 """
 
 import asyncio
@@ -112,7 +107,7 @@ class HandlerRunner:
                 check = self._probe_grpc(handler.grpc, timeout_s)
                 address, _ = self.address_of(host="", handler_port=intstr.of(handler.grpc.port))
                 if netns.pod_network.is_internal_address(address):
-                    # The node agent runs without root, and this address can be reached only from the separate
+                    # The agent runs without root, and this address can be reached only from the separate
                     # network namespace in which it keeps the pod network. gRPC opens its own sockets, so run
                     # the whole check in that namespace, in a thread with its own event loop.
                     run_in_namespace = netns.in_pod_network(asyncio.run)
@@ -188,7 +183,6 @@ class HandlerRunner:
         return ProbeOutcome(False, f"HTTP probe failed with statuscode: {code}")
 
     async def _probe_grpc(self, action: core.GRPCAction, timeout_s: float) -> ProbeOutcome:
-        # The function `host_port` formats an address as HOST:PORT.
         address = host_port(*self.address_of(host="", handler_port=intstr.of(action.port)))
         # The messages are encoded by hand. 0x0a is the protobuf tag of HealthCheckRequest.service, and 0x08
         # is that of HealthCheckResponse.status, where 1 means SERVING.
@@ -210,8 +204,8 @@ class HandlerRunner:
 def _timed_out(command: Sequence[str], timeout_s: float) -> ProbeOutcome:
     """Returns the outcome of a handler that has timed out.
 
-    The message is the same whether the node agent or the runtime notices the timeout, so that repeated
-    timeouts are counted in one Kubernetes Event.
+    The message is the same whether the agent or the runtime notices the timeout, so that repeated timeouts
+    are counted in one Kubernetes Event.
     """
     message = f"timed out after {timeout_s:g}s"
     return ProbeOutcome(False, f'command timed out: "{" ".join(command)}" {message}' if command else message)

@@ -1,8 +1,7 @@
-"""Sends the HTTP GET request of a container's probe or lifecycle hook. `handlers.py` calls it.
+"""Sends the HTTP GET request of a container's probe or lifecycle hook.
 
 Responses are read only up to a size limit, and are parsed with the library h11. That library is imported at
-the first request, so the agent (the node daemon, like the kubelet) never loads it on a node without HTTP
-probes.
+the first request, so the agent never loads it on a node without HTTP probes.
 
 Source: Kubernetes' pkg/probe/http, also for the error messages.
 """
@@ -162,7 +161,7 @@ def _insecure_tls_context() -> ssl.SSLContext:
 async def open_node_socket(host: str) -> socket.socket:
     """The default SocketOpener, for a pod that the agent reaches from its own network."""
     # If the agent runs without root, pods can only be reached from another network namespace than the
-    # agent's. `socket_towards` creates the socket in the namespace from which `host` is reachable.
+    # agent's.
     return netns.socket_towards(host, socket.SOCK_STREAM)
 
 

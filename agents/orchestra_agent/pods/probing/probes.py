@@ -1,7 +1,6 @@
 """Runs a container's probes on their schedule, and sends the results to the pod's state machine.
 
-The state machine tracks the pod's lifecycle, and applies successThreshold and failureThreshold.
-`pods/containers/runner.py` creates one `Prober` for each run (each start of a container).
+The state machine applies successThreshold and failureThreshold.
 
 Startup and readiness probes first run after initialDelaySeconds. Unlike in the kubelet, they repeat quickly
 until their first success: the interval starts at 10 ms and grows by half each time, up to periodSeconds. So
@@ -9,8 +8,8 @@ the probes run at 0, 10, 25, 47.5 ms and so on. At most one failure per period i
 failureThreshold keeps its meaning. A liveness probe first runs after its initial delay or, if it has none,
 after one period.
 
-A Docker health check (see `pod_model/lifecycle/health.py`) keeps Docker's timing exactly. An earlier first
-check could pass too soon: PostgreSQL's image, for example, runs a temporary server before the real one.
+A Docker health check keeps Docker's timing exactly. An earlier first check could pass too soon: PostgreSQL's
+image, for example, runs a temporary server before the real one.
 """
 
 import asyncio
@@ -56,7 +55,6 @@ class ProbeCounts:
         self.seconds = Histograms[str](DEFAULT_BOUNDS)
 
     def add(self, probe_type: ProbeType, outcome: ProbeOutcome, seconds: float) -> None:
-        """Counts one probe."""
         name = probe_type.value.capitalize()
         if outcome.passed or outcome.errored:
             self.results[name, "successful" if outcome.passed else "unknown"] += 1
@@ -68,14 +66,10 @@ class ProbeCounts:
 class Prober:
     """Runs the probes of one run of a container.
 
-    run: the number of that run, which each result carries.
-    handlers: executes a single probe, such as an HTTP request. It sets the outcome's `errored` if it could
-        not execute the probe. The state machine counts that neither as a success nor as a failure.
     send: delivers a result to the pod's state machine. It raises MailboxClosed once the state machine accepts
-        no more events.
-    was_paused: whether the pod's processes were paused at any moment since the given `loop.time()`. A failure
-        during a pause is not reported. Unlike the kubelet, Orchestra's node agent can copy a persistent
-        volume that is in use, and briefly pauses the pod for that.
+    no more events.
+    was_paused: whether the pod's processes were paused at any moment since the given `loop.time()`, as they
+    briefly are while a persistent volume is copied. A failure during a pause is not reported.
     """
 
     def __init__(

@@ -1,6 +1,6 @@
 """Applies the Docker options that concern a whole pod: sysctls, the domain name, and names for its node.
 
-`sandbox.py` imports this module only for a pod with the annotation `orchestra.dev/docker-options`.
+This module is imported only for a pod with the annotation `orchestra.dev/docker-options`.
 """
 
 import ipaddress

@@ -1,18 +1,15 @@
 """Attaches one pod to the network: with its own namespace and IP addresses, or by sharing the node's network.
 
-Each pod's worker (`pods/worker.py`) has one `NetworkAttachment`. A pod shares the node's network, and so its
-IP address, if it has hostNetwork. Unlike in Kubernetes, it also does if the node runs without a pod network,
-or if `choose_network` decides so. For a pod that shares its network, the node picks a free port for each
-containerPort without a hostPort, and the container has to listen on that port.
+A pod shares the node's network, and so its IP address, if it has hostNetwork. Unlike in Kubernetes, it also
+does if the node runs without a pod network, or if `choose_network` decides so. For a pod that shares its
+network, the node picks a free port for each containerPort without a hostPort, and the container has to listen
+on that port.
 
 A node of `orchestra up` may have a "host namespace", a network namespace that its hostNetwork pods share in
-place of the machine's network (see `network/pod_network/host_namespace.py`).
+place of the machine's network.
 
-A rootless node agent, which runs as an unprivileged user, keeps its pod network in a separate network
-namespace. On such a node, a pod that shares the node's network cannot reach cluster IPs.
-
-The pod's stage is OPENING until its sandbox exists, and CLOSED once the pod has ended. Pods outlive a restart
-of the agent, and the "previous agent" is the process before that restart.
+A rootless agent keeps its pod network in a separate network namespace. On such a node, a pod that shares the
+node's network cannot reach cluster IPs.
 """
 
 import os
@@ -86,9 +83,6 @@ class NetworkAttachment:
         self._uid = pod.metadata.uid
         self._state = state
         self._context = context
-        # The node's pod network. Its `pool` allocates pod addresses, and its `rules` are the nftables rules
-        # for Services and hostPorts. Its `layout` has the node's address ranges, and is None without a pod
-        # network.
         self._pod_network = context.network
         self._policies = context.network.policies
         # The ports on which each container listens, by the container's name.
@@ -184,11 +178,10 @@ class NetworkAttachment:
         """On a rootless node, decides whether a new pod joins the pod network or shares the node's network.
 
         A pod shares the node's network, and so reaches the machine's localhost, if all its containers use the
-        node's file system as their root. Orchestra does that for a container without an image, and for one
-        whose image is a "pushed folder": an uploaded application directory, which appears at /app.
+        node's file system as their root.
 
-        Such a pod still joins the pod network if it is the node's proxy for Ingresses, if a NetworkPolicy
-        selects it, or if Pod Security or its sysctls require a network namespace (`why_own_network`).
+        Such a pod still joins the pod network if it is the proxy, if a NetworkPolicy selects it, or if Pod
+        Security or its sysctls require a network namespace.
         """
         spec = self._pod.spec
         images = self._context.images
@@ -199,7 +192,6 @@ class NetworkAttachment:
             or is_ingress_proxy(self._pod)
         ):
             return
-        # With `ignores_images`, the node pulls no images, and all containers run on its own files.
         if images is not None and not self._context.settings.ignores_images:
             for reference in {each.image for each in (*spec.initContainers, *spec.containers) if each.image}:
                 if not await images.is_pushed_folder(reference):
@@ -241,8 +233,8 @@ class NetworkAttachment:
                 # After a reboot, the pod gets the same ports of the node again, which its status lists. That
                 # does not apply if the status shows that the pod had an IP address of its own.
                 previous_status = self._pod.status if not addresses_in(self._pod.status) else None
-                # Without a pod network, node agents proxy Services at 127.x.y.z. A container cannot bind
-                # 0.0.0.0 on a port that such a proxy uses, so make the proxies close the ports that it needs.
+                # Without a pod network, agents proxy Services at 127.x.y.z. A container cannot bind 0.0.0.0
+                # on a port that such a proxy uses, so make the proxies close the ports that it needs.
                 await free_required_ports(containers, context.node.address)
                 self.ports = self._reserved_ports = await reserve_ports(
                     containers, context.ports, context.node.address, previous_status
@@ -276,7 +268,6 @@ class NetworkAttachment:
             self._pod_network.adopt(self._uid, self.addresses[0], self._open_namespace)
             published = self._publish_host_ports()
             # These entries only reserve ports of the node, so they have no container, name or containerPort.
-            # `fixed` means that the manifest has named the port, and the node has not chosen it.
             self._reserved_ports = {
                 "": [
                     HostPort("", 0, port.hostPort, port.protocol, port.hostIP, fixed=True)
@@ -359,7 +350,6 @@ class NetworkAttachment:
         own_names = self._pod_network.own_names
         if context.reporter.connected and not own_names.are_known(self._pod, self.addresses):
             report_address()
-            # `drain_delay_ns` is the additional time that a change needs to reach a node of a large cluster.
             timeout_s = _OWN_NAME_WAIT_S + context.drain_delay_ns / NS_PER_SECOND
             await own_names.wait(self._pod, self.addresses, timeout_s)
         if not self.has_own_namespace:

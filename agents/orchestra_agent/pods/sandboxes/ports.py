@@ -1,17 +1,12 @@
 """Reserves a port of the node for each port that a pod's containers declare.
 
 If the manifest sets a hostPort, exactly that port is reserved. For a pod with its own IP address, the caller
-(`network_attachment.py`) passes only ports with a hostPort. But unlike Kubernetes, Orchestra also runs on
-nodes that give pods no IP addresses, where all pods use the node's network namespace. There the node agent
-chooses a free port for every other declared port, and tells the program through its PORT variable. Several
-nodes, each with its own agent, may share one machine and its ports.
+passes only ports with a hostPort. For a pod in the node's network namespace, the agent chooses a free port
+for every other declared port, and tells the program through its PORT variable. Several nodes, each with its
+own agent, may share one machine and its ports.
 
-Some programs are assumed to listen only on their containerPort, so the agent tries that port first for them:
-an image's own entrypoint (the container has no `command`), and a program whose `env` sets PORT to the
-containerPort. `hardcoded_port` returns the containerPort for these, and 0 for all others.
-
-A `HostPort` is the result for one declared port: `host_port` is the reserved port of the node, `host` is the
-manifest's hostIP, and `fixed` says whether the manifest sets a hostPort.
+Some programs are assumed to listen only on their containerPort (`hardcoded_port`), so the agent tries that
+port first for them.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -97,7 +92,6 @@ def _reserve(
                 wanted = hardcoded_port(container, port) or previous.get(
                     (container.name, port.containerPort, protocol), 0
                 )
-                # `reserve` tries `wanted` first. If that is 0 or taken, it chooses another free port.
                 number = port.hostPort or reservations.reserve(address, protocol, wanted)
                 container_ports.append(
                     HostPort(
@@ -118,7 +112,7 @@ def _reserve(
 def reclaim_ports(ports: Ports, reservations: PortReservations) -> None:
     """Reserves the ports of a running pod again, after the agent has restarted.
 
-    The pod already listens on them, so conflicts are ignored, which is what `running=True` asks for.
+    The pod already listens on them, so conflicts are ignored.
     """
     for port in (port for container_ports in ports.values() for port in container_ports):
         if port.fixed:

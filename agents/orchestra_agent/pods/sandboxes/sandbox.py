@@ -1,11 +1,7 @@
 """Opens (creates) and closes (removes) a pod's sandbox: the namespaces and cgroup that its containers share.
 
-This is part of the node agent, Orchestra's kubelet. The pod's worker (`pods/worker.py`) calls this module on
-the instructions of the pod's state machine. Before the container runtime creates the sandbox, the pod waits
-for its volumes, and if necessary for the node's IP address and for the node's lease.
-
-RuntimeLost means that the container runtime's process has ended, and every container with it. MailboxClosed
-means that the queue of events for the pod's state machine has been closed.
+Before the container runtime creates the sandbox, the pod waits for its volumes, and if necessary for the
+node's IP address and for the node's lease.
 """
 
 import asyncio
@@ -44,8 +40,6 @@ class PodSandbox:
     """Opens and closes one pod's sandbox.
 
     pod: the newest manifest, which the worker updates.
-    context: the parts of the agent that all pods' workers share.
-    directory: the pod's directory on the node.
     allocated: returns the pod's manifest with the resources that the node has allocated to it.
     send: delivers an event to the pod's state machine.
     volume_failed: called with the reason why a volume is not ready, for the pod's status. `open` keeps
@@ -77,11 +71,7 @@ class PodSandbox:
         self._stopping = asyncio.Event()
 
     async def open(self, network: NetworkAttachment) -> None:
-        """Opens the sandbox, and sends SandboxOpened or SandboxFailed. Raises: RuntimeLost, MailboxClosed.
-
-        `network` has the pod's IP addresses, and each container's ports. Its `connect` attaches the pod's
-        network namespace to the pod network.
-        """
+        """Opens the sandbox, and sends SandboxOpened or SandboxFailed. Raises: RuntimeLost, MailboxClosed."""
         try:
             with OPERATIONS.pod_worker("create"):
                 is_open = await self._open(network)
@@ -118,9 +108,8 @@ class PodSandbox:
         runtime = self._context.runtime
         # The directories are created here, not in the constructor, so that a failure is retried.
         await in_daemon_thread(partial(self._directory.make, self.pod, logs_in=settings.node_log_dir))
-        # `prepare` waits for the ConfigMaps, Secrets and PersistentVolumes that the pod needs, and creates
-        # the volumes' directories. `populate`, at the end, writes their files, which has to wait until the
-        # sandbox has mounted the tmpfs volumes.
+        # `populate`, at the end, writes the volumes' files, which has to wait until the sandbox has mounted
+        # the tmpfs volumes.
         if not await self._volumes.prepare(self._volume_failed):
             return False
         # The lease comes before the mount. The masters give the volume to another node when the lease has
@@ -129,15 +118,13 @@ class PodSandbox:
             await self._wait_for_lease() and await self._volumes.mount_csi_volumes(self._volume_failed)
         ):
             return False
-        # A pod has no network namespace of its own if it has hostNetwork, or if the node cannot give pods IP
-        # addresses. If such a pod declares a port, it needs the node's IP address to listen on.
+        # A pod on the node's network that declares a port needs the node's IP address to listen on.
         if not network.has_own_namespace and any(network.ports.values()):
             await self._wait_for_address()
         if not await self._wait_for_lease():
             return False
         limits = limits_of_pod(self._allocated(), settings.pod_pids_max)
         node_network = self._context.network
-        # `has_cluster_ips` is whether the pod can reach Services' cluster IPs and the node's DNS server.
         nameserver = node_network.nameserver if network.has_cluster_ips else ""
         dns = ClusterDns(nameserver, node_network.domain, network.is_in_host_namespace)
         build_spec = partial(
@@ -161,8 +148,6 @@ class PodSandbox:
         with OPERATIONS.runtime("run_podsandbox"):
             await runtime.open_sandbox(spec)
         if network.is_in_machine_network:
-            # If the pod cannot reach cluster IPs, this writes the names of Services into its /etc/hosts, as a
-            # substitute for DNS.
             await self._context.write_service_names(self.pod)
         else:
             try:
@@ -233,11 +218,9 @@ def sandbox_spec(
         memory_volumes=tuple(memory_volumes),
         limits=limits,
         leased=leased,
-        # The texts of the files that the pod sees in place of the node's, by path.
         files=pod_files(
             pod, network.addresses, _read_node_file("/etc/hosts"), _read_node_file("/etc/resolv.conf"), dns
         ),
-        # Whether the pod uses the node's UTS namespace, and so its host name.
         host_names=pod.spec.hostNetwork,
         host_pids=pod.spec.hostPID,
         host_ipc=pod.spec.hostIPC,
@@ -250,7 +233,6 @@ def sandbox_spec(
 def _own_network_sysctls() -> dict[str, str]:
     """Returns sysctls that let any user ping and listen on low ports, as containerd's defaults do."""
     # The kernel refuses a range with a group that does not exist in the user namespace of a rootless agent.
-    # `ids.agent_namespace.count` is the number of ids in that namespace, or 0 if the agent runs in none.
     highest_gid = min(ids.agent_namespace.count or 1 << 31, 1 << 31) - 1
     return {"net.ipv4.ip_unprivileged_port_start": "0", _PING_GROUP_RANGE: f"0 {highest_gid}"}
 
@@ -260,8 +242,8 @@ def _with_user_namespace(spec: SandboxSpec, record_file: Path) -> SandboxSpec:
 
     The runtime chooses which of the node's uids and gids the pod gets, and saves its choice in `record_file`.
     """
-    # The kernel refuses a ping_group_range that exceeds the ids of the namespace, so it is capped. A pod's
-    # namespace has `id_ranges.SIZE` ids. Without `[:16]`, int() would raise on thousands of digits.
+    # The kernel refuses a ping_group_range that exceeds the ids of the namespace, so it is capped. Without
+    # `[:16]`, int() would raise on thousands of digits.
     sysctls = dict(spec.sysctls)
     match sysctls.get(_PING_GROUP_RANGE, "").split():
         case [low, high] if high.isdecimal() and int(high[:16]) >= id_ranges.SIZE:

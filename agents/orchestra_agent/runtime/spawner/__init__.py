@@ -1,9 +1,8 @@
 """The spawner: one small process on each node that is the parent of every container, like containerd's shim.
 
 It forks containers, sets up their namespaces and mounts, writes their output to log files, reaps them and
-kills whole process trees. It outlives the node agent (Orchestra's kubelet), so it remembers the exit code of
-each container until an agent has recorded it. It knows nothing of restart policies, probes or the control
-plane.
+kills whole process trees. It outlives the agent, so it remembers the exit code of each container until an
+agent has recorded it. It knows nothing of restart policies, probes or the control plane.
 
 It is a separate process because the agent has threads, and a process with threads must not run Python after
 fork. The spawner has one thread and imports only the standard library; it runs with `-I -S`, so any other

@@ -1,12 +1,10 @@
 """The type of the configuration that the spawner passes to each child that it forks.
 
-The spawner is the process that starts a node's containers for the agent (the node's daemon, like the
-kubelet). A configuration is a dictionary with the entries of the agent's request, and additions that the
-spawner computes. A "command" is a further process in a running container, as for `kubectl exec`.
+A configuration has the entries of the agent's request, and additions that the spawner computes. Every key is
+always present, and is read by subscript so that mypy checks its spelling.
 
 Import this module only under `TYPE_CHECKING`: the spawner must not load `typing`, because more memory makes
-each fork slower. The module `defaults` creates configurations, `forker` fills in the additions, and `child`
-acts on them. Every key is always present, and is read by subscript so that mypy checks its spelling.
+each fork slower.
 """
 
 from collections.abc import Iterable, Sequence
@@ -25,8 +23,7 @@ class SpawnerDecisions(TypedDict):
 
     # The compiled seccomp filter, or b"" for none.
     seccomp_filter: bytes
-    # What to mount at /sys/fs/cgroup, if the container has an image. (Orchestra also runs containers without
-    # one, on the node's own files.)
+    # What to mount at /sys/fs/cgroup, if the container has an image.
     cgroup_view: CgroupView
     # The files that the child writes to in order to join its cgroups. In a child that was forked in advance,
     # before its request arrived, this is a generator that blocks until the cgroups exist.
@@ -54,7 +51,4 @@ class SpawnerDecisions(TypedDict):
 
 
 class ProcessConfig(ReceivedStart, SpawnerDecisions):
-    """Everything that a forked child needs in order to become a container, or a command in a container.
-
-    `ReceivedStart` has the keys of the agent's request to start a container.
-    """
+    """Everything that a forked child needs in order to become a container, or a command in a container."""

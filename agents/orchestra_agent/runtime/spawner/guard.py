@@ -1,15 +1,10 @@
-"""The guard: a shell that kills the node's containers when their parent process, the spawner, has died.
+"""The guard: a shell that kills the node's containers when the spawner has died.
 
-Containers must not outlive the spawner. If a node is cut off from the control plane for too long, its pods
-are replaced on other nodes. Before that, the spawner kills the pods that have Orchestra's annotation
-`orchestra.dev/at-most-one`, so that two copies never run at once. A dead spawner could not do so.
+Containers must not outlive the spawner: a dead spawner could not kill the leased pods when the node's lease
+expires, and two copies of a pod could run at once.
 
-PR_SET_PDEATHSIG, which signals a process when its parent dies, is not enough. The kernel clears that setting
-when a process changes its user, as PostgreSQL does.
-
-The guard recognizes the containers' processes by a "mark" that they inherit from the spawner: a value in the
-resource limit RLIMIT_LOCKS, which Linux stores but does not enforce. The mark is derived from `node_tag`, a
-random number that identifies this node. The module `process_tags` finds the processes that have the mark.
+PR_SET_PDEATHSIG is not enough. The kernel clears that setting when a process changes its user, as PostgreSQL
+does. The guard recognizes the containers' processes by their inherited mark (see `process_tags`).
 """
 
 # A guard that was started before an upgrade imports `sweep` from the upgraded files. So neither this module
@@ -82,6 +77,6 @@ class GuardProcess:
 
 def sweep(node_tag: int) -> None:
     """Kills every process of the node's containers. The guard runs this once the spawner has died."""
-    # `leftovers` lists the pids of those processes. `kill` checks the mark, in case a pid has been reused.
+    # `kill` checks the mark again, in case a pid has been reused.
     for pid in process_tags.leftovers(node_tag):
         process_tags.kill(pid, node_tag)

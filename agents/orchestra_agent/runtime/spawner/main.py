@@ -1,8 +1,7 @@
-"""The entry point of the spawner, the parent process of all containers on a node, like containerd's shim.
+"""The entry point of the spawner. `runtime.launcher` builds the command line.
 
-It outlives the agent (Orchestra's kubelet), whose requests it serves on a socket. `runtime.launcher` builds
-the command line. To upgrade, a running spawner serializes its state, and then calls execve(2) on the new
-version of this program, which loads that state (see `reexec`).
+To upgrade, a running spawner serializes its state, and then calls execve(2) on the new version of this
+program, which loads that state.
 """
 
 # Older agents and spawners run `main` from this path, so its name and its arguments must not change.
@@ -57,11 +56,8 @@ def main(arguments: list[str]) -> int:
             return 1
         node_rootfs = None
         if not why_no_namespaces:
-            # The spawner enters a mount namespace of its own, so that its mounts do not appear on the host.
             namespaces.enter_own()
-            # Prepares what the root file systems of all containers share.
             node_rootfs = NodeRootfs.make(data_directory, programs=paths[:3], hidden=paths[3:])
-        # The forker starts the containers' processes, and owns their PID namespaces and cgroups.
         forker = Forker(int(node_tag), node_rootfs, data_directory).open()
         spawner = Spawner(build, int(listener_fd), forker, float(linger_s))
         _prepare_process()
@@ -69,14 +65,12 @@ def main(arguments: list[str]) -> int:
         os.close(ready)
     else:
         state_fd = int(words[0])
-        # This restores the older spawner's objects. STATE_CLASSES are the classes that may occur among them.
         spawner = state.unpack(reexec.read_state(state_fd), STATE_CLASSES)
         if mode == "rehearse":
             return 0
-        # An isolated spawner has its own mount namespace, and gives namespaces to its containers.
         if spawner.is_isolated:
-            # A container could overwrite the Python binary through /proc/self/exe (CVE-2019-5736). If the
-            # binary is still writable, this mounts it read-only and restarts this program with execve(2).
+            # If the Python binary is still writable (CVE-2019-5736), this restarts the program with
+            # execve(2).
             own_program.protect(has_own_mounts=True)
         for fd in open_descriptors():
             os.set_inheritable(fd, False)
@@ -91,7 +85,7 @@ def _prepare_process() -> None:
     """Makes this process hard to kill, because every container dies with it, and cheap to fork."""
     syscalls.set_process_name("orchestra-spawn")
     syscalls.become_subreaper()
-    # A stray signal must not end every container, so these signals are ignored.
+    # A stray signal must not end every container.
     for number in reexec.IGNORED_SIGNALS:
         # A handler that does nothing. SIG_IGN would be inherited by every container.
         signal.signal(number, lambda *_: None)

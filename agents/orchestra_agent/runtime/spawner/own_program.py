@@ -1,12 +1,12 @@
-"""Makes the spawner, the process that starts containers, run from a read-only mount of its interpreter.
+"""Makes the spawner run from a read-only mount of its interpreter.
 
 Until its exec, a container's process is a copy of the spawner, so its /proc/self/exe is the node's Python. An
 image can make the process run that file, for example with the entrypoint `#!/proc/self/exe`. Through that
 link, root in the container could then change the file's mode, owner or content. Source: CVE-2019-5736.
 """
 
-# Do not move or rename this module or `protect_at_start`. A node agent of Orchestra 0.5.0 may still be
-# running after this version is installed, and it uses both names when it starts a spawner.
+# Do not move or rename this module or `protect_at_start`. An agent of Orchestra 0.5.0 may still be running
+# after this version is installed, and it uses both names when it starts a spawner.
 
 import functools
 import os
@@ -37,7 +37,6 @@ def protect(*, has_own_mounts: bool) -> None:
         return
     try:
         if not has_own_mounts:
-            # Gives this process its own mount namespace.
             namespaces.enter_own()
         syscalls.mount(program, program, "", syscalls.MS_BIND)
         syscalls.mount_read_only(program)

@@ -1,7 +1,7 @@
 """Compiles the JSON seccomp profiles that pods name with `seccompProfile.type: Localhost` to BPF filters.
 
 libseccomp, which knows the numbers of system calls, has to be installed on the node. It is loaded in a forked
-child, to keep the spawner (the process that starts containers) small.
+child, to keep the spawner small.
 
 Source: the OCI runtime specification, "Seccomp"; seccomp_rule_add(3).
 """

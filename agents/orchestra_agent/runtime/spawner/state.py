@@ -1,8 +1,5 @@
 """Serializes the spawner's state, so that another version of its code can take over.
 
-The spawner is the node's container runtime: a separate process that is the parent of all containers. To
-upgrade, it replaces its own program with execve(2) (in `server/reexec.py`), and passes this state along.
-
 Everything that must survive an upgrade is an attribute of a `Serializable` class, and is plain data: numbers,
 text, bytes, collections, or other Serializable objects. A file descriptor is stored as its number. A "field"
 is an attribute in its stored form. A new attribute needs a default in `__init__`, because an older version

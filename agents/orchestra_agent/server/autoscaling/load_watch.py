@@ -1,14 +1,11 @@
 """Turns samples of containers' CPU and memory counters into load reports for HorizontalPodAutoscalers.
 
-This runs in the node agent. The leader (the control plane server that runs the controllers) sends the list of
-pods that autoscalers target, the *followed* pods. `reporter.py` samples them twice a second, and passes the
-samples to `LoadWatch`, which does no I/O.
+The followed pods are sampled twice a second. Nothing here does I/O.
 
 CPU usage is reported as the mean over a *window* of time. Normally the leader queries it every 15 s, and the
 window is the time since the last report. The node reports without a query when a pod is first measured, when
 it can no longer be measured, and when its load has *risen sharply*. A `SpikeDetector` finds such a rise: for
 several samples in a row, the load exceeds both the last reported value and the container's recent peaks.
-docs/concepts/autoscaler-measurements.md has more.
 """
 
 from collections import deque
@@ -78,7 +75,6 @@ class _ContainerHistory:
         self.warm_up_ends_ns = now_ns + WARM_UP_NS - min(max(sample.age_ns, 0), WARM_UP_NS)
         self.cpu = SpikeDetector(_CPU_MARGIN_MILLIS)
         self.memory = SpikeDetector(_MEMORY_MARGIN_KIB)
-        # RISE_SPANS has the lengths, in samples, of the rises that a SpikeDetector looks for, shortest first.
         longest_rise = RISE_SPANS[-1]
         self.cpu_points = deque([_CpuPoint(now_ns, 0)], maxlen=longest_rise)
         # The start of the next report's window, and the start of the last report's window.

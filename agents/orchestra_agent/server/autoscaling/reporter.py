@@ -1,10 +1,4 @@
-"""The loop that samples the CPU and memory usage (the *load*) of a node's autoscaled pods, and reports it.
-
-The loop runs in the node agent. It reports to the master, the control plane server that runs the controllers.
-The master tells the agent which pods are targets of HorizontalPodAutoscalers: the *followed* pods.
-`sampler.py` reads their CPU and memory usage, and the `LoadWatch` keeps the recent samples and decides what
-to report.
-"""
+"""The loop that samples the CPU and memory usage (the *load*) of the followed pods, and reports it."""
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
@@ -59,8 +53,6 @@ class LoadReporter(Actor):
                 # the sampler closes the cgroup files of the pods that are no longer followed.
                 self._may_have_pods.clear()
             samples = await self._sampler.sample(uids)
-            # `step` adds the samples, and returns the loads to report at once, without a LoadQuery: those of
-            # pods that have their first measurement, can no longer be measured, or have a sharp rise in load.
             report = self._watch.step(self._clock.monotonic_ns(), samples)
             if report.pods:
                 self._send(report)

@@ -1,7 +1,6 @@
 """Reads the CPU and memory counters of autoscaled pods' containers, cheaply enough to do it twice a second.
 
-It is part of the node agent, where `reporter.py` calls `NodeSampler`. A "run" of a container lasts from one
-start to the next exit, and has its own cgroup. In the code, `run` is the sequence number of a run.
+Each run of a container has its own cgroup.
 
 Source: the kernel's Documentation/admin-guide/{cgroup-v1,cgroup-v2}.
 """
@@ -19,8 +18,7 @@ from orchestra_agent.runtime.contract import Runtime
 from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read_field
 from orchestra_agent.server.autoscaling.load_watch import SAMPLE_NS, ContainerSample, Samples
 
-# The phases in which a container's process runs. The last three are the steps of stopping it: while its
-# preStop hook runs, just before its stop signal is sent, and after that signal.
+# The phases in which a container's process runs.
 _RUNNING_PHASES: Final = (Phase.RUNNING, Phase.PRE_STOP, Phase.SIGNAL_QUEUED, Phase.STOPPING)
 # An idle process hardly allocates. So memory is not read again until the container has used this much CPU.
 _BUSY_NS: Final = NS_PER_MS
@@ -30,7 +28,7 @@ _USAGE_CHANGE: Final = 0.02
 # Regardless of _BUSY_NS and _USAGE_CHANGE, a sample reads both memory files if memory.stat was last read at
 # least this long ago.
 _MEMORY_AGE_NS_MAX: Final = 15 * NS_PER_SECOND
-# The most containers whose CPU file stays open. The node agent may be limited to 1,024 file descriptors.
+# The most containers whose CPU file stays open. The agent may be limited to 1,024 file descriptors.
 _OPEN_MAX: Final = 200
 # Without cgroups, a sample scans every process of the machine. The sampler then pauses for the scan's
 # duration times this factor, up to the maximum below.
@@ -149,11 +147,9 @@ def running_containers(pods: PodRegistry, clock: Clock, uids: Sequence[str]) -> 
     """Yields the running containers of these pods, except ephemeral (debugging) containers."""
     wall_ns = clock.wall_ns()
     for uid in uids:
-        # A "packed" pod has ended, and its state was serialized to save memory. `get` would deserialize it.
+        # A packed pod has ended, and `get` would unpack it.
         if pods.is_packed(uid):
             continue
-        # A pod's worker is the task that runs it. A container's `plan` has its settings from the manifest,
-        # and `started_ns` is the wall-clock time at which its current run began.
         worker = pods.get(uid)
         if worker is not None:
             for each in (*worker.state.init_containers, *worker.state.app_containers):
@@ -162,9 +158,8 @@ def running_containers(pods: PodRegistry, clock: Clock, uids: Sequence[str]) -> 
 
 
 class NodeSampler:
-    """Samples the containers' cgroups, or on a node without cgroups asks the container runtime for the usage.
-
-    It implements the protocol `reporter.LoadSampler`.
+    """Samples the containers' cgroups, or on a node without cgroups asks the container runtime for the
+    usage.
     """
 
     def __init__(
@@ -224,7 +219,6 @@ class NodeSampler:
         for uid, name, run, age_ns in self._running(uids):
             used = usage.get(f"{uid}/{name}/{run}")
             if used is not None and used.processes > 0:
-                # `cpu_millis_total` is in milliseconds of CPU time, not in millicores.
                 cpu_ns = used.cpu_millis_total * NS_PER_MS
                 found.setdefault(uid, {})[name] = ContainerSample(run, age_ns, cpu_ns, used.memory_bytes)
         return found

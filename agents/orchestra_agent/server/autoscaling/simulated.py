@@ -1,8 +1,4 @@
-"""Computes the CPU and memory usage of simulated containers, from a load that a test or a benchmark sets.
-
-The package `orchestra_agent.simulation` has node agents that only pretend to run containers. They use this
-module in place of `sampler.py`, which measures real containers, to feed HorizontalPodAutoscalers.
-"""
+"""Computes the CPU and memory usage of simulated containers, from a load that a test or a benchmark sets."""
 
 from collections.abc import Callable, Iterable, Sequence
 
@@ -28,7 +24,6 @@ class SimulatedSampler:
     `running` returns the running containers of the pod with a given uid.
     """
 
-    # How long the caller waits between two calls of `sample`.
     pause_ns = SAMPLE_NS
 
     def __init__(

@@ -1,9 +1,9 @@
-"""Detects a sharp rise of a container's CPU or memory, which `load_watch.py` reports to autoscalers at once.
+"""Detects a sharp rise of a container's CPU or memory, which is reported to autoscalers at once.
 
-Normally the control plane queries a container's usage every 15 seconds, and gets its mean over that time.
-These are the regular reports. The extra report of a rise is a mean over fewer seconds, so a short burst would
-look like a high load. Therefore a rise has to last for several samples, and has to exceed both the last
-reported value and the container's recent peaks. A periodic or noisy load is left to the regular reports.
+Normally the leader queries a container's usage every 15 seconds, and gets its mean over that time. These are
+the regular reports. The extra report of a rise is a mean over fewer seconds, so a short burst would look like
+a high load. Therefore a rise has to last for several samples, and has to exceed both the last reported value
+and the container's recent peaks. A periodic or noisy load is left to the regular reports.
 docs/concepts/autoscaler-measurements.md has examples.
 """
 

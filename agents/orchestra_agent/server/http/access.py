@@ -2,8 +2,7 @@
 
 It works like a kubelet with `--anonymous-auth=false`, `--authentication-token-webhook` and
 `--authorization-mode=Webhook`, and caches the masters' answers ("reviews") for as long. Unlike a kubelet, it
-has client certificates reviewed too, because the masters can revoke them. `server.py` calls
-`AccessControl.check`.
+has client certificates reviewed too, because the masters can revoke them.
 
 Source: Kubernetes, "Kubelet authentication/authorization".
 """

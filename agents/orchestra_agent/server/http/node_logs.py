@@ -1,8 +1,8 @@
 """Serves /logs/ of the kubelet's API: the files and directories in the node's log folder.
 
-`pages.py` calls `node_log` for each such request. Pods may write to that folder, for example log
-shippers that mount it. So, unlike the kubelet, this module follows a symbolic link only if it leads to a
-place in the folder, as the links from its subfolder `containers/` to the log files in `pods/` do.
+Pods may write to that folder, for example log shippers that mount it. So, unlike the kubelet, this module
+follows a symbolic link only if it leads to a place in the folder, as the links from its subfolder
+`containers/` to the log files in `pods/` do.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """Renders the pages of the kubelet's API, such as /metrics/cadvisor, /pods and /containerLogs.
 
-`server.py` calls it for the node's own port, and `relay.py` for the masters' `nodes/proxy`. Both have
-authorized the request before. Everything comes from the node itself, without a call to a master.
+Requests arrive already authorized, from the node's own port or the masters' `nodes/proxy`. Everything comes
+from the node itself, without a call to a master.
 """
 
 import asyncio

@@ -1,7 +1,4 @@
-"""Sends a page of the kubelet's API to a master, which has authorized its client for `nodes/proxy`.
-
-`streams/dispatcher.py` opens the gRPC call that carries the page.
-"""
+"""Sends a page of the kubelet's API to a master, which has authorized its client for `nodes/proxy`."""
 
 from contextlib import aclosing
 

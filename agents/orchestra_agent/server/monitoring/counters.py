@@ -1,12 +1,7 @@
 """Reads the cumulative counters of the node, its pods and their containers, when somebody requests them.
 
-This runs in the node agent, Orchestra's kubelet, where `metering.py` calls `CounterReader`.
-`orchestra/kubelet/usage_pages.py` turns the result into the kubelet's monitoring endpoints, such as
-/stats/summary and /metrics/cadvisor. Each `Counters` message describes the node, a pod, a container, a
-network interface, a block device or a volume. A value that the kernel does not provide is left out.
-
-A *worker* is the object that runs one pod on this node. `WorkerContext` has what all workers share, such as
-the container runtime. `read` returns the text of a file, or "" if the file cannot be read.
+Each `Counters` message describes the node, a pod, a container, a network interface, a block device or a
+volume. A value that the kernel does not provide is left out.
 
 Source: the kernel's Documentation/admin-guide/{cgroup-v1,cgroup-v2}, and proc(5).
 """
@@ -109,7 +104,6 @@ class CounterReader:
         /stats/summary: kubelet, runtime and pods. Without `with_disks`, no folder or volume is measured.
         """
         context = self._context
-        # The usage of each running container by the runtime's name for it, and of each pod by its uid.
         usage = await context.runtime.stats()
         node = Counters(values=_node_counters(context.settings.data_dir))
         workers = self._pods.active_workers()
@@ -176,15 +170,11 @@ def _pod_cgroups(worker: "PodWorker", usage: Mapping[str, ResourceUsage]) -> Ite
     """Yields the totals of a pod's running containers and, if it has any, those of the pod."""
     uid = worker.uid
     container_usages = []
-    # The pod with the requests and limits that this node has granted. They differ from those in the API
-    # while an in-place resize is pending.
+    # The granted requests and limits differ from those in the API while an in-place resize is pending.
     allocated = worker.resizer.allocated()
     for state in worker.state.containers:
-        # `state.plan` has the container's settings from the manifest.
         name = state.plan.name
-        # 1 for the container's first start, and one more for each restart.
         run = state.run
-        # `runner.name` is the container runtime's name for this run of the container.
         used = usage.get(worker.runner.name(name, run))
         if used is None:
             continue
@@ -193,7 +183,6 @@ def _pod_cgroups(worker: "PodWorker", usage: Mapping[str, ResourceUsage]) -> Ite
         counters.values["started_ns"] = state.started_ns
         _add_limits(counters, container_limits(allocated, container_of(allocated, name)))
         folders = {
-            # The writable layer, with the files that the container has written outside of volumes.
             "rootfs": partial(_written_files_use, worker.directory, name, run),
             "logs": partial(_log_use, worker.directory, name),
         }
@@ -203,7 +192,7 @@ def _pod_cgroups(worker: "PodWorker", usage: Mapping[str, ResourceUsage]) -> Ite
         totals = _totals(usage[uid]) if uid in usage else _totals(*container_usages)
         metadata = allocated.metadata
         counters = Counters(uid=uid, namespace=metadata.namespace, name=metadata.name, values=totals)
-        # `pids` is the limit on processes, which is irrelevant here.
+        # The limit on processes is irrelevant here.
         _add_limits(counters, limits_of_pod(allocated, pids=0))
         yield _Cgroup(worker, counters, uid, {"ephemeral": worker.directory.disk_use})
 
@@ -223,7 +212,7 @@ def _folder_use(folder: Path) -> DiskUse:
 
 
 async def _system_containers(context: WorkerContext, node: Counters) -> list[Counters]:
-    """Returns system containers: `kubelet` (this agent) and `runtime` (the containers' parent process)."""
+    """Returns system containers: `kubelet` (this agent) and `runtime` (the spawner)."""
     found = []
     for name, pid in (("kubelet", os.getpid()), ("runtime", await context.runtime.process_id())):
         if text := read(f"/proc/{pid}/stat"):
@@ -268,7 +257,6 @@ def _add_limits(counters: Counters, limits: ResourceLimits) -> None:
 
 def _totals(*usages: ResourceUsage) -> dict[str, int]:
     return {
-        # `cpu_millis_total` is milliseconds of CPU time, not millicores.
         "cpu_ns": sum(each.cpu_millis_total for each in usages) * NS_PER_MS,
         "working_set_bytes": sum(each.memory_bytes for each in usages),
         "processes": sum(each.processes for each in usages),

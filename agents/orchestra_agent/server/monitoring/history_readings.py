@@ -1,9 +1,8 @@
 """Measures the node and its pods for the usage history that the dashboard shows.
 
-The leader (the control plane server that runs the controllers) keeps that history, and periodically asks each
-node for readings. Each reading has the CPU usage, the network traffic and the restarts since the previous
-request, and the current memory. In place of a pod's uid, "" stands for the node. `PodRegistry` has a "worker"
-for each pod on this node, like the kubelet's pod workers. docs/concepts/history.md describes the feature.
+The leader keeps that history, and periodically asks each node for readings. Each reading has the CPU usage,
+the network traffic and the restarts since the previous request, and the current memory. In place of a pod's
+uid, "" stands for the node. docs/concepts/history.md describes the feature.
 """
 
 from collections.abc import Awaitable, Callable, Mapping
@@ -48,12 +47,10 @@ class HistoryMeter:
         Raises: RuntimeFailure if a request to the container runtime fails.
         """
         before, self._last = self._last, await self._read_totals()
-        # `at_ns` is a snapshot's monotonic time. It is 0 in `before` on the first call.
+        # `before.at_ns` is 0 on the first call.
         seconds = (self._last.at_ns - before.at_ns) / NS_PER_SECOND if before.at_ns else 0
-        # `rates` returns each pod's CPU and memory usage from the two snapshots.
         used = {each.uid: each.usage for each in rates(before, self._last)}
         readings = {"": metrics.Reading()}
-        # `read` returns a file's text, or "" if it cannot be read. The file is /proc/net/dev.
         devices = interface_bytes(read(NET_DEV_PATH))
         traffic = {"": _node_traffic(devices)}
         if netns.pod_network.is_rootless:
@@ -63,7 +60,6 @@ class HistoryMeter:
         unread = set()
         for worker in list(self._pods):
             uid = worker.uid
-            # `state.run` is 1 after a container's first start, 2 after its first restart, and so on.
             restarts[uid] = sum(max(0, state.run - 1) for state in worker.state.containers)
             reading = named_reading(worker.pod)
             reading.restarts = max(0, restarts[uid] - self._restarts.get(uid, 0)) if seconds else 0

@@ -1,4 +1,4 @@
-"""Parses the traffic counters of network interfaces, for `counters.py` and `history_readings.py`.
+"""Parses the traffic counters of network interfaces.
 
 Every node takes readings for the history. This module is separate so that such a node need not load
 `counters.py` and the code that measures volumes.

@@ -1,7 +1,6 @@
 """Lists the TCP sockets on which pods listen, to detect a Service's targetPort on which nothing listens.
 
-The control plane asks the node agent (Orchestra's kubelet) for the list, and `metering.py` answers that
-request. Source: sock_diag(7).
+Source: sock_diag(7).
 """
 
 import asyncio
@@ -39,23 +38,20 @@ async def sockets_of(pods: PodRegistry, uids: Iterable[str]) -> list[wire.PodSoc
     answers = []
     for uid in uids:
         await asyncio.sleep(0)  # Lets other tasks run between pods.
-        # The registry has a worker for each pod on this node, like the kubelet's pod workers.
         if (worker := pods.get(uid)) is None:
             continue
         try:
-            # This opens a netlink socket inside the pod's network namespace, so it lists the sockets there.
             with await worker.network.call_in_namespace(lambda: Netlink(SOCK_DIAG)) as diagnostics:
                 found = list(islice(listening(diagnostics), SOCKETS_MAX + 1))
         except (RuntimeFailure, OSError) as error:
-            # The pod has ended meanwhile, or the kernel lacks sock_diag. `title` is the pod's namespace/name.
+            # The pod has ended meanwhile, or the kernel lacks sock_diag.
             log.debug("cannot see a pod's sockets", pod=worker.title, why=error)
             continue
         if len(found) <= SOCKETS_MAX:
             sockets = [
                 wire.ListeningSocket(address=address, port=port) for address, port in sorted(set(found))
             ]
-            # `is_shared` means that the pod has no network namespace of its own, as with hostNetwork. The
-            # list then has all sockets of the node.
+            # For a pod without a network namespace of its own, the list has all sockets of the node.
             answers.append(
                 wire.PodSockets(uid=uid, listening=sockets, is_shared=not worker.network.has_own_namespace)
             )

@@ -1,4 +1,4 @@
-"""Reads each pod's peak memory usage from its cgroup, for the usage reports of `metering.py`."""
+"""Reads each pod's peak memory usage from its cgroup."""
 
 from collections.abc import Iterable, Mapping
 
@@ -9,8 +9,7 @@ from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read_number
 def add_peaks(pods: Iterable[PodUsage], folders: Mapping[str, str]) -> None:
     """Sets each pod's `memory_peak_bytes`, which is 0 if the kernel does not provide it.
 
-    Each pod's cgroup is named after its uid, and all have the same parent cgroup. `folders` locates that
-    parent: it is `{"": path}` with cgroup v2, and `{"memory": path, "cpu": path, ...}` with cgroup v1.
+    `folders` is the result of `Runtime.cgroup_folders`.
     """
     top = folders.get("") or folders.get("memory")
     if not top:

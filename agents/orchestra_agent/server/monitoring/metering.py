@@ -73,7 +73,6 @@ class PodMeter:
 
     @cached_property
     def volumes(self) -> "VolumeMeter":
-        """The meter of the node's volumes."""
         from orchestra_agent.server.monitoring.volume_usage import VolumeMeter
 
         return VolumeMeter(self._parts.context)
@@ -97,8 +96,6 @@ class PodMeter:
             from orchestra_agent.server.monitoring.memory_peaks import add_peaks
 
             stats.pods.extend(await self.measure())
-            # Adds each pod's peak memory usage from its cgroup. `cgroup_folders` returns the directories
-            # that contain the cgroups of all pods.
             add_peaks(stats.pods, await self.runtime.cgroup_folders())
         if detail != metrics.RATES:
             stats.counters.extend(await self._counters.read(detail, with_disks=with_disks))

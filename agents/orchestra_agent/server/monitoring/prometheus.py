@@ -1,7 +1,6 @@
-"""The Prometheus metrics of the node agent, named as in the kubelet and cAdvisor.
+"""The agent's Prometheus metrics, named as in the kubelet and cAdvisor.
 
 They are /metrics of the kubelet's API, and `serve` offers them at the address in the flag --metrics-listen.
-The `PodRegistry` has one *worker* for each pod of the node, which runs the pod and holds its state.
 """
 
 import asyncio
@@ -40,7 +39,7 @@ async def agent_metrics(parts: "MeteredParts", *, with_usage: bool) -> Metrics:
     await _add_volumes(metrics, parts)
     if with_usage:
         await _add_usage(metrics, parts)
-    # This has the counters of the node's ingress proxy, if it runs one.
+    # The counters of the node's proxy, if it runs one.
     if parts.ingress.actor is not None:
         parts.ingress.actor.monitor.add_metrics(metrics)
     add_build_info(metrics)
@@ -52,7 +51,6 @@ def _add_pods(metrics: Metrics, parts: "MeteredParts") -> None:
     states = Counter({"running": 0})
     for worker in parts.registry:
         for state in worker.state.containers:
-            # An active container is starting, running or stopping. A DONE one has ended and is not restarted.
             if state.is_active:
                 states["running"] += 1
             elif state.phase is Phase.DONE:
@@ -180,7 +178,6 @@ async def _add_volumes(metrics: Metrics, parts: "MeteredParts") -> None:
 
 
 async def _add_usage(metrics: Metrics, parts: "MeteredParts") -> None:
-    # The CPU and memory usage of each pod, by its uid, and of each container, by its name in the runtime.
     usage = await parts.context.runtime.stats()
     for worker in parts.registry:
         pod = {"namespace": worker.pod.metadata.namespace, "pod": worker.pod.metadata.name}
@@ -189,8 +186,6 @@ async def _add_usage(metrics: Metrics, parts: "MeteredParts") -> None:
             metrics.counter("pod_cpu_usage_seconds_total", _CPU, pod_usage.cpu_millis_total / 1000, **pod)
             metrics.gauge("pod_memory_working_set_bytes", _MEMORY, pod_usage.memory_bytes, **pod)
         for state in worker.state.containers:
-            # `plan.name` is the container's name in the pod spec, and `run` increases at each restart. The
-            # runner, which starts the pod's containers, gives each run a name of its own in the runtime.
             name_in_runtime = worker.runner.name(state.plan.name, state.run)
             container_usage = usage.get(name_in_runtime)
             if container_usage is None:

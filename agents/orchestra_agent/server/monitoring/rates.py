@@ -1,7 +1,4 @@
-"""Computes each pod's CPU rate and memory from two snapshots of its resource usage.
-
-`metering.py` uses it to answer the control plane's requests for the node's metrics.
-"""
+"""Computes each pod's CPU rate and memory from two snapshots of its resource usage."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -17,7 +14,7 @@ class UsageSnapshot:
 
     # The time on the monotonic clock; 0 for the empty snapshot before the first measurement.
     at_ns: int = 0
-    # The key is `UID` for a pod, and `UID/CONTAINER/RUN` for a container. RUN increases with each restart.
+    # The key is `UID` for a pod, and `UID/CONTAINER/RUN` for a container.
     usage: Mapping[str, ResourceUsage] = field(default_factory=dict)
 
 

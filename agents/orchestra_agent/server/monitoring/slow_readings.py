@@ -1,8 +1,7 @@
 """Caches measurements that block, so that a scrape is neither slow nor expensive.
 
 Measuring a folder visits all of its files, like `du`, and can take minutes. Measuring a network file system
-may never end. So `counters.py` and `volume_usage.py` measure in threads, and use the last result if a new one
-is not ready in time.
+may never end. So measurements run in threads, and the last result is used if a new one is not ready in time.
 """
 
 import asyncio

@@ -1,9 +1,8 @@
 """Measures the volumes on this node, for the dashboard, /stats/summary and `kubelet_volume_stats_*`.
 
-`metering.py` calls it only when somebody asks. A volume that is a folder on the node's disk is measured by
-adding up its files. One with a file system of its own, such as an NFS export or a mirrored volume,
-reports that file system's numbers. A CSI driver measures its own volumes. As with the kubelet, hostPaths are
-not measured.
+They are measured only when somebody asks. A volume that is a folder on the node's disk is measured by adding
+up its files. One with a file system of its own, such as an NFS export or a mirrored volume, reports that file
+system's numbers. A CSI driver measures its own volumes. As with the kubelet, hostPaths are not measured.
 """
 
 import asyncio

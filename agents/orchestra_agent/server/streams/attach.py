@@ -1,13 +1,8 @@
 """Serves `orchestra attach` and `kubectl attach`: connects a client to a running container.
 
-`dispatcher.py` calls `attach`. The output is read from the container's log file, so several clients can
-attach, and a slow client delays no other. The log is written by the spawner, the process that starts
-containers. Once a client has attached, the spawner writes output to the log without waiting for a newline.
-The client's input goes to the container's stdin or terminal.
-
-A `PodWorker` runs one pod, and its `runner.manifest_of` returns a container's entry in the pod's spec. A
-`StreamCall` is the gRPC stream to the client. Its `receive` starts a task that passes each incoming message
-to a function.
+The output is read from the container's log file, so several clients can attach, and a slow client delays no
+other. Once a client has attached, the spawner writes output to the log without waiting for a newline. The
+client's input goes to the container's stdin or terminal.
 """
 
 import contextlib
@@ -56,7 +51,6 @@ class _Input:
         self._runtime = runtime
         self._runtime_name = runtime_name
         self._target = target
-        # Writes the client's messages to `target`, which is the container's pipe or terminal.
         self._stdin = Stdin(target, tty=spec.tty)
         self._tty = spec.tty
         self._once = spec.stdinOnce
@@ -76,7 +70,6 @@ class _Input:
             self._detach_at = min(self._detach_at, time.monotonic() + _LINGER_S)
         elif message.end and self._once:
             if self._tty:
-                # On a terminal, `Stdin` sends the end of the input as Ctrl-D.
                 await self._stdin.write(message)
             else:
                 await self.close()
@@ -98,11 +91,9 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
     options = request.attach
     container = request.container
     state = worker.state.container(container)
-    # `state.is_active` is true while the container is starting, running or stopping. A "run" is one start of
-    # it, and `state.run` is the number of the latest, or 0 if there was none. With `from_start`, the client
-    # also wants that run's earlier output.
+    # With `from_start`, the client also wants the latest run's earlier output.
     if state is None or state.is_active or not (options.from_start and state.run):
-        # The container runtime's name for this run. The call raises unless the container is running.
+        # This raises unless the container is running.
         runtime_name = running_container_name(worker, container)
     else:
         # The container has ended, as can happen with `orchestra run --attach`. The client only gets its log.
@@ -124,7 +115,6 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
     def ended() -> bool:
         return not is_same_run_active() or is_detached()
 
-    # `tail_lines` is -1 to read the whole log, or 0 to read only what is written from now on.
     query = LogQuery(follow=True, tail_lines=-1 if options.from_start else 0)
     runtime = worker.context.runtime
     async with aclosing(read_records(worker.directory.log(container, run), query, ended)) as chunks:

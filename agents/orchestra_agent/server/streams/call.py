@@ -1,7 +1,6 @@
-"""Wraps the bidirectional gRPC call that carries the data of one session, such as an exec or a port-forward.
+"""Wraps the bidirectional gRPC call that carries the data of one stream, such as an exec or a port-forward.
 
-The node agent, which is like the kubelet, makes this call to a master (an API server) in `dispatcher.py`. The
-master relays the messages to and from the client that has requested the session.
+The agent makes this call to a master, which relays the messages to and from the client.
 """
 
 import asyncio

@@ -110,7 +110,6 @@ async def _relay_data(call: StreamCall, reader: asyncio.StreamReader, writer: as
                 if message.end:
                     writer.write_eof()
 
-    # This starts a task that calls `write` with each message from the master.
     call.receive(write)
     with contextlib.suppress(ConnectionError):
         while data := await reader.read(_PIECE_BYTES):

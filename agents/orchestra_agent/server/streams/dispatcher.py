@@ -1,11 +1,7 @@
 """Dispatches the streams that a node serves: logs, exec, attach, port-forward, image commands, volume copies.
 
-The agent (the node's daemon) needs no connections from masters (the control plane servers). So for each
-client, the master sends a request over the agent's session (its long-lived connection). The agent then opens
-a new gRPC call with that request's id, and the master connects this call to the client.
-
-An image command lists, pulls or removes the node's container images. A volume copy, a feature of Orchestra,
-transfers the files of a PersistentVolume from or to this node.
+The agent needs no connections from masters. For each client, the master sends a request over the session. The
+agent then opens a new gRPC call with that request's id, and the master connects this call to the client.
 """
 
 from __future__ import annotations
@@ -41,9 +37,8 @@ MASTERS_STREAMS_MAX = 2048
 class StreamServer:
     """Runs a task for each stream.
 
-    `find_worker` returns the worker (the object that runs a pod) for a pod's uid, or None. `context` returns
-    the node's settings and services, which all workers share. `images` is the node's store of images.
-    `send_page` answers a request for a page of the kubelet's API.
+    `find_worker` returns the worker for a pod's uid, or None. `send_page` answers a request for a page of the
+    kubelet's API.
     """
 
     def __init__(
@@ -101,7 +96,6 @@ class StreamServer:
                 task.cancel()
 
         grpc_call.add_done_callback(cancel)
-        # This wrapper lets several tasks send on the call, and receives the client's messages.
         call = StreamCall(grpc_call)
         try:
             error_text = ""
@@ -152,8 +146,7 @@ class StreamServer:
             from orchestra_agent.server.streams import image_commands
 
             context = self._context()
-            # With --images=ignore, the agent runs containers on the node's own files, and refuses to pull
-            # images. `why_no_images` is then the error message for a pull. "" allows pulls.
+            # With --images=ignore, the agent refuses to pull images. "" allows pulls.
             pull_refusal = context.why_no_images if context.settings.ignores_images else ""
             await image_commands.run_command(call, message.open_stream.images, self._images, pull_refusal)
             return

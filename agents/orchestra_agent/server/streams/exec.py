@@ -1,8 +1,5 @@
-"""Serves `orchestra exec` and `kubectl exec`: runs a command in a container, and relays its standard streams.
-
-This is part of the node agent, Orchestra's kubelet. `dispatcher.py` calls `run_command`, and `attach.py`
-shares the helpers for input and terminals. A `PodWorker` manages one pod on this node, and its `title` is the
-pod's NAMESPACE/NAME.
+"""Serves `orchestra exec` and `kubectl exec`: runs a command in a container, and relays its standard
+streams.
 """
 
 import asyncio
@@ -66,7 +63,6 @@ def running_container_name(worker: "PodWorker", container: str) -> str:
     state = worker.state.container(container)
     if state is None or not state.is_running:
         raise OrchestraError(f'container "{container}" of pod {worker.title} is not running')
-    # `state.run` counts the container's starts. The runtime's name is POD_UID/CONTAINER/RUN.
     return worker.runner.name(container, state.run)
 
 
@@ -131,20 +127,15 @@ async def run_command(call: StreamCall, request: streams.StreamRequest, worker: 
     outputs = files if options.tty else files[-2:]
     has_exited = False
     try:
-        # `call` is a gRPC stream to the API server, which relays it to and from the client. Each keyword of
-        # `send` is a field of the message to the client.
         await call.send(opened=True)
         stdin = Stdin(files[0] if options.stdin or options.tty else None, tty=options.tty)
-        # `receive` starts a task that calls `stdin.write` with each message from the client.
         call.receive(stdin.write)
         async with asyncio.TaskGroup() as tasks:
             for source, field in zip(outputs, ("data", "stderr"), strict=False):
-                # `copy` reads the file to its end, and sends each chunk as `send(data=...)` or `stderr=...`.
                 tasks.create_task(call.copy(source, field))
             exit_code = await command.ended
             has_exited = True
-            # The command's background processes may keep the streams open. `finish` makes the copy tasks end
-            # once they have read the bytes that are already buffered.
+            # The command's background processes may keep the streams open.
             for source in outputs:
                 source.finish()
         await call.send(exit_code=exit_code)
@@ -155,5 +146,4 @@ async def run_command(call: StreamCall, request: streams.StreamRequest, worker: 
         # `outlasts_call`, because Kubernetes leaves the command running.
         if not has_exited and not options.outlasts_call:
             with contextlib.suppress(RuntimeFailure):
-                # `command.name` is the runtime's identifier for this running command.
                 await runtime.hang_up(command.name)

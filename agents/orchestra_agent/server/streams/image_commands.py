@@ -1,8 +1,4 @@
-"""Serves the `orchestra image` commands that act on this node's images: list, prune, remove and pull.
-
-The control plane forwards each command to the node agent (Orchestra's kubelet), whose `dispatcher.py` calls
-`run_command`. A `StreamCall` is the gRPC stream that carries the responses back.
-"""
+"""Serves the `orchestra image` commands that act on this node's images: list, prune, remove and pull."""
 
 import asyncio
 import os
@@ -52,8 +48,7 @@ async def run_command(
 
 async def _pull(call: StreamCall, request: pb.PullRequest, images: Images) -> pb.PullProgress:
     """Pulls an image while sending its progress, and returns the final message."""
-    # `images.ensure` pulls the image, and records `holder` as a user of it. That keeps the image from being
-    # removed until `images.release(holder)`.
+    # The holder keeps the image from being removed until it is released.
     holder = f"pull/{os.urandom(8).hex()}"
     latest_progress = pb.PullProgress()
 
@@ -81,7 +76,6 @@ async def _pull(call: StreamCall, request: pb.PullRequest, images: Images) -> pb
 
 
 def _message(image: ListedImage) -> pb.Image:
-    """Converts an image to protobuf. `image.used_ns` is the Unix time of its last use."""
     return pb.Image(
         id=image.id,
         names=image.names,

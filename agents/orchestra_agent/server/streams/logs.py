@@ -1,11 +1,7 @@
 """Serves `orchestra logs` and `kubectl logs` on a node: selects a container's log file, and streams it.
 
-The node agent opens a streaming gRPC call to the master (the API server), and `push_log` writes the log to
-it. The master relays the log to the client. A `PodWorker` runs one pod on this node, and has its state and
-its directory. A container's `plan` holds the settings from its manifest.
-
-A *run* is one start of a container; runs are numbered from 1, and each has its own log. Every chunk carries a
-*position*, with which a client can resume after its connection has broken.
+Each run has its own log. Every chunk carries a *position*, with which a client can resume after its
+connection has broken.
 """
 
 import time
@@ -39,10 +35,7 @@ def _format_timestamp(wall_ns: int) -> str:
 
 
 def query_of(options: api.LogOptions, wall_ns: int, *, tty: bool = False) -> LogQuery:
-    """Converts a client's log options into a query for the log reader. `wall_ns` is the current time.
-
-    `tty` is whether the container has a terminal, whose CR LF line endings the reader converts to LF.
-    """
+    """Converts a client's log options into a query for the log reader. `wall_ns` is the current time."""
     since = ""
     resume_at = None
     if options.position:
@@ -157,10 +150,8 @@ async def log_chunks(worker: PodWorker, options: api.LogOptions) -> AsyncGenerat
         raise LogFailure(f'container "{name}" in pod "{pod}" is waiting to start: {message}')
 
     def ended() -> bool:
-        # A container is active while it is starting, running or stopping.
         return state.run != wanted or not state.is_active
 
-    # `manifest_of` returns the container's entry in the pod's spec.
     query = query_of(options, time.time_ns(), tty=worker.runner.manifest_of(name).tty)
     async with aclosing(read_log_with_positions(worker.directory.log(name, wanted), query, ended)) as pieces:
         async for data, position in pieces:

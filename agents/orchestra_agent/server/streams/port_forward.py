@@ -1,12 +1,11 @@
-"""Relays one TCP connection between a master and a port of a pod or of the node. `dispatcher.py` calls it.
+"""Relays one TCP connection between a master and a port of a pod or of the node.
 
-A master is a control plane server. The relay serves port-forward, the API's proxy subresources, and the
-masters' own calls to webhooks and aggregated API servers. The "client" is the program that wants the
-connection, such as kubectl or the master itself. A `PodWorker` runs one pod on this node.
+The relay serves port-forward, the API's proxy subresources, and the masters' own calls to webhooks and
+aggregated API servers. The "client" is the program that wants the connection, such as kubectl or the master
+itself.
 
-A `StreamCall` is the gRPC stream to the master. Its `send` sends one message with the given fields: `opened`
-once connected, then `data`, and `data_end` at the end of the output. Its `receive` starts a task that passes
-each incoming message to a callback. A message's `end` means that the client has finished sending.
+The agent sends `opened` once connected, then `data`, and `data_end` at the end of the output. An incoming
+message's `end` means that the client has finished sending.
 """
 
 import asyncio
@@ -69,17 +68,14 @@ async def _relay(call: StreamCall, connection: socket.socket) -> None:
 async def _connect_to_pod(worker: "PodWorker", port_request: streams.PortRequest) -> socket.socket:
     """Connects to a container port of a pod, from inside the pod's network namespace.
 
-    Orchestra can also run on nodes where pods get no network namespace of their own. There a container may
-    listen on a port that the node has chosen, instead of the declared containerPort.
+    In a pod without a network namespace of its own, a container may listen on a port that the node has
+    chosen, instead of the declared containerPort.
     """
-    # The pod's attachment to the network. Its `addresses` are the pod's IP addresses, the primary one first,
-    # and its `call_in_namespace` calls a function in the pod's network namespace.
     network = worker.network
     port = port_request.port
     address = network.addresses[0]
-    # `network.ports` has the declared ports of each container. In each, `host` and `host_port` are not
-    # Kubernetes' hostIP and hostPort, but where the container really listens. If `host` is "", the
-    # container is reached at the pod's IP address.
+    # `host` and `host_port` are where the container really listens. If `host` is "", it is reached at the
+    # pod's IP address.
     declared = [p for ports in network.ports.values() for p in ports if p.container_port == port]
     listening_ip = (declared[0].host or address) if declared else address
     listening_port = declared[0].host_port if declared else port
@@ -98,7 +94,6 @@ async def _connect_to_pod(worker: "PodWorker", port_request: streams.PortRequest
     port_text = f"port {port}" + (
         f" ({listening_port} on the node)" if declared and not network.has_own_namespace else ""
     )
-    # `title` is the pod's namespace/name.
     raise OrchestraError(f"cannot connect to {port_text} of pod {worker.title}: {why}")
 
 

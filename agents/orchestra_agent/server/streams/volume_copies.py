@@ -1,18 +1,11 @@
 """Serves the master's `CopyCommand`s, which move, replicate and back up local PersistentVolumes.
 
-Unlike Kubernetes, Orchestra can copy a local volume's data between nodes. The master is the control plane
-server. The node agent's `VolumeCatalog` has the PersistentVolume objects that the master has sent, and knows
-each volume's `users`: the pods that may have it open.
+`run_command` waits until the command is safe according to the agent's `VolumeCatalog`, and then runs it in a
+child process, the copier. The agent relays the copy's data between the copier and the master.
 
-`dispatcher.py` calls `run_command`, which waits until the command is safe according to that catalog, and then
-runs it in a child process, the *copier* (`volumes/copier`). The agent relays the copy's data between the
-copier and the master's gRPC stream (a `StreamCall`).
-
-A volume's *home* is its directory on the node, in which the folder `data` is what pods mount. A volume is *on
-hold* while an annotation keeps new pods from using it, as during a move.
-
-A command's `source`, `target` and `folders` name folders in the home. copies_v1.proto defines all commands.
-Those that matter here are:
+A volume is *on hold* while an annotation keeps new pods from using it, as during a move. A command's
+`source`, `target` and `folders` name folders in the volume's home, in which `data` is what pods mount.
+copies_v1.proto defines all commands. Those that matter here are:
 
 - SEND, EXPORT and BACK_UP send `source` to another node or to a backup.
 - RECEIVE, IMPORT and RECOVER write a copy from another node or from a backup into `target`.
@@ -71,7 +64,7 @@ def why_unsafe(command: CopyCommand, catalog: VolumeCatalog, node: str) -> str:
     names_data = command.verb == CopyCommand.RETIRE or volumes.DATA_FOLDER in command.folders
     # For a mirrored volume, these commands affect only a plain folder that is left from before a conversion.
     removes_data = names_data and not mirrors.uses_mirror(volume)
-    # `node_of` returns the node in the volume's nodeAffinity. Pods use that node's `data`, so it must stay.
+    # Pods use the `data` of the node in the volume's nodeAffinity, so it must stay.
     if removes_data and volumes.node_of(volume) == node:
         return "the volume's data is on this node"
     if command.verb in _INSTALLS and not is_on_hold:
@@ -152,7 +145,6 @@ def _make_home(home: Path, data_dir: Path) -> None:
 async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) -> None:
     """Waits until an encoded CopyCommand is safe, runs a copier for it, and sends the result on `call`.
 
-    `context` has the agent's settings, its container runtime and its catalog of volumes.
     Raises: OrchestraError.
     """
     command = CopyCommand.FromString(encoded)

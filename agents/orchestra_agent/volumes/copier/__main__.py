@@ -1,12 +1,10 @@
-"""The entry point of the copier, the node agent's child process that runs one command on a PersistentVolume.
+"""The entry point of the copier, which runs one command on a PersistentVolume.
 
-Orchestra can move a node-local volume to another node, replicate it, snapshot it and back it up. A command is
-one step of such an operation, such as sending the volume's files.
-
-`server/streams/copier_process.py` starts the copier. The arguments are the volume's directory, a lock file
-that lets only one copier of the node pause containers at a time, the file descriptor of a socket to the
-agent, the serialized `CopyCommand` in hex, and two thresholds: how many bytes and inodes must stay free on
-the disk while the copier writes. If less were free, the agent would evict pods for disk pressure.
+`server/streams/copier_process.py` is the other side of this protocol. The arguments are the volume's
+directory, a lock file that lets only one copier of the node pause containers at a time, the file descriptor
+of a socket to the agent, the serialized `CopyCommand` in hex, and two thresholds: how many bytes and inodes
+must stay free on the disk while the copier writes. If less were free, the agent would evict pods for disk
+pressure.
 
 The data of a copy passes through standard input and output; see `frames.py`. The socket carries lines of
 JSON. The copier's first line is `{}`, which the agent ignores. When the copier sends `{"pause": true}`, the

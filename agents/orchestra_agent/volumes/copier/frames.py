@@ -41,7 +41,7 @@ class FrameStream:
             self._writer.flush()
 
     def send_bytes(self, message: bytes) -> None:
-        """Sends and flushes an encoded message of another type, for `restic.py`."""
+        """Sends and flushes an encoded message of another type."""
         self._writer.write(len(message).to_bytes(4))
         self._writer.write(message)
         self._writer.flush()

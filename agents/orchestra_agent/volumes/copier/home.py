@@ -1,7 +1,5 @@
 """Manages the folders in a provisioned PersistentVolume's directory on one node, the volume's *home*.
 
-Orchestra can move, replicate, snapshot and restore a node-local volume. A control plane server (the master)
-sends the commands for that to the node agent, which runs each in a child process, the copier (`verbs.py`).
 A move or a restore takes several commands, which share a *task* id, and may be sent again after a failure.
 
 The home contains the entries below. Folders change roles only by renames, each followed by an fsync, so after
@@ -54,7 +52,6 @@ class VolumeHome:
 
     def __init__(self, path: Path, thresholds: Sequence[int] = ()) -> None:
         self._path = path
-        # Tells the code that writes a copy how much disk space it may use before the node would evict pods.
         self.disk_budget = DiskBudget(path, thresholds)
         self.draft = path / "draft"
         self._next_copy = path / "next-copy"

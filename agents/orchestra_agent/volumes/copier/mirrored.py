@@ -1,9 +1,9 @@
 """Writes data into the file system of a mirrored volume, for a restore, a clone or a conversion.
 
-`verbs.py` calls these functions, on the node that has mounted the file system (see
-`orchestra/objects/volumes/mirrors.py`). The volume's other folders are on the node's own disk, so they cannot
-become its data by a rename. Besides `data`, the file system may have the folder `incoming`: data that is
-being replaced, and is therefore neither the old data nor the new. Pods never see that folder.
+These functions run on the node that has mounted the file system. The volume's other folders are on the node's
+own disk, so they cannot become its data by a rename. Besides `data`, the file system may have the folder
+`incoming`: data that is being replaced, and is therefore neither the old data nor the new. Pods never see
+that folder.
 
 The functions raise OrchestraError and OSError.
 """

@@ -1,15 +1,12 @@
 """Pauses the containers that use a volume for a moment, so that a copy of the volume is consistent.
 
-It uses the cgroup freezer (`volumes/freezer.py`), through each container's *freezer file*: `freezer.state` in
-cgroup v1, or `cgroup.freeze` in v2. If that file is missing or not writable, the container gets SIGSTOP
-instead, which its programs can notice. Its processes are then found by their *tag*, a number that identifies
-the container. Orchestra stores the tag as the value of the resource limit RLIMIT_LOCKS, because Linux does
-not enforce that limit, and every child process inherits it.
+It uses the cgroup freezer, through each container's *freezer file*: `freezer.state` in cgroup v1, or
+`cgroup.freeze` in v2. If that file is missing or not writable, the container gets SIGSTOP instead, which its
+programs can notice. Its processes are then found by the container's tag.
 
-The *copier*, the process that copies the volume, calls `paused`, which runs this module as a separate helper
-process. So the containers are resumed even if the copier dies or hangs on the network. The helper prints a
-line once all containers are paused, and resumes them when its standard input is closed (exit code 0) or its
-time is up (exit code 1).
+`paused` runs this module as a separate helper process. So the containers are resumed even if the copier dies
+or hangs on the network. The helper prints a line once all containers are paused, and resumes them when its
+standard input is closed (exit code 0) or its time is up (exit code 1).
 """
 
 import contextlib

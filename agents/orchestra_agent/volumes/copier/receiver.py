@@ -1,21 +1,7 @@
 """The receiving side of a PersistentVolume copy: makes a local directory equal to the sender's.
 
-Unlike Kubernetes, Orchestra copies the data of volumes, for example to move them between nodes. `sender.py`
-is the other side. The receiver first lists the files that it has, with a hash for each *block* (64 KiB of a
-file's data). It then applies the differences that the sender sends, and verifies a checksum of the tree.
-
-An *entry* has the path and the metadata of a file of any type. Only regular files have a `size`. If a file
-has several hard links, one entry describes it, and the others only have that entry's path in `same_as`.
-A TreeItem is a local file: its `entry`, its stat result (`status`), and its path in /proc/self/fd (`handle`).
-
-A *frame* is a protobuf message between the two sides. The receiver lists its files as `entry` frames, and
-then sends `end`. The sender's frames are:
-
-- `create`: creates an empty file, replacing whatever is at its path.
-- `entry`: changes the metadata and the size of an existing file.
-- `block`: has data for the file of the last `create` or `entry`.
-- `remove`: deletes a file.
-- `end`: finishes the transfer, and has the checksum of the sender's tree.
+The receiver first lists the files that it has, with a hash for each block. It then applies the differences
+that the sender sends, and verifies a checksum of the tree. `sender.py` describes the entries and frames.
 
 The sender is not trusted. Each path is opened component by component without following symbolic links, and
 only regular files are opened for writing. No other process writes in the directory meanwhile.
@@ -51,8 +37,7 @@ def receive_tree(frames: FrameStream, root: Path, hashes_file: Path, disk_budget
 
     It returns once the copy is on disk and has the same checksum as the sender's. The caller must then
     confirm the copy, by sending the checksum back in an `end` frame. `hashes_file` caches the block hashes of
-    the files in `root`. `disk_budget` measures how much can be written before the disk is so full that the
-    node is about to evict pods.
+    the files in `root`.
 
     Raises: OrchestraError, OSError; tree.NoSpaceForCopy as soon as `disk_budget` is used up.
     """
@@ -98,7 +83,6 @@ def _scan_tree(
         entry = entries[item.entry.path] = item.entry
         if not entry.size:
             continue
-        # The cache's key, `item.version`, is a string that changes whenever the file does.
         if item.version in hash_cache and entry.path not in touched:
             entry.hashes = hash_cache[item.version]
         else:
@@ -163,7 +147,6 @@ class _Writer:
             for name in names[:-1]:
                 fd, parent = os.open(name, _O_PATH_NOFOLLOW | os.O_DIRECTORY, dir_fd=fd), fd
                 os.close(parent)
-            # `handle_of` returns the descriptor's path in /proc/self/fd.
             yield handle_of(fd).encode() + b"/" + names[-1]
         finally:
             os.close(fd)

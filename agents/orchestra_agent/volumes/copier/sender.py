@@ -5,7 +5,7 @@
 An *entry* has the path and the attributes of a file of any type. A regular file's entry also has a `size`,
 and in `hashes` one hash for each *block* (64 KiB of data) that is not all zeros. If a file has several hard
 links, only the first of its paths gets a full entry. The entry of each further path just names that first
-path in `same_as`. A TreeItem is a local file, with its `entry` and its stat result as `status`.
+path in `same_as`.
 
 The two sides exchange *frames*, which are protobuf messages. The receiver begins by listing the files that it
 already has, as `entry` frames followed by an `end`. Then the sender sends these frames:
@@ -79,8 +79,8 @@ class _Sender:
     ) -> None:
         self._frames = frames
         self._walk = partial(tree.walk, root, policy.is_excluded)
-        # The block hashes of the settled files, by their `TreeItem.version`: a string of a file's inode, size
-        # and times. A file's hashes are the packed (offset, digest) of each block, in the format BLOCK_HASH.
+        # The block hashes of the settled files, by their `TreeItem.version`. A file's hashes are the packed
+        # (offset, digest) of each block, in the format BLOCK_HASH.
         self.hash_cache = hash_cache
         # False if a write may leave a file's timestamps unchanged. No file then counts as settled.
         self._times_show_all_writes = times_show_all_writes(root)
@@ -137,12 +137,10 @@ class _Sender:
         for item in self._walk():
             entry = item.entry
             settled = self._times_show_all_writes and is_settled(item.status)
-            # This turns an OSError into an OrchestraError that names the file.
             with tree.errors_with_path(entry.path):
                 if settled and entry.size and item.version not in self.hash_cache:
                     # A write through mmap to a dirty page does not update the file's times. After a sync no
                     # page is dirty, so the next write changes the times and invalidates the cached hashes.
-                    # `item.handle` is /proc/self/fd/N, where N is `tree.walk`'s descriptor of this file.
                     with tree.opened(item.handle, os.O_RDONLY) as fd:
                         os.fdatasync(fd)
                 self._send(item, is_live=not settled)
@@ -200,7 +198,6 @@ class _Sender:
             entry.hashes = self._send_blocks(item, b"", hash_of)
         elif not entry.size or (old.size == entry.size and cached == old.hashes):
             entry.hashes = old.hashes if entry.size else b""
-            # The comparison key covers everything but the access time.
             if tree.comparison_key(entry) != tree.comparison_key(old):
                 self._frames.send(entry=entry)
         else:

@@ -1,8 +1,7 @@
 """Walks, hashes and checksums a volume's directory tree, for the sender and the receiver of a volume copy.
 
-Orchestra can copy the files of a PersistentVolume from one node to another, while a pod may be changing them.
-The pod could replace a directory by a symbolic link that leads out of the volume. So files are reached only
-through file descriptors, and no symbolic link is followed.
+A pod may be changing the files, and could replace a directory by a symbolic link that leads out of the
+volume. So files are reached only through file descriptors, and no symbolic link is followed.
 
 Each file is described by an `Entry` of trees_v1.proto. Contents are compared in blocks of 64 KiB, whose
 hashes are cached on disk between copies.

@@ -1,9 +1,7 @@
-"""Runs one `CopyCommand` on the directory of a PersistentVolume, in a child process of the node agent.
+"""Runs one `CopyCommand` on the directory of a PersistentVolume, in the copier.
 
-Orchestra's built-in volumes are directories on nodes. Its control plane moves, replicates, snapshots and
-backs them up by sending sequences of these commands. A volume's directory (a `VolumeHome`) has subfolders,
-which a command names in its fields `source`, `target` and `folders`. The "data folder" has the live data that
-pods mount, and the others have copies and snapshots. The verbs are:
+A command names the folders of a `VolumeHome` in its fields `source`, `target` and `folders`. The "data
+folder" has the live data that pods mount. The verbs are:
 
     SEND, RECEIVE   send the folder `source` to another node, and receive a folder from one
     COPY            run a SEND and its RECEIVE on this node
@@ -20,9 +18,7 @@ pods mount, and the others have copies and snapshots. The verbs are:
 Two more verbs are for mirrored volumes (see `mirrored.py`). INSTALL_MIRRORED is their INSTALL, and MEASURE
 reports how large one must be for the files in the data folder.
 
-A transfer is a stream of messages called "frames". It is received into a folder called the "draft", which
-then becomes the command's `target`. `home.hashes` is the file with a folder's cached block hashes, by which a
-transfer skips unchanged blocks.
+A transfer is received into the folder `draft`, which then becomes the command's `target`.
 
 Despite its name, the flag `CopyResult.kept` only means "the folder exists". LOOK reports it for the data
 folder. INSTALL, RETIRE and REMOVE report it for `target`, after they have run.
@@ -79,13 +75,11 @@ def run_command(
             case CopyCommand.SEND:
                 return _send(command, home, frames, pause)
             case CopyCommand.EXPORT:
-                # A backup is a recording of the sender's frames. There is no receiver, so this stream fakes
-                # the replies of a receiver whose folder is empty.
+                # A backup is a recording of the sender's frames.
                 return _send(command, home, frames.recording(), pause)
             case CopyCommand.IMPORT:
                 # A backup is a full copy, and must be received into an empty folder.
                 home.drop_draft()
-                # The frames come from a backup. There is no sender, so this stream discards the replies.
                 _receive(command, home, frames.replaying())
             case CopyCommand.COPY:
                 return _copy(command, home, pause)
@@ -154,7 +148,6 @@ def _send(command: CopyCommand, home: VolumeHome, frames: FrameStream, pause: Pa
 def _receive(command: CopyCommand, home: VolumeHome, frames: FrameStream) -> None:
     draft = home.open_draft()
     try:
-        # `disk_budget` stops the transfer before the free space falls to the node's eviction thresholds.
         checksum = receive_tree(frames, draft, home.hashes(draft), home.disk_budget)
     except NoSpaceForCopy:
         home.drop_draft()

@@ -23,10 +23,8 @@ RECORDS_FOLDER: Final = "csi"
 class CsiDependencies:
     """The agent's components that the CSI code uses."""
 
-    # The node's name.
     node: str
     root: KubeletRoot
-    # The folder for the files of `records.py`.
     records_folder: Path
     # The PersistentVolumes, claims, CSIDrivers and VolumeAttachments that the master has sent.
     catalog: VolumeCatalog

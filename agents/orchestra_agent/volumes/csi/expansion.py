@@ -1,7 +1,6 @@
 """Has a CSI driver expand a published volume, and records the outcome in the claim.
 
-`publishing.py` expands a volume before a pod starts, and the volume's task in `manager.py` does so while pods
-run. `expansion_plan.py` makes the decisions.
+That happens before a pod starts, and while pods run.
 """
 
 from collections.abc import Callable

@@ -1,7 +1,7 @@
 """Reports the attachable CSI volumes that the node uses, so that the control plane does not detach them.
 
-The message `VolumesInUse` in agent_v1.proto describes the protocol. A *session* is the agent's stream to the
-leading master. A confirmation is valid only in the session in which it was received.
+The message `VolumesInUse` in agent_v1.proto describes the protocol. A confirmation is valid only in the
+session in which it was received.
 """
 
 from collections.abc import Callable

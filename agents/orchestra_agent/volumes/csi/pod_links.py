@@ -1,4 +1,4 @@
-"""Connects one pod's CSI volumes to its directory. `pod_storage.py` calls it before the pod starts."""
+"""Connects one pod's CSI volumes to its directory."""
 
 from collections.abc import Callable, Mapping
 

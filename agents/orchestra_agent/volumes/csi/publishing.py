@@ -1,7 +1,7 @@
 """The task of one publication: mounts a CSI volume for a pod, and unmounts it when the pod has ended.
 
-`manager.py` starts a `Publisher` for each publication. It waits for the driver and the attachment without
-polling. A failed call is repeated after a back-off, or at once when one of its inputs changes.
+A `Publisher` waits for the driver and the attachment without polling. A failed call is repeated after a
+back-off, or at once when one of its inputs changes.
 """
 
 import asyncio

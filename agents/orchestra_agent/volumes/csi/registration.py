@@ -1,7 +1,6 @@
 """Accepts the CSI drivers that register with the node, and publishes them in its Node and CSINode objects.
 
-`plugins/registration.py` calls `DriverRegistry` for each plugin of the type CSIPlugin. A driver can be used
-as soon as it has answered, even if no master is reachable. `node_info.py` has the changes of the objects.
+A driver can be used as soon as it has answered, even if no master is reachable.
 """
 
 import asyncio

@@ -95,7 +95,6 @@ class VolumeSpec:
 
 
 def sha256(text: str) -> str:
-    """Returns the hexadecimal SHA-256 digest of a text."""
     return hashlib.sha256(text.encode()).hexdigest()
 
 

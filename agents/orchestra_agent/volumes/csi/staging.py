@@ -1,7 +1,6 @@
 """Stages a CSI volume for its first pod on the node, and unstages it after its last.
 
-`publishing.py` calls `stage`, and the volume's task in `manager.py` calls `unstage`. Both hold the volume's
-lock. The functions raise VolumeFailure and OSError.
+Callers hold the volume's lock. The functions raise VolumeFailure and OSError.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """Runs code that looks into a pod's volumes, where any access blocks while a file server is down.
 
-`pods/containers/runner.py` uses it before it starts a container. In asyncio's shared thread pool, a few such
-calls would keep all other pods of the node from starting and from being removed.
+In asyncio's shared thread pool, a few such calls would keep all other pods of the node from starting and from
+being removed.
 """
 
 import asyncio

@@ -29,8 +29,7 @@ def apply_fs_group(
     if skip_if_top_matches and _has_group_access(top.stat(), group):
         return None
     refusal = None
-    # `walk` yields only directories and regular files, each directory after its entries. It opens each one
-    # and yields /proc/self/fd/N as its path, so a pod cannot redirect the chown by swapping in a symlink.
+    # With the paths from `walk`, a pod cannot redirect the chown by swapping in a symlink.
     for path, status in walk(top):
         if _has_group_access(status, group):
             continue

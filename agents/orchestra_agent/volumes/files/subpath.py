@@ -1,7 +1,5 @@
 """Creates directories and reads files inside a volume, without ever leaving it.
 
-This serves a volume mount's `subPath`, and `env[].valueFrom.fileKeyRef`, which reads a variable from a file.
-
 A container may put symlinks in its volume, and replace a directory by a symlink at any time. So a path is
 opened component by component, each relative to the file descriptor of its parent. Only relative symlinks that
 stay in the volume are followed.

@@ -1,8 +1,4 @@
-"""Walks the files of a volume safely while its containers may change them.
-
-Callers use it to set each file's group to the pod's fsGroup, or to put each file under the volume's disk
-quota (a "project quota" of XFS or ext4).
-"""
+"""Walks the files of a volume safely while its containers may change them."""
 
 import os
 import stat

@@ -5,8 +5,8 @@
     label       the `CopyLabel`. It is written last and deleted first, so a copy exists if this file does.
     mounted     the mount point of the file system, on the primary
 
-All space is allocated in advance, so a full disk fails no write to the volume or to these files.
-`worker.py` calls the methods in a thread. They raise OSError and VolumeFailure.
+All space is allocated in advance, so a full disk fails no write to the volume or to these files. The methods
+block, and raise OSError and VolumeFailure.
 """
 
 import contextlib

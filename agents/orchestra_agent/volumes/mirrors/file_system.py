@@ -1,7 +1,7 @@
 """Creates, checks, mounts and grows the ext4 file system of a mirrored volume, on the primary's DRBD device.
 
-Everything that touches the file system blocks while DRBD is suspended. So `mounter.py` runs these functions
-in the background, and they never use it in the event loop. They raise VolumeFailure and OSError.
+Everything that touches the file system blocks while DRBD is suspended. So these functions run in the
+background, and never use it in the event loop. They raise VolumeFailure and OSError.
 """
 
 import contextlib

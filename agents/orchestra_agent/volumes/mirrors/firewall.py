@@ -4,8 +4,8 @@ The two nodes of a link each listen at their endpoint, and connect to the other'
 admits only the other node's address at its own port. It also keeps its own pods away from the other node's
 port, because their packets would arrive there with this node's address.
 
-`manager.py` updates the table before each connection and after each change of a link. The table stays in the
-kernel while the agent restarts, like the connections. `daemon/cleanup.py` deletes it.
+The table is updated before each connection and after each change of a link. It stays in the kernel while the
+agent restarts, like the connections.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """Takes the copies of mirrored volumes from DRBD after their agent has ended. Their files stay.
 
-DRBD keeps running without the agent, so that a restart interrupts nothing. When a node is stopped
-permanently, `daemon/cleanup.py` calls `take_down_copies`.
+DRBD keeps running without the agent, so that a restart interrupts nothing. `take_down_copies` is for a node
+that is stopped permanently.
 """
 
 import asyncio

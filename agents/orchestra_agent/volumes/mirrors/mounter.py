@@ -1,4 +1,4 @@
-"""Mounts, unmounts and grows one mirrored volume in the background, for `worker.py`.
+"""Mounts, unmounts and grows one mirrored volume in the background.
 
 These operations block while DRBD is suspended, and only the worker can end that. So the worker never waits
 for them before it has resumed DRBD.

@@ -1,8 +1,8 @@
 """Decides a node's next action for one mirrored volume, and the condition that it reports to the master.
 
-`worker.py` calls these pure functions after each change, and carries out the action. So does the
-deterministic simulation in tests/simulation/mirrors. `orchestra/objects/volumes/mirrors.py` defines the
-terms, and the numbered rules to which the comments here refer.
+The functions are pure, so the deterministic simulation in tests/simulation/mirrors runs them too.
+`orchestra/objects/volumes/mirrors.py` defines the terms, and the numbered rules to which the comments here
+refer.
 """
 
 import enum

@@ -1,7 +1,7 @@
 """Keeps this node's copy of one mirrored volume in the state that the volume's record demands.
 
-`manager.py` runs a worker for each volume. The worker observes DRBD, asks `steps.py` for the next action,
-carries it out, and prepares the report for the master.
+The worker observes DRBD, asks `steps.py` for the next action, carries it out, and prepares the report for the
+master.
 """
 
 import asyncio

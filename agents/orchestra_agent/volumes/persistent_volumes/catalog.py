@@ -1,15 +1,9 @@
 """The node's in-memory view of PersistentVolumes and PersistentVolumeClaims, and of the pods that use them.
 
-A master (a control plane server) sends the objects that concern this node. A `wire.Order` is the update of
-one object, and `wire.Orders` is a batch of them.
-
 When the masters' store is restored from a backup, its objects can be older than the data on this node. So the
 node remembers the newest PersistentVolume object that it has seen for each of its volumes, and does not act
 on an older one. resourceVersions from before and after a restore are not comparable. So each PersistentVolume
 counts its own changes in an annotation, which `version_of` reads.
-
-A "volume copy" is Orchestra's operation that backs up, replicates or moves the data of a local volume. It
-briefly pauses the pods that use the volume.
 """
 
 import asyncio
@@ -39,7 +33,7 @@ class VolumeCatalog:
         # The cluster's CSIDrivers and this node's VolumeAttachments, by name.
         self.csi_drivers: dict[str, storage.CSIDriver] = {}
         self.attachments: dict[str, storage.VolumeAttachment] = {}
-        # The id of the newest list of volumes in use that the master has stored. See `volumes/csi/in_use.py`.
+        # The id of the newest list of volumes in use that the master has stored.
         self.volumes_in_use_stored = 0
         # True once a master has sent its complete list. Until then the objects may be those saved by `dump`.
         self.is_current = False

@@ -1,8 +1,8 @@
 """Reports the size and free space of the disks on which this node provisions PersistentVolumes.
 
-Orchestra's built-in provisioner stores each volume in a directory on a node. A "folder" is the parent of such
-directories, set by the StorageClass parameter `folder`. The master (control plane) sends the list of folders
-to measure, and the scheduler uses the reports to choose a node with enough space for a claim.
+A "folder" is the parent of provisioned volumes' directories, set by the StorageClass parameter `folder`. The
+master sends the list of folders to measure, and the scheduler uses the reports to choose a node with enough
+space for a claim.
 """
 
 import asyncio

@@ -1,12 +1,12 @@
-"""Creates and erases the directories of provisioned local PersistentVolumes, for `provisioner.py`.
+"""Creates and erases the directories of provisioned local PersistentVolumes.
 
 Each volume has a directory on the node, its *home*. Pods mount the subfolder `data`. The other subfolders
 hold snapshots, and data that Orchestra copies from another node when it moves or replicates the volume. A
 PersistentVolume gets the annotation `volumes.PROVIDED` once the node has reported the home's creation.
 
-By default, a home is in the subfolder `volumes.VOLUMES_FOLDER` of `data_dir`, the node agent's data
-directory. If the volume's StorageClass names another folder, `home_of(volume)` is an absolute path, and
-pathlib's `data_dir / home_of(volume)` is just that path.
+By default, a home is in the subfolder `volumes.VOLUMES_FOLDER` of `data_dir`, the agent's data directory. If
+the volume's StorageClass names another folder, `home_of(volume)` is an absolute path, and pathlib's `data_dir
+/ home_of(volume)` is just that path.
 """
 
 import asyncio
@@ -61,7 +61,7 @@ def make_home(home: Path, data_dir: Path, mode: int = 0o700) -> None:
 
 
 class DiskFolders:
-    """Implements `provisioner.VolumeFolders` on the node's real disks.
+    """The `VolumeFolders` of the node's real disks.
 
     `are_mounted` is true if each volume's `data` folder is bind-mounted into its containers. Only the agent's
     user may then enter a home. It is false on a node that runs containers without a mount namespace. These

@@ -1,21 +1,19 @@
 """Saves the newest known PersistentVolume object of each volume of which this node has the data or a copy.
 
-If the store of the masters (the control plane servers) is restored from an old backup, it may lack a volume
-or have an outdated object for it. The node then reports its saved object, from which the master learns where
-the data is. The object of a volume that was moved away or erased is kept for a while too, since it explains
-why the data is gone.
+If the store is restored from an old backup, it may lack a volume or have an outdated object for it. The node
+then reports its saved object, from which the master learns where the data is. The object of a volume that was
+moved away or erased is kept for a while too, since it explains why the data is gone.
 
-Each object is saved as a file in FOLDER, in the node agent's data directory. The catalog is the agent's
-in-memory cache of volumes. `catalog.volumes` has the master's objects, and `catalog.last_known` the saved
-ones. A restored store may still list a volume whose data this node erased after the backup. `catalog.erased`
-names those volumes, and the node reports an error for them instead of setting them up.
+Each object is saved as a file in FOLDER, in the agent's data directory, and is kept in `catalog.last_known`.
+A restored store may still list a volume whose data this node erased after the backup. `catalog.erased` names
+those volumes, and the node reports an error for them instead of setting them up.
 
-A restore also sets resourceVersions back, so objects are compared by `version_of` instead. That version
-has the volume's size, and a count of its changes (such as moves) that is kept in an annotation. Neither ever
-decreases. `catalog.is_outdated` is true if the master's object has a lower version than the saved one.
+A restore also sets resourceVersions back, so objects are compared by `version_of` instead. That version has
+the volume's size, and a count of its changes (such as moves) that is kept in an annotation. Neither ever
+decreases.
 
 A volume with the reclaim policy Delete is "marked for erasure" by an annotation, after a user has deleted it
-or its claim. A volume's "home" is its folder on the node, which has the data in a subfolder.
+or its claim.
 """
 
 import asyncio
@@ -65,7 +63,7 @@ def saved_volumes(data_dir: Path) -> Iterator[storage.PersistentVolume]:
         except (OSError, DecodeError) as error:
             log.warning("cannot read what this node knew of a volume", file=path, why=error)
             continue
-        # `node_of` is the node in the volume's node affinity, or "" if Orchestra has not provisioned it.
+        # `node_of` is "" if Orchestra has not provisioned the volume.
         if volume.metadata.name == path.stem and volumes.node_of(volume):
             yield volume
 
@@ -85,7 +83,7 @@ class KnownVolumes:
         self._report = report
         self._folder = data_dir / FOLDER
         # The dictionary `catalog.volumes` as `_compare` last saw it. The catalog makes a new one for each
-        # session (connection to a master), so a different one means a new session.
+        # session, so a different one means a new session.
         self._catalog_volumes: object = None
         # A shallow copy of that dictionary. An update replaces a volume's object, so `is` detects it.
         self._seen: dict[str, storage.PersistentVolume] = {}
@@ -110,7 +108,6 @@ class KnownVolumes:
     def _compare(self) -> None:
         """Handles the catalog's changes. In a new session, also reports the volumes that the master lacks."""
         catalog = self._catalog
-        # The catalog is current once the master has sent its complete list.
         if not catalog.is_current:
             return
         if self._catalog_volumes is not catalog.volumes:
@@ -138,8 +135,6 @@ class KnownVolumes:
             known = None
         if catalog.is_outdated(name):
             self._report_known_version(name)
-        # The annotation PROVIDED is set once the volume's folder has been created. `holders` returns the node
-        # that has the volume's data, and the nodes on which Orchestra keeps copies of that data.
         elif (volumes.PROVIDED in volume.metadata.annotations or volumes.is_mirrored(volume)) and (
             known or self._node in volumes.holders(volume)
         ):

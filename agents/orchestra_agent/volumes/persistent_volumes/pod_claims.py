@@ -1,11 +1,7 @@
 """Sets up the volumes of one pod that outlive it: those of PersistentVolumeClaims, and inline NFS volumes.
 
-`pod_storage.py` calls it. The pod's directory has only a symlink to each such volume, so that removing the
-directory removes no data. The *catalog* is the node agent's cache of the claims and PersistentVolumes from
-the master (the control plane), and also tracks each volume's *users*: the uids of the pods that use it.
-
-The *spawner* is the node's container runtime, a separate process. NFS exports and block devices are mounted
-in its mount namespace, which the agent sees through the path prefix `spawner_root`.
+The pod's directory has only a symlink to each such volume, so that removing the directory removes no data.
+NFS exports and block devices are mounted in the spawner's mount namespace.
 """
 
 import contextlib
@@ -66,26 +62,19 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
     # PersistentVolume object than this node has already received.
     if catalog.is_outdated(volume.metadata.name):
         raise VolumeFailure(OUTDATED_MESSAGE)
-    # `why_held` gives a reason while the volume's data is, for example, being erased or moved to
-    # another node. `why_erased` gives one if this node has already erased the data, but the volume exists
-    # again because the cluster was restored from a backup.
     if why := volumes.why_held(volume) or catalog.why_erased(volume.metadata.name):
         raise VolumeFailure(why)
-    # An "unlisted" user is a pod that was deleted from the API, but whose processes may still be running.
     if catalog.unlisted_users(volume.metadata.name) - {pod.metadata.uid}:
         raise NotKnownYet(f"a pod that is gone from the API is still stopping, and has {title} open")
     other_users = catalog.users(volume.metadata.name) - {pod.metadata.uid}
     if "ReadWriteOncePod" in claim.spec.accessModes and other_users:
         raise VolumeFailure(f"{title}: {SINGLE_POD_MESSAGE}")
-    # Whether Orchestra's built-in provisioner has created the volume, as a folder on one node.
     if volumes.is_provisioned(volume):
         if volumes.node_of(volume) != node:
             raise VolumeFailure(f"the data of {title} is on node {volumes.node_of(volume)}")
         if volumes.is_mirrored(volume):
             _check_mirror(catalog, volume, title)
-        # The annotation PROVIDED is set once this node has reported that it created the volume's folder.
         if volumes.PROVIDED not in volume.metadata.annotations:
-            # `failures` has the errors that keep this node from creating or erasing a volume's folder.
             why = catalog.failures.get(volume.metadata.name, "")
             raise VolumeFailure(why) if why else NotKnownYet(f"the folder of {title} is being made")
     return volume
@@ -211,7 +200,6 @@ class PersistentVolumes:
         """
         source = volume.spec.persistentVolumeSource
         if volumes.is_provisioned(volume):
-            # `existing_data` returns the volume's data folder, and raises VolumeFailure if that is gone.
             return self._visible(existing_data(self._directory.data_dir, volume))
         if source.HasField("nfs"):
             return self._mount(volume, name)

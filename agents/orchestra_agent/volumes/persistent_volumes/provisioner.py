@@ -1,8 +1,8 @@
 """The node's side of dynamic provisioning: creates, resizes and erases local PersistentVolumes.
 
-It reconciles the disk with the volumes that the master (a control plane server) has sent (`catalog.py`), and
-reports each result to the master. It erases a volume only if the master has marked it for erasure, which
-happens after a user has deleted the volume or its claim, and never because the master does not list it.
+It reconciles the disk with the volumes that the master has sent, and reports each result to the master. It
+erases a volume only if the master has marked it for erasure, which happens after a user has deleted the
+volume or its claim, and never because the master does not list it.
 
 A volume's data is on one node, and other nodes may have a copy of it. All of these nodes erase the volume.
 """
@@ -28,7 +28,7 @@ _RETRY_MAX_MS = 30_000
 
 
 class VolumeFolders(Protocol):
-    """The disk operations that the provisioner needs. `folders.py` implements them.
+    """The disk operations that the provisioner needs.
 
     Both methods are safe to repeat. They raise VolumeFailure and OSError.
     """
@@ -95,8 +95,7 @@ class VolumeProvisioner:
     def _volume_to_reconcile(self, name: str) -> storage.PersistentVolume | None:
         """Returns the volume if this node has to provision or erase it now, and otherwise None."""
         volume = self._catalog.volumes.get(name)
-        # The catalog is current once a master has sent its complete list. Until then it has the objects that
-        # the node agent saved on disk earlier.
+        # Until the catalog is current, it has the objects that the agent saved on disk earlier.
         if volume is None or not self._catalog.is_current or self._reconciled.get(name) is volume:
             return None
         if self._catalog.is_outdated(name):
@@ -126,7 +125,6 @@ class VolumeProvisioner:
             except (VolumeFailure, OSError) as error:
                 why = describe_error(error)
                 if self._catalog.failures.get(name) != why:
-                    # This stores the error in the catalog's `failures`, for pods that wait for the volume.
                     self._catalog.fail(name, why)
                     log.warning("a volume has failed", volume=name, why=why)
                     self._report(wire.VolumeReport(name=name, uid=volume.metadata.uid, failure=why))

@@ -55,7 +55,7 @@ def limit_folder(folder: Path, size: int) -> bool:
     It returns False if the file system or the kernel has no project quotas, or this process may not set them.
     Raises: OSError, VolumeFailure.
     """
-    # Root in a user namespace may not set quotas. `host_uid` is this process's uid outside of it.
+    # Root in a user namespace may not set quotas.
     if user_ids.host_uid() != 0:
         return False
     fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -65,8 +65,8 @@ def limit_folder(folder: Path, size: int) -> bool:
         _, _, project, _ = _attributes(fd)
         if project < _FIRST_PROJECT:
             project = _unused_project(fd, zlib.crc32(os.fsencode(folder)))
-            # A moved or restored volume has files already. `walk` yields (path, stat result) bottom up, so
-            # `folder` itself gets the id last. That way, the next call repeats an interrupted walk.
+            # A moved or restored volume has files already. `walk` goes bottom up, so `folder` itself gets the
+            # id last. That way, the next call repeats an interrupted walk.
             for path, found in walk(folder):
                 _set_project(path, project, _FS_XFLAG_PROJINHERIT if stat.S_ISDIR(found.st_mode) else 0)
         blocks = -(-size // _BLOCK_BYTES)

@@ -1,8 +1,8 @@
 """Mounts NFS exports and block devices for pods, with the system's `mount` and `mkfs` programs.
 
-The mounts are made in the mount namespace of the spawner, the process that starts containers, and disappear
-with that namespace. The caller chooses mount points outside the pods' directories. The node agent deletes a
-pod's directory recursively, and would otherwise risk deleting the data on the NFS server or the device.
+The mounts are made in the spawner's mount namespace, and disappear with that namespace. The caller chooses
+mount points outside the pods' directories. The agent deletes a pod's directory recursively, and would
+otherwise risk deleting the data on the NFS server or the device.
 """
 
 import os
@@ -72,7 +72,6 @@ class SystemMounts:
     """
 
     def __init__(self, spawner_root: str, namespace: str) -> None:
-        # `host_uid` is 0 only for the machine's real root, and not for root in a user namespace.
         if not namespace or user_ids.host_uid() != 0:
             raise VolumeFailure("only an agent that runs as root, with namespaces, mounts NFS and devices")
         self._root = spawner_root

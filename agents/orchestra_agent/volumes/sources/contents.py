@@ -1,8 +1,5 @@
 """Computes the files of configMap, secret, downwardAPI and projected volumes, without any I/O.
 
-The node agent's `pod_volumes.py` calls it, and writes the result with `atomic_writer.py`. "The master" is the
-control plane, which sends the node the ConfigMaps and Secrets that its pods refer to.
-
 A file's owner, a Unix user ID, comes from the pod spec: from the field `user` of an item or a projection, or
 else from the volume's `defaultUser`. Several functions take a `default`, which is a `VolumeFile` without data
 that carries the volume's default mode and owner.
@@ -40,7 +37,7 @@ class VolumeFile:
 
     data: bytes
     mode: int
-    # The uid of the file's owner. With -1, the node agent's own user owns it.
+    # The uid of the file's owner. With -1, the agent's own user owns it.
     user: int = -1
 
 
@@ -62,7 +59,6 @@ class ContentInputs:
     pod: core.Pod
     # What the downward API needs besides the pod, such as IP addresses and the node's allocatable resources.
     node: NodeFacts
-    # Returns one of the ConfigMaps or Secrets in the pod's namespace by kind and name; None if it is missing.
     configs: ConfigLookup
     tokens: TokenLookup = no_tokens
 

@@ -1,4 +1,4 @@
-"""Creates emptyDir volumes, and computes the size of those in memory, for the node agent (like the kubelet).
+"""Creates emptyDir volumes, and computes the size of those in memory.
 
 Source: Kubernetes, "Volumes", emptyDir.
 """
@@ -28,8 +28,7 @@ _SET_GROUP_ID: Final = 0o2000
 def follows_kubelet_defaults(pod: core.Pod, mount_namespace_root: str) -> bool:
     """Returns whether a pod's volumes get the same file permissions and tmpfs sizes as under the kubelet.
 
-    They do if a container of the pod names an image, and the node has a mount namespace for volumes. (Unlike
-    Kubernetes, Orchestra also runs pods without images, whose programs come from the node.)
+    They do if a container of the pod names an image, and the node has a mount namespace for volumes.
     `mount_namespace_root` is the path at which the agent sees the "/" of that namespace, or "" without one.
     """
     containers = (*pod.spec.initContainers, *pod.spec.containers)
@@ -43,7 +42,6 @@ def fs_group(pod: core.Pod) -> int:
     """
     context = pod.spec.securityContext
     is_real_root = user_ids.host_uid() == 0
-    # A rootless agent's user namespace maps the uids and gids from 0 to `count - 1`.
     can_chown = is_real_root or context.fsGroup < user_ids.agent_namespace.count
     return context.fsGroup if context.HasField("fsGroup") and can_chown else -1
 

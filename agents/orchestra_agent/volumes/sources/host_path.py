@@ -1,8 +1,5 @@
 """Creates and checks the paths of hostPath volumes, and checks that containers can mount a path of the node.
 
-`is_host_root` says whether the node agent is root on the machine. An agent that is not root, or is root only
-in a user namespace, is "rootless".
-
 Source: Kubernetes, "Volumes", hostPath.
 """
 
@@ -57,14 +54,12 @@ def provide_host_path(source: core.HostPathVolumeSource) -> Path:
 def check_visible(path: Path, spawner_root: str) -> None:
     """Checks that containers will see the same folder at a path of the node as the agent does.
 
-    Containers are started by a helper process, the spawner. Under a rootless agent, they inherit the mounts
-    of the spawner's mount namespace. Unless the machine's mounts propagate into that namespace, it lacks a
-    disk that was mounted after its creation. Data meant for that disk would then land on the parent file
-    system. If the agent is root on the machine, containers get the agent's own mounts, and there is nothing
-    to check.
+    Under a rootless agent, containers inherit the mounts of the spawner's mount namespace. Unless the
+    machine's mounts propagate into that namespace, it lacks a disk that was mounted after its creation. Data
+    meant for that disk would then land on the parent file system. If the agent is root on the machine,
+    containers get the agent's own mounts, and there is nothing to check.
 
-    `spawner_root` is the path at which the agent sees the "/" of that namespace, such as /proc/self/fd/7. It
-    is "" if the spawner has no mount namespace of its own.
+    `spawner_root` is "" if the spawner has no mount namespace of its own.
 
     Raises: VolumeFailure, OSError.
     """
@@ -89,7 +84,6 @@ def check_shared(path: Path) -> None:
         raise VolumeFailure("only an agent that runs as root passes a container's mounts on to the node")
     mount = mountinfo.mount_of(str(path))
     if mount is not None and not mount.is_shared:
-        # `printable` escapes the bytes of the mount point's path that are not valid UTF-8.
         point = mountinfo.printable(mount.point)
         raise VolumeFailure(
             f'path "{path}" is mounted on "{point}" but it is not a shared mount: '

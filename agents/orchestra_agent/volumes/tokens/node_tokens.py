@@ -1,8 +1,7 @@
 """Tracks the ServiceAccount tokens of all pods on a node, so that they can be renewed or stopped together.
 
-`pod_tokens.py` fetches and writes the tokens of one pod. To save a request, the master (control plane server)
-may send a pod's automounted token along with the new pod. This module keeps each such *offered* token until
-the task that runs the pod takes it.
+To save a request, the master may send a pod's automounted token along with the new pod. This module keeps
+each such *offered* token until the pod's worker takes it.
 """
 
 from typing import Final, Protocol
@@ -14,7 +13,7 @@ _OFFERED_MAX: Final = 256
 
 
 class RenewableTokens(Protocol):
-    """The tokens of one pod. `pod_tokens.PodTokens` implements it."""
+    """The tokens of one pod."""
 
     async def refresh(self) -> None:
         """Fetches all tokens of the pod, unless they are current."""
@@ -28,10 +27,10 @@ class RenewableTokens(Protocol):
 class NodeTokens:
     """The tokens of all pods of the node.
 
-    `identity` has the node's credentials, or is None if the node agent runs without a control plane, as in
-    tests. `identity.epoch` changes with the cluster's CA certificates, the masters' addresses, and each
-    jump of their clock. After such a change every pod's tokens are fetched again, which also rewrites
-    the files beside the automounted token that hold these certificates and addresses.
+    `identity` has the node's credentials, or is None if the agent runs without a control plane, as in tests.
+    `identity.epoch` changes with the cluster's CA certificates, the masters' addresses, and each jump of
+    their clock. After such a change every pod's tokens are fetched again, which also rewrites the files
+    beside the automounted token that hold these certificates and addresses.
     """
 
     def __init__(self, identity: NodeIdentity | None = None) -> None:
@@ -62,6 +61,6 @@ class NodeTokens:
             await tokens.refresh()
 
     def close(self) -> None:
-        """Stops all renewals, because the node agent is shutting down."""
+        """Stops all renewals, because the agent is shutting down."""
         for tokens in tuple(self.pods):
             tokens.stop()

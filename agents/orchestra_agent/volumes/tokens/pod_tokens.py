@@ -1,16 +1,11 @@
 """Fetches the ServiceAccount tokens of one pod from a master, writes their files, and renews them.
 
-The node agent (Orchestra's kubelet) creates one `PodTokens` for each pod. It handles the automounted token,
-and the tokens of projected volumes. A pod never waits long for the automounted token: if no master answers,
-it starts with an empty file, which is filled later. A token is renewed when half of its lifetime has passed
-since it was requested. TOKEN_SECONDS is the default lifetime, and TOKEN_SECONDS_MIN the shortest.
+These are the automounted token, and the tokens of projected volumes. A pod never waits long for the
+automounted token: if no master answers, it starts with an empty file, which is filled later. A token is
+renewed when half of its lifetime has passed since it was requested.
 
-A *master* is a control plane server. The *spawner* is the process that starts the node's containers. It
-normally has its own mount namespace, where it mounts a tmpfs for the automounted token. An *open cluster* is
+The spawner normally mounts a tmpfs for the automounted token in its own mount namespace. An *open cluster* is
 one that runs without TLS and authentication.
-
-`NodeTokens` is shared by all pods. Its `pods` are the `PodTokens` whose tokens are being renewed. Its
-`identity` has the node's credentials, or is None if the agent runs without a control plane, as in tests.
 """
 
 import asyncio
@@ -54,8 +49,7 @@ class PodTokens:
 
     changed: called when the tokens of projected volumes have changed.
     warn: records a warning Event for the pod.
-    spawner_root: the prefix that turns a path in the spawner's mount namespace into one that the agent can
-    open. It is "" if the spawner has no mount namespace of its own, and so cannot mount a tmpfs.
+    spawner_root: "" if the spawner has no mount namespace of its own, and so cannot mount a tmpfs.
     addresses_for_pod: takes the masters' addresses, and replaces those that the pod cannot reach, such as a
     loopback address of the node. The default leaves them unchanged.
     """
@@ -80,8 +74,7 @@ class PodTokens:
         self._path = f"{spawner_root}{self._folder_in_spawner}"
         # The folder's mode. Without a tmpfs it is on the node's disk, where other users must not read it.
         self._mode = 0o755 if spawner_root else 0o700
-        # Whether the files get exactly the kubelet's modes and layout. That requires a tmpfs, and a container
-        # with an image. (In Orchestra, a container without an image runs a program installed on the node.)
+        # Whether the files get exactly the kubelet's modes and layout.
         self._follows_kubelet_defaults = follows_kubelet_defaults(pod, spawner_root)
         self._changed = changed
         self._warn = warn
@@ -115,8 +108,8 @@ class PodTokens:
             self._task = asyncio.create_task(self._run())
 
     async def _run(self) -> None:
-        # Yield, so that the task that runs the pod first asks the spawner for the pod's sandbox. The spawner
-        # then creates it while the token files are written.
+        # Yield, so that the pod's worker first asks the spawner for the pod's sandbox. The spawner then
+        # creates it while the token files are written.
         await asyncio.sleep(0)
         while True:
             try:
@@ -176,8 +169,7 @@ class PodTokens:
         if self._automounts:
             account_decides = not self._pod.spec.HasField("automountServiceAccountToken")
             try:
-                # A master may have sent a token along with the pod, which saves a request. That token is
-                # discarded if `identity.epoch` has changed since.
+                # A master may have sent a token along with the pod, which saves a request.
                 token = self._node.take_offered(self._pod.metadata.uid, identity.epoch)
                 if not token:
                     answer = await self._request_token(identity, account_decides=account_decides)
@@ -211,7 +203,6 @@ class PodTokens:
         expiration_seconds: int = 0,
     ) -> pb.TokenResponse:
         """Requests a token. With `account_decides`, a ServiceAccount that disables automounting gets none."""
-        # `identity.calls` is the gRPC stub of the current connection to a master.
         if identity.calls is None:
             raise CallError(Code.UNAVAILABLE, "no master has been reached")
         metadata = self._pod.metadata

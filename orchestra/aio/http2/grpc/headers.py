@@ -1,11 +1,7 @@
 """Encodes and parses the HTTP/2 header blocks of a gRPC call: request headers, response headers and trailers.
 
-Orchestra's gRPC client and server use it. A "block" is an HPACK-encoded list of fields. `encode` never uses
-HPACK's dynamic table, so encoded blocks can be cached and concatenated. A received `HeaderBlock` caches its
-parsed form.
-
-A Field is a (name, value) pair of bytes. `to_fields` and `from_fields` convert between fields and gRPC's
-custom metadata. A StreamFailure closes only its stream, with RST_STREAM.
+A "block" is an HPACK-encoded list of fields. `encode` never uses HPACK's dynamic table, so encoded blocks can
+be cached and concatenated. A received `HeaderBlock` caches its parsed form.
 """
 
 from collections.abc import Sequence
@@ -126,8 +122,7 @@ def parse_request_headers(block: HeaderBlock) -> RequestHeaders:
     """Parses a block as request headers, or returns its cached result. Raises: StreamFailure."""
     headers = block.parsed
     if type(headers) is not RequestHeaders:
-        # `check_request` validates the fields by the rules of HTTP/2, and splits off the pseudo-headers. If
-        # the connection has already called it for this block, it has stored the result in `block.request`.
+        # The connection may have stored the result of `check_request` in `block.request` already.
         headers = block.parsed = RequestHeaders(block.request or check_request(block.fields))
     return headers
 

@@ -1,14 +1,7 @@
 """Reassembles gRPC messages from the DATA frames of an HTTP/2 stream, and buffers them until they are read.
 
-Orchestra's gRPC client and server use it. It applies back-pressure: while too many bytes are unread, it does
-not reopen the stream's flow-control window. It also counts the buffered bytes (`stream.reader_bytes`) against
-the *memory budget*, which limits the bytes that all connections of a server buffer together.
-
-The `Sender` writes the HTTP/2 connection's frames, including WINDOW_UPDATE. Its method `consumed` reopens a
-stream's window, and `set_reader_bytes` records the buffered bytes and returns whether the budget allows them.
-`stream.remote_ended` is true once the peer has finished sending.
-
-Each message has a prefix of five bytes: a flag, which is 1 if the message is compressed, and its length.
+It applies back-pressure: while too many bytes are unread, it does not reopen the stream's flow-control
+window. It also counts the buffered bytes (`stream.reader_bytes`) against the server's `MemoryBudget`.
 """
 
 from collections import deque

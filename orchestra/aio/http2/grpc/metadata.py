@@ -1,7 +1,4 @@
-"""Converts between gRPC metadata and HTTP/2 header fields. The values of "-bin" keys are sent as base64.
-
-A `Field` is a pair of bytes objects: a header's name and its value.
-"""
+"""Converts between gRPC metadata and HTTP/2 header fields. The values of "-bin" keys are sent as base64."""
 
 import binascii
 import re

@@ -1,9 +1,6 @@
 """Decodes the HPACK header blocks of an HTTP/2 connection, and maintains its dynamic table.
 
 Clients send the same block again and again, so decoded blocks are cached. Source: RFC 7541 §3, §6.
-
-`read_integer(block, at, bits)` decodes the integer at offset `at` whose prefix has that many bits (§5.1). It
-returns the integer and the offset after it.
 """
 
 from collections import deque

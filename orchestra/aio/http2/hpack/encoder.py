@@ -24,8 +24,7 @@ def encode(fields: Iterable[tuple[bytes, bytes]]) -> bytes:
     for field in fields:
         field_index = _INDEX_BY_FIELD.get(field)
         if field_index is not None:
-            # An indexed field (§6.1). `bits` is the size of the integer's prefix, and `first` has the flag
-            # bits that precede this prefix in the first byte.
+            # An indexed field (§6.1).
             parts.append(encode_integer(field_index, bits=7, first=0x80))
             continue
         name, value = field

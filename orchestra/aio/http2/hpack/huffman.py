@@ -1,4 +1,4 @@
-"""Decodes the Huffman-coded strings of HPACK, HTTP/2's header compression. Source: RFC 7541 §5.2, appendix B.
+"""Decodes the Huffman-coded strings of HPACK. Source: RFC 7541 §5.2, appendix B.
 
 HPACK uses a canonical Huffman code: symbols get their bit patterns in order of length and then of symbol
 value, so the lengths alone determine the patterns. Strings are decoded four bits at a time, with a transition

@@ -1,4 +1,4 @@
-"""The variable-length integers of HPACK, HTTP/2's header compression. Source: RFC 7541 §5.1.
+"""The variable-length integers of HPACK. Source: RFC 7541 §5.1.
 
 An integer starts in the low bits of a byte, which are called its prefix, and may continue in further bytes.
 """

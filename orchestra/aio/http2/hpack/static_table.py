@@ -1,4 +1,4 @@
-"""The static table of HPACK, HTTP/2's header compression.
+"""The static table of HPACK.
 
 HPACK counts from 1, so its entry N is `STATIC_TABLE[N - 1]`. Source: RFC 7541 appendix A.
 """

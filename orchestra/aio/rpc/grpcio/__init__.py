@@ -1,5 +1,5 @@
 """Implements gRPC servers and channels with the library grpcio, instead of our own HTTP/2 code.
 
-`rpc/contract.py` defines their interfaces. The environment variable ORCHESTRA_RPC_ENGINE=grpcio selects this
-implementation. No other package imports grpc at run time.
+The environment variable ORCHESTRA_RPC_ENGINE=grpcio selects this implementation. No other package imports
+grpc at run time.
 """

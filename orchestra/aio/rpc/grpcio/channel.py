@@ -1,8 +1,6 @@
 """Adapts the channels and calls of `grpc.aio` to the interfaces `Channel` and `Call` of `rpc.contract`.
 
-It is used instead of our own HTTP/2 client when ORCHESTRA_RPC_ENGINE=grpcio is set. Its main job is to turn
-the various exceptions of `grpc.aio` into CallError. `call_error`, `metadata_of` and the table CODES convert
-grpcio's errors, metadata and status codes to our own types.
+Its main job is to turn the various exceptions of `grpc.aio` into CallError.
 """
 
 import asyncio
@@ -31,7 +29,7 @@ _GRPCIO_ERRORS: Final = (
 class GrpcioChannel:
     """A connection to one server, which implements contract.Channel with grpc.aio.
 
-    The argument `_registered_method` is ignored. It exists because the stubs that grpcio generates pass it.
+    The argument `_registered_method` is ignored.
     """
 
     def __init__(
@@ -124,7 +122,6 @@ def _begin(
     try:
         return GrpcioCall(method(request, timeout=timeout, metadata=metadata))
     except grpc.aio.UsageError:
-        # `sent=False` says that the server has certainly not processed the request, so a retry is safe.
         raise CallError(Code.CANCELLED, "the channel is closed", sent=False) from None
 
 

@@ -1,9 +1,6 @@
 """Converts the errors of the grpcio library to CallErrors.
 
-Orchestra's clients can use either grpcio or Orchestra's own gRPC implementation, and callers get a
-`CallError` for a failed call in either case. `CallError.sent` is false if the request has certainly not
-reached the server. grpcio reports all connection failures as UNAVAILABLE, so their causes have to be
-recognized by their text. The module `causes` has a short message for users for each cause.
+grpcio reports all connection failures as UNAVAILABLE, so their causes have to be recognized by their text.
 """
 
 import re

@@ -1,10 +1,10 @@
 """Gives each connection of a grpcio server its own keep-alive timeout.
 
-grpcio has one timeout for all connections of a server. But a node agent that stops responding must be
-detected within seconds, while a user's client program may be busy or suspended for minutes. So GrpcioServer
-gives grpcio a short ping interval and a long timeout, and this module closes a connection that has been
-silent for longer than the interval plus the timeout of its `Keepalive`. grpcio does not expose its sockets,
-so they are found among the process's file descriptors. The kernel reports when each last received data.
+grpcio has one timeout for all connections of a server. But an agent that stops responding must be detected
+within seconds, while a user's client program may be busy or suspended for minutes. So GrpcioServer gives
+grpcio a short ping interval and a long timeout, and this module closes a connection that has been silent for
+longer than the interval plus the timeout of its `Keepalive`. grpcio does not expose its sockets, so they are
+found among the process's file descriptors. The kernel reports when each last received data.
 """
 
 import asyncio

@@ -1,9 +1,6 @@
 """Adapts a `grpc.aio` server to the interfaces `EngineServer` and `Context` of `rpc.contract`.
 
-It is used instead of our own HTTP/2 server when ORCHESTRA_RPC_ENGINE=grpcio is set. It does not support TLS.
-
-With `Keepalive.allows_pauses`, a peer that does not answer pings, such as a suspended program, stays
-connected as long as its kernel acknowledges TCP segments. `KeepaliveMonitor` implements that.
+It does not support TLS.
 """
 
 import asyncio

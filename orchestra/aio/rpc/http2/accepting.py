@@ -1,9 +1,8 @@
 """Detects the protocol of a server's new connections, and runs their TLS handshakes.
 
-`Http2Server` has one `Acceptor`, which creates a `PendingConnection` for each accepted socket. The first
-bytes show whether the client uses TLS, HTTP/2 or HTTP/1. Handshakes are queued and time-sliced, so that a
-thousand clients that connect at once do not block the event loop. The socket is then handed to the protocol
-object that serves it.
+The first bytes show whether the client uses TLS, HTTP/2 or HTTP/1. Handshakes are queued and time-sliced, so
+that a thousand clients that connect at once do not block the event loop. The socket is then handed to the
+protocol object that serves it.
 """
 
 import asyncio
@@ -186,7 +185,6 @@ class Acceptor:
         log.warning(
             "refused a connection",
             peer=peer_of(transport),
-            # For a known TLS failure, `advice` appends a suggested fix. For other reasons it returns "".
             why=causes.advice(why) or why,
             unlogged_before=count,
         )

@@ -1,13 +1,8 @@
 """The base class of the client's and the server's connections in Orchestra's own gRPC implementation.
 
 `BaseConnection` moves bytes between an asyncio transport and the I/O-free `Http2Connection`. It batches
-writes, spreads large reads over several event loop iterations, and runs the keep-alive. Its subclasses
-`ClientConnection` and `ServerConnection` handle the resulting HTTP/2 events.
-
-The `sender` is the sending half of the `Http2Connection`. Its `output` has the encoded frames that are not
-written yet, and its `ready_streams` are the streams with queued data and room in their flow-control window.
-Its `events` include those that sending causes, such as a stream becoming writable. `http2.control` handles
-pings and settings. The module `causes` has the standard texts for why a connection has ended.
+writes, spreads large reads over several event loop iterations, and runs the keep-alive. Its subclasses handle
+the resulting HTTP/2 events.
 """
 
 import asyncio
@@ -79,8 +74,8 @@ class BaseConnection(asyncio.Protocol):
     ) -> None:
         """`memory` limits the bytes that all connections of a server buffer together."""
         # A client such as `orchestra logs | less` may block its event loop, and then cannot answer pings.
-        # `may_stall` sends a custom HTTP/2 setting that asks the server not to disconnect it for that.
-        # Clients that ping even while no call is open (`without_calls`) are daemons, and do not ask for this.
+        # `may_stall` asks the server not to disconnect it for that. Clients that ping even while no call is
+        # open (`without_calls`) are daemons, and do not ask for this.
         may_stall = client and not keepalive.without_calls
         self.http2 = Http2Connection(client=client, limits=limits, memory=memory, may_stall=may_stall)
         self.sender = self.http2.sender
@@ -154,7 +149,6 @@ class BaseConnection(asyncio.Protocol):
         until = perf_counter() + _READ_BUDGET_SECONDS
         while self.transport is not None:
             data, at = backlog.popleft()
-            # A slice has the rest of an incomplete frame (`missing_bytes`), and _SLICE_BYTES more.
             stop = at + self.http2.missing_bytes + _SLICE_BYTES
             if stop < len(data):
                 backlog.appendleft((data, stop))
@@ -179,7 +173,6 @@ class BaseConnection(asyncio.Protocol):
     def _handle_all(self, events: list[Event]) -> None:
         handle = self.handle
         for event in events:
-            # An event is a tuple that begins with its type.
             if event[0] == CLOSED:
                 _, _, failure, _ = event
                 self.end(failure.reason)
@@ -247,7 +240,6 @@ class BaseConnection(asyncio.Protocol):
         """Pings a silent peer, and disconnects one that does not answer or leaves a frame unfinished."""
         now = self.loop.time()
         if now - self._check_at < _STALL_SECONDS:
-            # `tick` fails the connection if a received frame has stayed incomplete for too long.
             self._handle_all(self.http2.tick(now))
         if self.transport is None:
             return

@@ -1,13 +1,7 @@
 """Creates `ssl.SSLContext` objects from our `Tls` settings, and explains TLS errors in plain words.
 
-Orchestra's gRPC client and server use it, as do a few other TLS clients and servers. An "authority" is a CA
-certificate. `Tls.requires_client` is whether a server demands a client certificate.
-
-`Tls.server_name` is set only for connections within a cluster. A client then checks the server's certificate
-against that name, such as "orchestra.cluster", and not against the address that it has dialed.
-
-The module `causes` holds error messages. Users see a message after the peer's address, so the "it" in a
-message such as "it has no certificate" means the peer.
+An "authority" is a CA certificate. Users see a message after the peer's address, so the "it" in a message
+such as "it has no certificate" means the peer.
 """
 
 import hashlib

@@ -1,11 +1,8 @@
-"""The client channel of Orchestra's own gRPC implementation. It implements `rpc.contract.Channel`.
+"""The client channel of Orchestra's own gRPC implementation.
 
-`open_channel` creates it. The channel connects and reconnects, with back-off, and starts a `ClientCall` on
-its current `ClientConnection` for each call. Its methods from `unary_unary` to `stream_stream` have the
-signatures of grpcio's channel, including an unused `_registered_method`, so that generated stubs can use it.
-
-A CallError with `sent=False` tells the caller that the server has not processed the request, so that a retry
-is safe. The module `causes` has the standard messages for failures in which no server answered.
+The channel connects and reconnects, with back-off, and starts a `ClientCall` on its current
+`ClientConnection` for each call. Its methods from `unary_unary` to `stream_stream` have the signatures of
+grpcio's channel, so that generated stubs can use it.
 """
 
 import asyncio
@@ -65,7 +62,6 @@ class Http2Channel:
         self.target = target
         # A call fails if one of its request messages is larger than this.
         self.request_bytes_max = request_bytes_max
-        # The settings for HTTP/2 pings, and the timeout for connecting (`connect_ms`).
         self._keepalive = keepalive
         self._tls = None if tls is None else _tls_context(tls)
         self._connecting: asyncio.Task[ClientConnection] | None = None
@@ -87,7 +83,6 @@ class Http2Channel:
         streams_requests: bool = False,
         streams_responses: bool = False,
     ) -> Callable[..., ClientCall]:
-        """Returns the callable that starts calls of a method."""
         # The request headers that are the same for every call of the method, already encoded.
         fixed_headers = headers.fixed_request_block(
             path, self._authority, b"https" if self._tls else b"http", _USER_AGENT
@@ -144,14 +139,12 @@ class Http2Channel:
             request = method.encode(request)
         call = ClientCall(self, method, timeout, tuple(metadata or ()))
         if self._closed:
-            # `fail` ends a call that could not be started.
             call.fail(CallError(Code.CANCELLED, "the channel is closed", sent=False))
             return call
         self.calls.add(call)
         if self._connection is not None and self._connection.accepts_calls:
             call.begin(self._connection, request)
         else:
-            # This starts a task that waits for a connection, and then begins the call.
             call.connect_first(request)
         return call
 
@@ -235,7 +228,6 @@ class Http2Channel:
         """Changes the keep-alive, also for an open connection."""
         self._keepalive = keepalive
         if self._connection is not None:
-            # `origin.keepalive` overrides the settings that the connection was created with.
             self._connection.origin.keepalive = keepalive
 
     @property

@@ -1,13 +1,7 @@
-"""One call of Orchestra's own gRPC client. It implements `rpc.contract.Call`.
+"""One call of Orchestra's own gRPC client, which implements `rpc.contract.Call`.
 
-`Http2Channel` creates the call, which then waits for a connection and for a free HTTP/2 stream, and sends its
-requests. The `ClientConnection` passes it the stream's events, and it buffers responses until the caller
-reads them.
-
-A connection's `http2` is its HTTP/2 protocol state, and its `sender` queues outgoing frames until the
-connection is flushed. `framed` adds gRPC's length prefix to a message, and `parsed` decodes a received one.
-The module `causes` has the error texts for common failures. The public methods without a docstring behave
-like those of a call in `grpc.aio`.
+A call waits for a connection and for a free HTTP/2 stream, sends its requests, and buffers responses until
+the caller reads them. The public methods without a docstring behave like those of a call in `grpc.aio`.
 """
 
 import asyncio
@@ -97,7 +91,6 @@ class ClientCall:
         self._method = method
         self._timeout = timeout
         self._metadata = metadata
-        # COMPRESSED is the metadata entry with which a caller asks for its requests to be sent with gzip.
         self._compresses = COMPRESSED in metadata
         # None until the channel is connected.
         self._connection: ClientConnection | None = None
@@ -120,7 +113,6 @@ class ClientCall:
         # The task that waits for a connection, and the task that sends the requests of an iterator.
         self._starting: asyncio.Task[None] | None = None
         self._writing: asyncio.Task[None] | None = None
-        # Whether `done_writing` has been called.
         self._wrote_all = False
         # The `request` that was passed to `begin`, while the call waits for a free stream.
         self._request: Any = None
@@ -180,9 +172,7 @@ class ClientCall:
                 self.end(Code.INTERNAL, f"metadata that HTTP cannot carry: {error}", sent=False)
                 return
         stream = self._stream = connection.sender.open()
-        # The connection passes a stream's events to its owner.
         stream.owner = self
-        # With `single`, the server must send exactly one response. With `compressible`, it may compress them.
         self._messages = MessageBuffer(
             connection.sender,
             stream,
@@ -240,8 +230,7 @@ class ClientCall:
             self._wake()
             return
         if self._response_headers is None:
-            # In gRPC's Trailers-Only response, one block is both the headers and the trailers. `first=True`
-            # tells `Trailers` that no headers came before, so that the block must contain `:status`.
+            # In gRPC's Trailers-Only response, one block is both the headers and the trailers.
             self._response_headers = ResponseHeaders(block.fields)
             trailers = Trailers(block.fields, first=True)
         else:
@@ -344,7 +333,6 @@ class ClientCall:
         self.on_writable()
         self._channel.calls.discard(self)
         if self._connection is not None:
-            # This lets the connection start the calls that wait for a free stream.
             self._connection.stream_ended()
         callbacks, self._callbacks = self._callbacks, []
         for callback in callbacks:

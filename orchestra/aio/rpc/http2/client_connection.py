@@ -1,17 +1,7 @@
 """One HTTP/2 connection of Orchestra's own gRPC client.
 
-`Http2Channel` creates it. It passes each stream's events to the `ClientCall` that owns the stream, and queues
-calls while the server's limit of concurrent streams is reached. The base class does the I/O and the
-keep-alive, and its `end(why)` closes the connection gracefully. It provides these attributes:
-
-- `http2` is the state of the protocol. It has the open `streams` by ID, and `control`, which handles pings
-  and settings.
-- `sender` builds the outgoing frames. Its `going_away` is true if no new stream may be opened, because the
-  server has sent GOAWAY or the stream IDs are used up.
-- `_last_received_at` is the event loop's time at which data last arrived.
-
-The module `causes` has the texts that tell users why a connection has failed. An `ExplainedConnectionError`
-is an error whose message is meant for users.
+It passes each stream's events to the `ClientCall` that owns the stream, and queues calls while the server's
+limit of concurrent streams is reached. The base class does the I/O and the keep-alive.
 """
 
 import asyncio
@@ -41,14 +31,11 @@ _TIMER_RESOLUTION_SECONDS: Final = 0.002
 
 
 class ClientConnection(BaseConnection):
-    """A client's connection to a server."""
-
     def __init__(self, keepalive: Keepalive, *, with_tls: bool = False) -> None:
         super().__init__(client=True, limits=_LIMITS, keepalive=keepalive)
         # Resolves when the server's SETTINGS frame has arrived, or fails if the connection is lost first.
         self.ready: asyncio.Future[None] = self.loop.create_future()
         self._with_tls = with_tls
-        # Whether `close_when_idle` has been called.
         self._closes_when_idle = False
         # When `wait_until_unresponsive` sent the ping that is still unacknowledged, or None.
         self._probe_sent_at: float | None = None
@@ -60,7 +47,6 @@ class ClientConnection(BaseConnection):
 
     @property
     def accepts_calls(self) -> bool:
-        """Whether a new call may use this connection."""
         return self.transport is not None and not self.sender.going_away and not self._closes_when_idle
 
     def on_handshake_done(self, why: str) -> None:
@@ -190,17 +176,14 @@ class ClientConnection(BaseConnection):
 
         def end(stream: Http2Stream) -> None:
             if stream.owner is not None:
-                # `sent=False` tells the call that the server has certainly not processed it.
                 stream.owner.end(Code.UNAVAILABLE, why, sent=stream.id <= self._last_written_stream_id)
 
-        # This spreads the work over several event loop iterations, with BATCH_SIZE streams in each.
         call_in_batches(self.http2.streams.values(), end)
         self._begin_queued()
 
     def handle(self, event: Event) -> None:
         # The meaning of `value` depends on the kind. `ended` is whether the server has finished the stream.
         kind, stream, value, ended = event
-        # READY reports the server's first SETTINGS frame, and PONG the acknowledgment of a ping.
         if kind == http2.READY:
             if not self.ready.done():
                 self.ready.set_result(None)
@@ -224,10 +207,9 @@ class ClientConnection(BaseConnection):
             elif kind == http2.RESET:
                 call.on_reset(value)
             elif kind == http2.WRITABLE:
-                # The stream's queued data has been sent, so the call may write more.
                 call.on_writable()
         except StreamFailure as failure:
-            # The server has violated the protocol. `reset` is the error code for the RST_STREAM frame.
+            # The server has violated the protocol.
             call.end(Code.INTERNAL, failure.reason, reset=failure.code)
 
     def _go_away(self, last: int) -> None:

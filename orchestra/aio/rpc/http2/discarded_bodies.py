@@ -1,12 +1,7 @@
 """Handlers for HTTP/2 requests whose bodies the server discards.
 
-`ServerConnection` reports a stream's events to the object that handles its request, by calling `receive`,
-`on_cancelled` and `on_writable`. It also has a periodic timer, and calls `expire_if_incomplete` for each
-stream that has been open for a whole period. The two classes here implement these four methods. Their
-`expire_if_incomplete` always resets the stream: if it is still open by then, it counts as incomplete.
-
-`Sender` writes the connection's frames. `Sender.consumed` returns flow-control credit to the client, and
-`Sender.reset_when_sent` resets a stream once the queued response has been sent.
+The connection calls `expire_if_incomplete` for each stream that has been open for a whole period of its
+timer. These handlers always reset the stream: if it is still open by then, it counts as incomplete.
 """
 
 from typing import Final
@@ -42,7 +37,6 @@ class UnreadBody:
             self._sender.consumed(self._stream, size)
 
     def receive(self, data: bytes, ended: bool) -> None:
-        """Handles a DATA frame of the request."""
         self.drop(len(data))
 
     def expire_if_incomplete(self) -> None:

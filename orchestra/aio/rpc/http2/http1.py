@@ -1,8 +1,7 @@
 """Serves HTTP/1.1 and WebSocket on a gRPC server's port, with aiohttp.
 
 It adapts aiohttp's requests to `rpc.web.HttpRequest`, so that the same handler, such as Kubernetes' REST API,
-serves both HTTP/1.1 and HTTP/2. The server imports this module only when the first HTTP/1 connection arrives
-(see `http1_handover.py`). `HttpRequest` documents the methods that `_Request` implements.
+serves both HTTP/1.1 and HTTP/2. The server imports this module only when the first HTTP/1 connection arrives.
 """
 
 import asyncio
@@ -51,14 +50,14 @@ _WEBSOCKET_MESSAGE_BYTES_MAX: Final = 4 << 20
 # The largest message on a WebSocket that transfers files, as in Kubernetes. Kubernetes' Python client sends a
 # whole file as one message.
 _BULK_MESSAGE_BYTES_MAX: Final = 32 << 20
-# A table for `str.translate` that replaces all control characters but the tab by spaces.
+# Replaces all control characters but the tab.
 _CONTROL_CHARACTERS_TO_SPACES: Final = dict.fromkeys((*range(9), *range(10, 32), 127), " ")
 
 
 class _Connection(RequestHandler):
     """aiohttp's protocol object for one connection, extended to support upgrades other than WebSocket."""
 
-    # Describes the connection to the handler: its socket, and whether it has TLS. All its requests share it.
+    # Shared by all requests of the connection.
     origin: RequestOrigin
     # Receives the connection's raw bytes once a request has switched to another protocol, such as SPDY.
     switched: asyncio.StreamReader | None = None
@@ -84,7 +83,6 @@ class Http1Server:
         self._web = Server(self._handle, handler_cancellation=True)
 
     def protocol(self, origin: RequestOrigin) -> asyncio.Protocol:
-        """Returns the protocol that serves a new connection."""
         connection = _Connection(
             self._web,
             loop=asyncio.get_running_loop(),
@@ -99,7 +97,7 @@ class Http1Server:
 
     async def _handle(self, inner: BaseRequest) -> StreamResponse:
         request = _Request(inner)
-        # At shutdown, the server waits for the requests in `calls`. `ended` removes the request from there.
+        # At shutdown, the server waits for the requests in `calls`.
         self._server.calls.add(request)
         try:
             reply = await self._handler(request)
@@ -115,15 +113,12 @@ class Http1Server:
             # The handler has streamed its response itself, or the request was aborted.
             return request.finished()
         response = Response(status=reply.status, headers=_headers(reply.headers), body=reply.body or None)
-        # CLOSE is the header `connection: close`.
         if CLOSE in reply.headers:
             response.force_close()
         return response
 
 
 class _Request(HttpRequest):
-    """An HttpRequest on top of aiohttp's request, which is `_inner`."""
-
     __slots__ = ("_connection", "_expects_continue", "_inner", "_response", "task")
 
     def __init__(self, inner: BaseRequest) -> None:
@@ -197,7 +192,7 @@ class _Request(HttpRequest):
     async def websocket(self, protocol: str = "", *, is_bulk: bool = False) -> WebSocket:
         # `is_bulk` is for transfers of files. The server may still be sending when the client's Close frame
         # arrives, so aiohttp must not answer that frame by itself (`autoclose`). When the handler closes the
-        # socket, a slow client gets LINGER_SECONDS (five minutes) to read the rest.
+        # socket, a slow client gets LINGER_SECONDS to read the rest.
         socket = WebSocketResponse(
             protocols=[protocol] if protocol else [],
             compress=False,

@@ -1,8 +1,8 @@
 """Hands an HTTP/1 connection on a gRPC server's port over to aiohttp.
 
-The server creates an `Http1Handover` for a connection that starts with an HTTP/1 request, or whose TLS
-handshake has not selected HTTP/2. Importing aiohttp is slow, so it is imported only when HTTP/1 data arrives.
-The server keeps tracking the connection through this object, for its connection limit and for its shutdown.
+This applies to a connection that starts with an HTTP/1 request, or whose TLS handshake has not selected
+HTTP/2. Importing aiohttp is slow, so it is imported only when HTTP/1 data arrives. The server keeps tracking
+the connection through `Http1Handover`, for its connection limit and for its shutdown.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ class Http1Handover(asyncio.Protocol):
     """Forwards a transport's callbacks to the protocol object that it creates when the first data arrives.
 
     It buffers that data, and pauses reading, until the protocol object exists. The connection is closed if
-    none of its requests has been authenticated within UNARY_SECONDS_MAX, the time limit of a unary gRPC call.
+    none of its requests has been authenticated within UNARY_SECONDS_MAX.
     """
 
     def __init__(self, server: ServerState, web: HttpHandler) -> None:
@@ -38,7 +38,6 @@ class Http1Handover(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
         loop = asyncio.get_running_loop()
-        # What authentication needs to know about the connection: its socket and its TLS state.
         self.origin = origin_of(transport)
         # The dictionary serves as an ordered set.
         self._server.connections[self] = None
@@ -65,7 +64,7 @@ class Http1Handover(asyncio.Protocol):
         inner.data_received(early)
 
     def _close_if_unauthenticated(self) -> None:
-        # `origin.state` caches the authenticated caller. It is None until a request has been authenticated.
+        # `origin.state` is None until a request has been authenticated.
         if self.origin.state is None:
             self._transport.abort()
 

@@ -1,11 +1,6 @@
 """A plain HTTP/2 request, such as one for Kubernetes' REST API, on the port of Orchestra's own gRPC server.
 
-`ServerConnection` creates an `Http2Request` for each stream that is not a gRPC call, and passes it the
-stream's events. It implements `rpc.web.HttpRequest`, and runs the server's HTTP handler in a task.
-
-A connection's `http2` is its protocol state, and its `sender` queues outgoing frames and does flow control.
-`flush_soon` schedules writing these frames to the socket. A stream's `owner` is the object that receives the
-stream's events.
+Each stream that is not a gRPC call gets an `Http2Request`, which runs the server's HTTP handler in a task.
 """
 
 import asyncio
@@ -61,7 +56,6 @@ class Http2Request(HttpRequest):
         stream: Http2Stream,
         request_headers: RequestHeaders,
     ) -> None:
-        # From `origin`, the handler learns about the connection: its socket, and whether it uses TLS.
         super().__init__(
             request_headers.method, request_headers.path, request_headers.headers, connection.origin
         )
@@ -70,7 +64,6 @@ class Http2Request(HttpRequest):
         self._stream = stream
         # The part of the request body that the handler has not read yet.
         self._unread_body = bytearray()
-        # Whether the client has finished sending.
         self._has_request_ended = False
         # Whether the response is complete or aborted, or the client has gone.
         self._closed = False
@@ -87,8 +80,6 @@ class Http2Request(HttpRequest):
         `ended` means that the request has no body.
         """
         self._has_request_ended = ended
-        # `calls` has all open requests, both gRPC and plain HTTP. If there are too many, `can_accept_call`
-        # refuses those of connections that have more than an equal share.
         self._server.calls.add(self)
         if self._server.can_accept_call(self._connection.http2):
             self.task = asyncio.Task(self._run(handler), loop=self._connection.loop)
@@ -96,21 +87,16 @@ class Http2Request(HttpRequest):
             self._finish(HttpResponse(429, (("retry-after", "1"),), b"the server has too many requests\n"))
 
     def receive(self, data: bytes, ended: bool) -> None:
-        """Handles a DATA frame of the request."""
         self._unread_body += data
         self._has_request_ended = ended
-        # `set_reader_bytes` records how much this stream buffers. It returns False if that exceeds the memory
-        # budget that the server's connections share.
+        # False means that the memory budget that the server's connections share is exceeded.
         if not self._connection.sender.set_reader_bytes(self._stream, len(self._unread_body)):
             self._connection.sender.reset(self._stream, ErrorCode.ENHANCE_YOUR_CALM)
             self.on_cancelled()
         _wake(self._readable)
 
     def expire_if_incomplete(self) -> None:
-        """Does nothing, because an HTTP handler enforces its own deadlines.
-
-        The connection calls this on long-lived streams, to end gRPC calls whose request is still incomplete.
-        """
+        """Does nothing, because an HTTP handler enforces its own deadlines."""
 
     def on_cancelled(self) -> None:
         """Cancels the handler, because the client has cancelled the request or disconnected."""
@@ -135,7 +121,6 @@ class Http2Request(HttpRequest):
             if not self._closed:
                 self._finish(reply)
         except Exception as error:  # noqa: BLE001 - the outermost frame of a request
-            # `target` is the request's path and query.
             log.error("internal error in a request", error, request=self.target[:200])
         finally:
             self.abort()
@@ -163,17 +148,16 @@ class Http2Request(HttpRequest):
         unread = len(self._unread_body)
         self._close()
         if not stream.remote_ended:
-            # The client is still sending a body that the handler has not read. An UnreadBody takes over the
-            # stream's events. It discards the rest, and resets the stream if that exceeds a size limit.
+            # The client is still sending a body that the handler has not read.
             sender.set_reader_bytes(stream, 0)
             stream.owner = unread_body = UnreadBody(sender, stream)
-            # The bytes that were already buffered count towards that limit too.
+            # The bytes that were already buffered count towards the limit on discarded bytes too.
             unread_body.drop(unread)
 
     def _header_block(self, status: int, headers: Headers) -> bytes:
         """Returns the HPACK-encoded header block.
 
-        The header CLOSE (`connection: close`) starts a graceful shutdown of the connection with GOAWAY.
+        The header CLOSE starts a graceful shutdown of the connection with GOAWAY.
         """
         if CLOSE in headers:
             self._connection.http2.control.drain()
@@ -188,7 +172,6 @@ class Http2Request(HttpRequest):
         _wake(self._readable)
         _wake(self._writable)
         self._connection.flush_soon()
-        # This removes the request from `calls`.
         self._server.ended(self)
 
     # The handler calls these.
@@ -217,8 +200,7 @@ class Http2Request(HttpRequest):
 
     async def begin(self, status: int, headers: Headers) -> None:
         self._check_open()
-        # `has_begun` means that the status has been sent. The handler must then stream the body, and cannot
-        # return an HttpResponse.
+        # From now on, the handler must stream the body, and cannot return an HttpResponse.
         self.has_begun = True
         self._connection.sender.send_headers(self._stream, self._header_block(status, headers))
         self._connection.flush_soon()
@@ -229,7 +211,6 @@ class Http2Request(HttpRequest):
         if not data or self.method == "HEAD":
             return
         connection = self._connection
-        # This is False if some of the data has to wait in a queue.
         is_sent = connection.sender.send_data(self._stream, data)
         connection.flush_soon()
         if is_sent:

@@ -1,9 +1,8 @@
 """The server of Orchestra's own gRPC implementation.
 
-`RpcServer` creates it, and uses it through the interface `rpc.contract.EngineServer`. It opens the listening
-sockets and connects the other parts. An `Acceptor` runs the TLS handshakes, and until its handshake is done,
-a connection is a `PendingConnection`. Then a `ServerConnection` serves it if it is HTTP/2. If it is HTTP/1,
-an `Http1Handover` passes it to aiohttp. All connections share one `ServerState`.
+It implements `rpc.contract.EngineServer`. An `Acceptor` runs the TLS handshakes, and until its handshake is
+done, a connection is a `PendingConnection`. Then a `ServerConnection` serves it if it is HTTP/2. If it is
+HTTP/1, an `Http1Handover` passes it to aiohttp. All connections share one `ServerState`.
 """
 
 import asyncio
@@ -83,7 +82,6 @@ class Http2Server:
             partial(ServerConnection, self._state),
             tls,
             self._state.connections,
-            # This limit is derived from the process's limit on file descriptors.
             connections_max=connections_max(),
             make_room=self._state.close_oldest_unauthenticated if is_guarded else None,
             make_http1=partial(Http1Handover, self._state, web) if web else None,
@@ -92,7 +90,6 @@ class Http2Server:
 
     @property
     def accepted(self) -> int:
-        """The number of connections that the server has accepted."""
         return self._acceptor.accepted
 
     async def start(self, listen: str, further_hosts: Sequence[str] = ()) -> int:
@@ -119,9 +116,8 @@ class Http2Server:
 
     async def listen_on(self, bound: socket.socket) -> None:
         """Accepts connections on an additional bound socket, which the server closes when it stops."""
-        # The event loop calls this protocol factory for each connection that it accepts. uvloop accepts only
-        # one connection per iteration, which is too slow on a busy server. So `accept_at` also schedules a
-        # callback that accepts further connections that wait at `bound`.
+        # uvloop accepts only one connection per iteration, which is too slow on a busy server. So `accept_at`
+        # also schedules a callback that accepts further connections that wait at `bound`.
         accept = partial(self._acceptor.accept_at, bound)
         self._servers.append(
             await asyncio.get_running_loop().create_server(accept, sock=bound, backlog=_BACKLOG)

@@ -1,14 +1,9 @@
 """One call on Orchestra's own gRPC server. It implements `rpc.contract.Context` for the method's handler.
 
-`ServerConnection` creates the call, and passes it the events of its HTTP/2 stream. The call runs the handler
-in a task: at once for streamed requests, and otherwise when the single request is complete. It then sends the
-responses and the status.
+The call runs the handler in a task: at once for streamed requests, and otherwise when the single request is
+complete. It then sends the responses and the status.
 
-A Context has the same role as grpc.aio's ServicerContext. A Method has the handler of one gRPC method, and
-the functions that `decode` its requests and `encode` its responses. A response of type `bytes` is already
-encoded. ServerState has the limits and the open calls of the whole server. The connection's `sender` queues
-the outgoing frames, and does the flow control. The "caller" is the gRPC client, and a "block" is a list of
-HTTP/2 headers, encoded with HPACK.
+A response of type `bytes` is already encoded.
 """
 
 import asyncio
@@ -69,7 +64,7 @@ class ServerCall:
         self.connection = connection
         self.stream = stream
         self.request_headers = headers
-        # The Method. It is None only for an unknown path, and the connection then fails the call at once.
+        # None only for an unknown path, and the connection then fails the call at once.
         self.method: Any = method
         # The handler's task. None before it starts, and after the call has ended.
         self.task: asyncio.Task[None] | None = None
@@ -78,14 +73,12 @@ class ServerCall:
         self._first_message: bytes | None = None
         # The requests that have arrived but are not read yet. The buffer is falsy without a complete message.
         self._messages: MessageBuffer | None = None
-        # Whether the caller has finished sending.
         self._has_request_ended = False
         # `read` waits on this future for a message.
         self._waiter: asyncio.Future[None] | None = None
         # `write` waits on this future while flow control holds back its data.
         self._writable: asyncio.Future[None] | None = None
         self._has_sent_headers = False
-        # Whether the responses are compressed with gzip.
         self._compresses = False
         # Whether the call has ended: its status was sent, or the caller has gone.
         self._closed = False
@@ -147,7 +140,6 @@ class ServerCall:
             self._wake()
 
     def _new_message_buffer(self) -> MessageBuffer:
-        # The request's grpc-encoding header says whether the caller may compress its messages.
         requests_may_be_compressed = self.request_headers.is_compressible
         return MessageBuffer(
             self.connection.sender,
@@ -165,8 +157,8 @@ class ServerCall:
     def expire_if_incomplete(self) -> None:
         """Fails the call if its handler has not started, because its single request is still incomplete.
 
-        The connection has a periodic timer, and calls this for each call that has been open for at least one
-        whole period.
+        This is called for each call that has been open for at least one whole period of the connection's
+        timer.
         """
         if self.task is None:
             self.fail(Code.DEADLINE_EXCEEDED, "the request did not end in time")
@@ -215,7 +207,6 @@ class ServerCall:
     async def _run_unary(self, message: bytes) -> None:
         method = self.method
         try:
-            # `parsed` decodes the message, and raises BadMessage if it cannot.
             response = await method.handler(parsed(message, method.decode), self)
             if type(response) is not bytes:
                 response = method.encode(response)
@@ -229,7 +220,6 @@ class ServerCall:
         if size > self.server.response_bytes_max:
             self._finish(*self._too_large(size), trailing=())
             return
-        # `framed` adds gRPC's prefix of PREFIX_BYTES: a flag for compression, and the length.
         data = framed(response, self._compresses)
         trailers = (
             grpc_headers.trailers_block(Code.OK, "", self._trailing)
@@ -241,7 +231,7 @@ class ServerCall:
             sender.send_data(stream, data)
             sender.send_headers(stream, trailers, end=True)
         else:
-            # `respond` sends the headers, the data and the trailers, and is faster than three separate calls.
+            # `respond` is faster than sending the headers, the data and the trailers separately.
             sender.respond(stream, grpc_headers.DEFAULT_RESPONSE_BLOCK, data, trailers)
         self._close_after_response()
 
@@ -332,7 +322,6 @@ class ServerCall:
     async def send_initial_metadata(self, metadata: Metadata) -> None:
         if not self._has_sent_headers and not self._closed:
             self._has_sent_headers = True
-            # COMPRESSED is a (key, value) pair that a handler adds to ask for gzip-compressed responses.
             if COMPRESSED in metadata:
                 self._compresses = self.request_headers.accepts_gzip
                 if not self._compresses:
@@ -369,7 +358,7 @@ class ServerCall:
         except BadMessage as bad:
             self.fail(bad.code, bad.reason)
             raise CallError(bad.code, bad.reason) from None
-        # Taking a message may have added a WINDOW_UPDATE frame to `output`, the sender's unsent frames.
+        # Taking a message may have queued a WINDOW_UPDATE frame.
         if self.connection.sender.output:
             self.connection.flush_soon()
         return message
@@ -386,7 +375,6 @@ class ServerCall:
         if not self._has_sent_headers:
             self._has_sent_headers = True
             connection.sender.send_headers(self.stream, grpc_headers.DEFAULT_RESPONSE_BLOCK)
-        # `send_data` returns False if flow control has made it queue some of the data.
         if connection.sender.send_data(self.stream, framed(message, self._compresses)):
             connection.flush_soon()
             # Yield after a large message, so that it is flushed before the handler produces more.

@@ -2,9 +2,7 @@
 
 For each new stream it creates an object that becomes the stream's `owner` and receives its events: a
 `ServerCall` for a gRPC call, and for any other request an `Http2Request`, or a `RejectedRequest` if the port
-serves only gRPC. The base class does the I/O and the keep-alive. Its `http2` is the protocol's state machine,
-and its `sender` queues the frames of streams. ServerState is what all connections of a server share: the
-methods, the limits, the memory budget, and the open connections and calls.
+serves only gRPC. The base class does the I/O and the keep-alive.
 """
 
 import asyncio
@@ -30,8 +28,6 @@ def _cancel_owner(stream: Http2Stream) -> None:
 
 
 class ServerConnection(BaseConnection):
-    """The server's side of one client's connection."""
-
     def __init__(self, server: ServerState) -> None:
         super().__init__(client=False, limits=server.limits, keepalive=server.keepalive, memory=server.memory)
         self.server = server
@@ -56,7 +52,6 @@ class ServerConnection(BaseConnection):
 
         Open calls continue.
         """
-        # This queues a GOAWAY and a ping. The answer to the ping shows that the client has read the GOAWAY.
         self.http2.control.drain()
         self.flush_soon()
 
@@ -65,7 +60,7 @@ class ServerConnection(BaseConnection):
         self.server.connections.pop(self, None)
         # Report that this client will start no more calls, which a stopping server waits for.
         self.server.drained(self)
-        # Cancel in batches with pauses in between, so that many streams do not block the event loop.
+        # In batches, so that many streams do not block the event loop.
         call_in_batches(self.http2.streams.values(), _cancel_owner)
 
     def _check_alive(self) -> None:
@@ -117,7 +112,6 @@ class ServerConnection(BaseConnection):
                 # The client has read the GOAWAY, and will open no more streams.
                 self.server.drained(self)
             elif kind == http2.WRITABLE and owner is not None:
-                # The stream's queued data has been sent, so its writer may continue.
                 owner.on_writable()
         except StreamFailure as failure:
             self.sender.reset(stream, failure.code)
@@ -130,15 +124,11 @@ class ServerConnection(BaseConnection):
         self.flush()
 
     def _begin(self, stream: Http2Stream, headers: RequestHeaders, ended: bool) -> None:
-        """Creates the owner of a new stream.
-
-        `headers.rejection` is None for a gRPC call. For any other request, it is the HTTP error to send if
-        the port serves only gRPC.
-        """
+        """Creates the owner of a new stream."""
         server = self.server
         if headers.rejection is not None and server.web is not None:
-            # `web` is the server's handler for plain HTTP requests. Clients such as curl can be slow to
-            # answer a ping, so WEB_KEEPALIVE has a longer ping interval and timeout than the gRPC settings.
+            # Clients such as curl can be slow to answer a ping, so WEB_KEEPALIVE has a longer ping interval
+            # and timeout than the gRPC settings.
             self._keepalive = WEB_KEEPALIVE
             stream.owner = request = Http2Request(server, self, stream, headers)
             request.start(server.web, ended)

@@ -28,7 +28,7 @@ class _Connection(Protocol):
 
     `go_away` sends GOAWAY, and calls `ServerState.drained` once the client has read it. HTTP/1 has no GOAWAY,
     so there it calls `drained` immediately. `abort` closes the connection at once. `end` first sends the
-    buffered output, and then closes it. `origin` has the connection's socket and authenticated caller.
+    buffered output, and then closes it.
     """
 
     origin: RequestOrigin
@@ -58,9 +58,7 @@ class ServerState:
         self.web = web
         # Creates the protocol of an HTTP/1 connection. The first such connection sets it.
         self.make_http1: Callable[[RequestOrigin], asyncio.Protocol] | None = None
-        # The HTTP/2 limits of each connection, such as its number of open streams.
         self.limits = limits
-        # The settings of the HTTP/2 pings that detect a dead client.
         self.keepalive = keepalive
         # A soft limit on the running calls of all connections together: see `can_accept_call`.
         self.calls_max = calls_max
@@ -70,7 +68,6 @@ class ServerState:
         # An ordered set, oldest connection first.
         self.connections: dict[_Connection, None] = {}
         self.calls: set[_Call] = set()
-        # Counts and limits the bytes that all connections together buffer for their clients.
         self.memory = MemoryBudget()
         self.stopping = False
         # During a shutdown, the connections whose clients have not read the GOAWAY yet, and so may still
@@ -79,7 +76,6 @@ class ServerState:
         self._changed = asyncio.Event()
 
     def ended(self, call: _Call) -> None:
-        """Records that a call has ended."""
         self.calls.discard(call)
         if self.stopping:
             self._changed.set()
@@ -94,7 +90,6 @@ class ServerState:
 
         Returns False if there is none.
         """
-        # `origin.state` is the identity of the caller, or None until one has authenticated.
         oldest = next((each for each in self.connections if each.origin.state is None), None)
         if oldest is not None:
             oldest.abort("too many connections are open")

@@ -1,10 +1,10 @@
 """TCP socket helpers for Orchestra's own gRPC client and server.
 
-They connect and bind sockets, and query the kernel about a connection's state. The keep-alive check, which
-sends HTTP/2 pings, uses that state to tell a slow peer from one that is gone.
+The keep-alive check, which sends HTTP/2 pings, uses the kernel's state of a connection to tell a slow peer
+from one that is gone.
 
-They also set up TCP keep-alives, which detect a dead machine at no cost to this process. The agents'
-connections of a large cluster use them (see `Keepalive.slow_ping_interval_ms`).
+TCP keep-alives detect a dead machine at no cost to this process. The agents' connections of a large cluster
+use them (see `Keepalive.slow_ping_interval_ms`).
 """
 
 import asyncio
@@ -33,8 +33,8 @@ _LAST_RECEIVED: Final = struct.Struct("=52xII")
 def connections_max() -> int:
     """Returns how many connections a server accepts: at most 30% of the limit on file descriptors.
 
-    A control-plane process runs up to three gRPC servers: for Orchestra's API, for Raft, and for the etcd
-    API. Together they must leave some file descriptors for the process's files.
+    A master runs up to three gRPC servers: for Orchestra's API, for Raft, and for the etcd API. Together they
+    must leave some file descriptors for the process's files.
     """
     # Imported here because Windows lacks this module, and clients on Windows use the other functions.
     import resource

@@ -4,8 +4,7 @@ It is used instead of asyncio's TLS support. It lets a server start TLS after it
 bytes, keeps buffers small, and reports why a handshake has failed.
 
 A failure is reported as a phrase that the caller puts after the peer's name, as in "cannot connect to HOST:
-it does not speak TLS". `causes.NO_TLS` and `causes.UNTRUSTED` are such phrases, and `cause_of` makes one from
-an SSLError. An `ExplainedConnectionError` is a ConnectionError with such a phrase as its message.
+it does not speak TLS".
 """
 
 import asyncio
@@ -149,7 +148,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._flush()
             self._refuse(cause_of(error, server_side=self._server_side))
             return
-        # `ALPN` is "h2", the identifier of HTTP/2. Source: RFC 9113 §3.2.
+        # Source: RFC 9113 §3.2.
         if self._tls.selected_alpn_protocol() != ALPN:
             if self._make_http1 is None:
                 self._end_tls()
@@ -177,7 +176,6 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             on_handshake_done(why)
 
     def _decrypt(self) -> None:
-        """Decrypts the received records, and passes the plain text to the protocol."""
         incoming = self._incoming
         tls = self._tls
         parts: list[bytes] = []
@@ -216,7 +214,6 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     # The protocol calls these.
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        """Encrypts and sends."""
         if not self._is_open or not data:
             return
         write = self._tls.write
@@ -261,11 +258,9 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         return not self._is_open or self._raw.is_closing()
 
     def pause_reading(self) -> None:
-        """Receives nothing until resume_reading()."""
         self._raw.pause_reading()
 
     def resume_reading(self) -> None:
-        """Receives again."""
         self._raw.resume_reading()
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:

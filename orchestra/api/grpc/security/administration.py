@@ -1,21 +1,10 @@
 """The Access gRPC service, for administrators: join tokens, users, revocation, and the cluster's keys.
 
-Every master (control-plane server) serves it. `protos/orchestra/pb/access_v1.proto` documents the calls, and
-`trust_v1.proto` the stored records. The terms:
+Every master serves it. `protos/orchestra/pb/access_v1.proto` documents the calls, and `trust_v1.proto` the
+stored records: the `Trust` record with the cluster's stage, and the `Keyring`.
 
-- The *stage* is the progress of a cluster from OPEN (no TLS, no authentication) through PREPARING (masters
-  get keys) and MOVING (nodes get certificates, Secrets are encrypted) to SECURE.
-- The `Trust` record has the cluster's certificate authorities, the masters' public keys, and the stage. Its
-  `encrypted` lists the resources other than Secrets that are encrypted at rest. Below, the word "Secrets"
-  stands for all objects that are encrypted at rest.
-- The `Keyring` has the private keys: those of the authorities, and those that encrypt Secrets. To *publish*
-  it is to give it a new version, and to encrypt a copy for each master.
-- A *join string* lets a new machine in. It has a join token, the public key of the newest authority, and the
-  masters' addresses. The token is a MASTER_TOKEN for a master, or an AGENT_TOKEN for a node's daemon.
-- A master, a node or a Secret is *behind* if it does not use the newest stage or keys yet.
-- The *leader* is the master that runs the controllers.
-
-An error with `not_done=True` tells the client that the call had no effect, so that it is safe to repeat.
+Below, the word "Secrets" stands for all objects that are encrypted at rest. A master, a node or a Secret is
+*behind* if it does not use the newest stage or keys yet.
 """
 
 import contextlib
@@ -53,9 +42,7 @@ _NEXT_STAGE = {OPEN: PREPARING, PREPARING: MOVING, MOVING: SECURE}
 class AccessService:
     """Implements the Access service.
 
-    gate: the master's access control, which has the keys and the cache of credentials.
-    secrets: the key-value store that encrypts objects at rest. Its `pages_to_encrypt` yields those that are
-        not encrypted with the newest key yet.
+    secrets: the key-value store that encrypts objects at rest.
     addresses: returns the masters' API addresses.
     members: the masters' Raft group, or None if the store is an external etcd cluster.
     """
@@ -69,15 +56,7 @@ class AccessService:
         members: Members | None,
     ) -> None:
         self._gate = gate
-        # This master's `name`, and its copies of the Trust record and the keyring.
         self._keys = gate.keys
-        # This master's cache of the stored credentials and the Trust record. Its methods:
-        # - `members` returns the masters' names.
-        # - `catch_up` waits until the cache has all writes that the store has made so far.
-        # - `wait_ready` does the same, and then waits until this master has the newest keyring. It raises an
-        #   error before the stage MOVING.
-        # - `change_trust(edit)` calls `edit` with copies of the Trust record and the keyring, and stores the
-        #   edited record. It retries after a conflicting write.
         self._credential_cache = gate.credential_cache
         self._credentials = CredentialManager(gate.credential_cache)
         self._objects = objects
@@ -90,7 +69,6 @@ class AccessService:
     ) -> pb.CreateJoinTokenResponse:
         await self._credential_cache.wait_ready()
         if request.master and self._members is not None:
-            # Fails if some master has no address at which a new master could reach it.
             self._members.check_reachable()
         type_ = Credential.MASTER_TOKEN if request.master else Credential.AGENT_TOKEN
         template = Credential(type=type_, name=request.description, uses_max=request.uses)
@@ -131,7 +109,7 @@ class AccessService:
         name = getattr(request, target_type)
         if target_type == "master":
             await self._revoke_master(name)
-            # Revoking a master also revokes every join token of the cluster. JOIN_TOKENS are their two types.
+            # Revoking a master also revokes every join token of the cluster.
             revoked = await revoke(lambda each: each.type in JOIN_TOKENS)
             # The WireGuard key on the same disk would give access to every node and pod.
             if await self._is_mesh_member(name):
@@ -162,7 +140,6 @@ class AccessService:
             )
         if self._members is not None and name in self._credential_cache.members():
             await self._members.remove(api.MemberRequest(member=name))
-        # `former` lists the masters that have been removed already.
         elif name not in (*self._keys.trust.masters, *self._keys.trust.former):
             raise NotFound(f'master "{name}" not found: see `orchestra member list`', name=name)
 
@@ -192,8 +169,6 @@ class AccessService:
         trust = self._keys.trust
         if trust.stage == OPEN:
             return pb.SecurityStatus()
-        # `version` identifies the current set of trusted CA certificates. A node's credential has the
-        # `version` of the set that the node has stored.
         version = trusts.authorities_version(trust)
         nodes = {node.metadata.name for node in (await self._objects.list(NODE)).items}
         node_credentials = [
@@ -204,10 +179,8 @@ class AccessService:
             nodes &= {each.name for each in node_credentials}
         return pb.SecurityStatus(
             stage=trust.stage,
-            # Whether the caller is a trusted process on this machine, which needs no credentials.
             caller_is_local=await self._gate.is_local(context),
-            # A `founding` CA is temporary, and is not shown. The first masters of a new cluster derive it
-            # from a shared token, only to authenticate each other.
+            # A `founding` CA is temporary, and is not shown.
             authorities=[each for each in trust.authorities if not each.founding],
             masters_behind=trusts.masters_behind(trust, self._credential_cache.members()),
             nodes_behind=sorted(nodes - {each.name for each in node_credentials if each.version == version}),
@@ -296,12 +269,9 @@ class AccessService:
         key = request.public_key
         # Raises BadRequest for a malformed key.
         load_public_key(key)
-        # `checked_join` validates the name, and logs whether the join succeeds. It yields the id of the
-        # caller's join token, or "" for an administrator, who needs none.
         with checked_join(self._gate, name, context) as token_id:
             if self._members is not None:
                 self._members.check_reachable()
-                # A member is `started` if it has run at least once.
                 if any(each.name == name and each.started for each in self._members.list_members().members):
                     raise AlreadyExists(f"the cluster already has a master named {name}")
             before = self._keys.trust.masters.get(name)

@@ -1,12 +1,9 @@
 """The Identity gRPC service: issues certificates to nodes, and tokens of ServiceAccounts.
 
-A node's agent calls `Join` once with a join token (like Kubernetes' bootstrap token), `Renew` to get a new
-certificate when the certificate authority is rotated, and `CreateToken` for the tokens that its pods mount.
-It calls `IssueServingCertificate` for the kubelet's API. Users call `CreateToken`, too.
-Any master (control-plane server) serves the calls, which `protos/orchestra/pb/identity_v1.proto` documents.
-
-`CALLER` is a context variable with the authenticated caller of the current RPC. Its `credential` is the ID of
-the stored credential, such as a join token or a node's key, with which the caller has authenticated.
+An agent calls `Join` once with a join token, `Renew` to get a new certificate when the certificate authority
+is rotated, `CreateToken` for the tokens that its pods mount, and `IssueServingCertificate` for the kubelet's
+API. Users call `CreateToken`, too. Any master serves the calls, which `protos/orchestra/pb/identity_v1.proto`
+documents.
 """
 
 import contextlib
@@ -75,10 +72,7 @@ def checked_join(gate: Gate, name: str, context: Context) -> Iterator[str]:
 class IdentityService:
     """Implements the Identity service.
 
-    gate: the master's access control. It has the keys that sign certificates and tokens, and the cache of
-        the stored credentials.
-    hub: returns the AgentHub, which serves the node agents' connections. Only its informers are used here.
-        It returns None unless this master is the leader (the master that runs the controllers).
+    hub: returns the hub, or None unless this master leads. Only its informers are used here.
     master_addresses: returns the HOST:PORT of each master's API.
     shared_hosts: the virtual IPs and the host of --cluster-address, which lead to any master.
     """
@@ -130,10 +124,7 @@ class IdentityService:
             return keys.has_keyring and request.version != authorities_version(keys.trust)
 
         caller = CALLER.get()
-        # Wait until this master can issue certificates. A cluster that began without TLS is secured in the
-        # stages OPEN, PREPARING, MOVING and SECURE, and nodes get certificates from MOVING on. `trust` is the
-        # stored record with that stage and the CA certificates. `has_keyring` means that this master has the
-        # certificate authority's private keys.
+        # Wait until this master can issue certificates.
         await keys.wait_until(lambda: keys.trust.stage >= MOVING and keys.has_keyring)
         # Wait for the latest changes. A stale cache may have CA certificates that the caller has replaced.
         await self._gate.credential_cache.catch_up()
@@ -145,8 +136,7 @@ class IdentityService:
         await label_if_on_master(
             self._gate, self._objects, self._master_addresses(), caller.user.node, context.peer()
         )
-        # `authorities_version` identifies the cluster's current CA certificates, and `request.version` those
-        # that the node has. If they are the same, record that in the node's credential, so that
+        # If the node has the cluster's current CA certificates, record that in its credential, so that
         # administrators can see which nodes are up to date.
         if request.version == authorities_version(keys.trust):
             await self._credentials.confirm_version(credential.id, request.version)
@@ -171,7 +161,6 @@ class IdentityService:
         caller = CALLER.get()
         namespace = request.namespace
         name = request.service_account
-        # The name of the calling node, or "" for any other caller.
         node = caller.user.node
         if not node or not request.pod:
             # A node's request for a pod is authorized by `_pod_to_bind` instead.
@@ -201,7 +190,6 @@ class IdentityService:
             return pb.TokenResponse()
         if node and pod is not None and not request.audiences:
             # Automounting usually adds a projected volume, but the pods of Orchestra 0.4.0 lack it.
-            # `wants_token` evaluates automountServiceAccountToken of the pod, or else of its account.
             is_wanted = wants_token(pod.spec, account) or await pod_has_audience(self._objects, pod, "")
             if not is_wanted:
                 raise Forbidden(f'the pod "{request.pod}" mounts no token of ServiceAccount "{name}"')
@@ -274,8 +262,7 @@ class IdentityService:
         from orchestra.control.controllers.auth.service_accounts import create_default_account
 
         # The first pod of a new namespace may come before the controller has created the account. The caller
-        # may have no right to create it. `guarded` returns a store that writes as the master itself, and
-        # `guards` would be extra preconditions for each write.
+        # may have no right to create it. So the master writes as itself.
         store_without_caller_checks = self._objects.guarded(guards=())
         await create_default_account(store_without_caller_checks, namespace)
         return await self._objects.get(SERVICE_ACCOUNT, namespace, name)

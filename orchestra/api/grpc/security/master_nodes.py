@@ -2,8 +2,8 @@
 
 Workloads that select this label often have wide permissions, and a labeled node may have a master's address
 in its serving certificate. So a node may not set it, and its word about its own address is not enough: it
-must also have a master's name, and connect from a master's address. `identity.py` calls this module whenever
-an agent connects. A Node is labeled only once, so an administrator can change or remove the label.
+must also have a master's name, and connect from a master's address. A Node is labeled only once, so an
+administrator can change or remove the label.
 """
 
 import contextlib

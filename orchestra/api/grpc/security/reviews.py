@@ -1,8 +1,7 @@
 """The Reviews gRPC service: questions about users and their permissions, and sign-in to the dashboard.
 
 It is the gRPC counterpart of Kubernetes' SelfSubjectReview, SubjectAccessReview, SelfSubjectRulesReview and
-TokenReview. `protos/orchestra/pb/access_v1.proto` documents the calls. The context variable CALLER holds the
-authenticated user of the current call.
+TokenReview. `protos/orchestra/pb/access_v1.proto` documents the calls.
 """
 
 from typing import TYPE_CHECKING
@@ -27,12 +26,6 @@ _CERTIFICATES_BYTES_MAX = 8 << 10
 
 
 class ReviewsService:
-    """Implements the Reviews service with `gate`, the API server's authenticator and authorizer.
-
-    `gate.credential_cache` reads and writes the credentials in the cluster's store, including the dashboard's
-    sessions. `gate.keys` has the cluster's keys and trusted CAs.
-    """
-
     def __init__(self, gate: Gate) -> None:
         self._gate = gate
 
@@ -76,7 +69,6 @@ class ReviewsService:
                 names=rule.resourceNames,
                 paths=rule.nonResourceURLs,
             )
-        # `page_of` returns the page that the request asks for, and the token of the next page or "".
         rules, token = page_of(response.rules, request)
         return pb.RulesResponse(rules=rules, continue_token=token)
 

@@ -1,14 +1,9 @@
-"""The rights that a caller needs for each method of the gRPC API of a master (a control plane server).
+"""The rights that a caller needs for each method of a master's gRPC API.
 
-A right is a permission such as "get this pod", expressed as RBAC `Attributes`. An `AccessRule` returns the
-rights for one request, and access control checks all of them before the handler runs. EVERYTHING is the right
-that only a cluster-admin has. A master refuses to start if one of its methods has no rule.
+Access control checks all rights of a request before the handler runs. A master refuses to start if one of its
+methods has no rule.
 
-`any_user` is the rule that every authenticated caller passes. `requires_orchestra_right` asks for a right in
-Orchestra's own API group, where `members` are the masters and `snapshots` are backups of the store. An agent
-is the node daemon, like the kubelet. CONNECT_AGENT is the right to connect as one. If its `name` is set, it
-is the right to act for the node of that name. JOIN_AGENT and JOIN_MASTER are the rights to join the cluster
-as a node or as a master.
+In Orchestra's own API group, `members` are the masters and `snapshots` are backups of the store.
 """
 
 from collections.abc import Mapping, Sequence
@@ -121,12 +116,8 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         # Returns the data for the kubelet's stats and metrics endpoints.
         "Stats": _named_rule(Attributes("get", "", "nodes", subresource="proxy"), "name"),
     },
-    # Overview, Why and WhyUrl summarize the cluster, and explain an object's state and a URL's routing.
-    # History returns the resource usage and events of the last 24 hours, and Claims the disk usage of claims.
-    # ListTraffic and AccessLog return the rates of routes' requests, and a route's log lines.
-    # These handlers omit or refuse what the caller may not read. With CopyHistory a master copies the history
-    # from the leader, and with AddMarks it tells the leader which objects users have changed. These two
-    # handlers refuse callers that are not masters.
+    # The handlers omit or refuse what the caller may not read. Those of CopyHistory and AddMarks refuse
+    # callers that are not masters.
     "insight.v1.Insight": dict.fromkeys(
         (
             "Overview",
@@ -156,15 +147,13 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "PromoteMember": _admin_rule("update", "members", "member"),
         "MoveLeader": _admin_rule("update", "members", "member"),
         "Snapshot": requires_orchestra_right("get", "snapshots"),
-        # Orchestra has its own CA for HTTPS sites under private host names, such as app.lan. This returns the
-        # CA's certificate, which is public.
+        # The certificate of the home CA is public.
         "HomeRoot": any_user,
-        # Returns the webhooks and APIServices that do not work.
         "CheckExtensions": lambda request: [
             Attributes("list", kind.group, kind.plural) for kind in _EXTENSIONS
         ],
     },
-    # The WireGuard mesh between sites. An invited machine can reach every node and pod.
+    # An invited machine can reach every node and pod.
     "sites.v1.Sites": {
         "Status": requires_right(READ_MESH),
         "SetEncryption": _admin_rule("update", "mesh"),
@@ -185,7 +174,6 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
     },
     "backups.v1.Backups": {
         "Read": _read_backup_rule,
-        # HasVolume asks whether a volume's data is still on its node. PutVolume uploads it from a backup.
         "HasVolume": requires_orchestra_right("get", "snapshots"),
         "PutVolume": _admin_rule("update", "snapshots"),
         "RunRestic": _admin_rule("update", "snapshots"),
@@ -200,28 +188,21 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "BackUp": _admin_rule("create", "snapshots"),
     },
     "agent.v1.Agents": {
-        # Session is an agent's long-lived stream, and its handler checks the name of the node that registers.
-        # The Push calls deliver logs, exec streams and resource usage that a master has asked for. They must
-        # present a random ID that was sent only to that node.
+        # Session's handler checks the name of the node that registers. The Push calls must present a random
+        # ID that was sent only to that node.
         **dict.fromkeys(("Session", "PushLog", "PushStream", "PushUsage"), requires_right(CONNECT_AGENT)),
-        # If an agent dies, the process that started the node's containers reports that they are still
-        # running. It calls Vouch, which returns at once, or Attend, which stays open while there is no agent.
         **dict.fromkeys(("Vouch", "Attend"), _named_rule(CONNECT_AGENT, "node")),
-        # Returns other nodes from which the layers of an image can be downloaded.
         "FindImage": requires_right(CONNECT_AGENT),
         "ReportKeptLogs": _named_rule(CONNECT_AGENT, "node"),
     },
     "identity.v1.Identity": {
         "Join": _named_rule(JOIN_AGENT, "name"),
-        # Sends a node its new certificate when the present one is out of date.
         "Renew": requires_right(CONNECT_AGENT),
         "IssueServingCertificate": requires_right(CONNECT_AGENT),
         # The handler checks the rights, which differ for nodes and users.
         "CreateToken": any_user,
     },
     "access.v1.Reviews": {
-        # Authorities returns the CA certificates. CreateSession and EndSession are the dashboard's login and
-        # logout.
         **dict.fromkeys(("WhoAmI", "CanI", "Rules", "Authorities"), any_user),
         **dict.fromkeys(("CreateSession", "EndSession"), any_user),
         "ReviewAccess": _review_access_rule,
@@ -243,13 +224,9 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "ListCredentials": requires_orchestra_right("list", "credentials"),
         "Revoke": _admin_rule("delete", "credentials", "token", "user", "node", "master"),
         "Status": requires_orchestra_right("get", "security"),
-        # Secure turns on authentication in a cluster that has none. RotateAuthority replaces the cluster's
-        # CA. RotateSecretKey replaces the key that encrypts Secrets. Encrypt turns on encryption at rest for
-        # resources other than Secrets.
         **dict.fromkeys(
             ("Secure", "RotateAuthority", "RotateSecretKey", "Encrypt"), _admin_rule("update", "security")
         ),
-        # Returns the keys that are needed to restore backups.
         "ExportKeyring": _admin_rule("export", "keyrings"),
         "JoinMaster": _named_rule(JOIN_MASTER, "name"),
     },
@@ -257,9 +234,8 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
 
 
 def rules_for(kinds: Registry) -> Mapping[str, AccessRule]:
-    """Returns the rule of each method, by its gRPC path. `kinds` has the kinds that the master serves."""
+    """Returns the rule of each method, by its gRPC path."""
     return {
-        # The keys of RIGHTS are the names of the methods that work on any kind, such as Get and List.
         **{f"/orchestra.api.v1.Objects/{method}": access_rule_for(kinds, method) for method in RIGHTS},
         **{
             f"/orchestra.{service}/{method}": rule

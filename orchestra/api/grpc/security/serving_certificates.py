@@ -1,4 +1,4 @@
-"""Issues the certificates with which nodes serve the kubelet's API, for `Identity.IssueServingCertificate`.
+"""Issues the certificates with which nodes serve the kubelet's API.
 
 Kubernetes has a CertificateSigningRequest for this, which somebody must approve. Here the checks of
 `security/auth/serving_names.py` take the place of the approval, and nothing is stored.

@@ -1,16 +1,16 @@
 """The gRPC service SignIn: the cluster-wide OpenID Connect setting, and a master's part in logging in.
 
-A master is a control plane server. It talks to the provider on behalf of `orchestra login`, so that the
-client secret stays in the cluster. Those methods need no credentials, so they are rate-limited for each
-client host here, and in total in `oidc/fetching.py`. They serve only the flows of a command line: the code
-flow with a loopback redirect, and the device flow.
+A master talks to the provider on behalf of `orchestra login`, so that the client secret stays in the cluster.
+Those methods need no credentials, so they are rate-limited for each client host here, and in total in
+`oidc/fetching.py`. They serve only the flows of a command line: the code flow with a loopback redirect, and
+the device flow.
 
 The refresh token that a client gets is the provider's, encrypted with a key of the cluster. So a refresh
 token from elsewhere cannot be redeemed here, and one provider's token is never sent to another.
 
 Logins, renewals and refusals are audited. The provider's error texts appear only in the master's logs.
 
-Few clusters use this service, so `sign_in_loader.py` imports this module at the first call.
+Few clusters use this service, so this module is imported at the first call.
 """
 
 import asyncio

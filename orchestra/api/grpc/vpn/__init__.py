@@ -1,7 +1,6 @@
 """The gRPC service of the VPN for laptops and phones, which `vpn_v1.proto` documents.
 
-Every master registers `VpnService`, which imports the implementation at its first call. `handlers.py` has
-that implementation, and `gateways.py` decides without I/O which node is the gateway and how it is reached.
+Every master registers `VpnService`, which imports the implementation at its first call.
 """
 
 from collections.abc import Callable

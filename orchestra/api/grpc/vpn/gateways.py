@@ -1,6 +1,6 @@
 """Chooses and validates the VPN's gateway: its node, the endpoint that clients dial, and the clients' range.
 
-`handlers.py` calls this module, which does no I/O.
+It does no I/O.
 """
 
 from collections.abc import Iterable, Sequence

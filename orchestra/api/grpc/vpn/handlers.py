@@ -1,8 +1,8 @@
 """Implements the gRPC service of the VPN for laptops and phones, on any master.
 
 A master stores a change itself, because only it knows which credential authenticated the caller. The leader
-then sends the change to the gateway's agent (`control/agents/feeds/vpn.py`). To learn the gateway's key, and
-whether a change is in effect, the master queries that agent through the leader.
+then sends the change to the gateway's agent. To learn the gateway's key, and whether a change is in effect,
+the master queries that agent through the leader.
 """
 
 import asyncio
@@ -53,7 +53,7 @@ def _check_name(name: str) -> None:
 class VpnHandlers:
     """The methods of the service, each of which may raise ApiError.
 
-    `hub` returns the agents' sessions, or None unless this process leads. `forwarding` calls the leader.
+    `hub` returns None unless this master leads.
     """
 
     def __init__(
@@ -119,7 +119,6 @@ class VpnHandlers:
         )
 
     async def get_gateway(self) -> pb.GatewayStatus:
-        """Returns the gateway's settings and state."""
         await self._credentials.catch_up()
         gateway = self._stored_gateway()
         return await self._gateway_status(gateway, await self._state(gateway.node))

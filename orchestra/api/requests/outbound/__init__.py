@@ -1,9 +1,7 @@
 """A master's HTTPS client for webhooks and aggregated API servers, which are addressed by URL or by Service.
 
-A master is a control plane server, and an agent is a node's daemon. `resolver.py` resolves a Service to its
-endpoints, and `dialer.py` connects to one, directly or through an agent. `tls.py` and `http_connection.py`
-speak TLS and HTTP/1.1, and `pools.py` reuses the connections. These modules are not imported until the first
-request is sent, because many clusters have no webhooks or aggregated servers.
+Its modules are not imported until the first request is sent, because many clusters have no webhooks or
+aggregated servers.
 """
 
 from collections.abc import AsyncGenerator, Awaitable, Callable
@@ -23,8 +21,7 @@ if TYPE_CHECKING:
 class Outbound:
     """Sends a master's requests to webhooks and aggregated servers, which are both "extension servers".
 
-    pod_streams: opens tunnels to pods through the nodes' agents. Each tunnel also passes through the leader,
-        the one master that runs the controllers.
+    pod_streams: opens tunnels to pods through the nodes' agents. Each tunnel also passes through the leader.
     leader_changed: a function that waits until another master becomes the leader. The tunnels are closed when
         it returns. Pass None to not watch for that.
     """
@@ -38,7 +35,7 @@ class Outbound:
         self._pool_arguments = objects, pod_streams, leader_changed
         self._pools: ConnectionPools | None = None
         # Returns the client certificate for aggregated servers (Kubernetes' front-proxy certificate), or None
-        # if there is none. `master/run.py` assigns the real function to this attribute at startup.
+        # if there is none. The real function is assigned at startup.
         self.front_proxy: Callable[[], Tls | None] = lambda: None
 
     async def pools(self) -> "ConnectionPools":
@@ -79,6 +76,5 @@ class Outbound:
                 yield line
 
     async def close(self) -> None:
-        """Closes all connections."""
         if self._pools is not None:
             await self._pools.close()

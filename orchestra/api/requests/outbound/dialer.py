@@ -1,8 +1,8 @@
-"""The TCP connections from a master to webhooks and aggregated servers, which `pools.py` keeps for reuse.
+"""The TCP connections from a master to webhooks and aggregated servers.
 
-A master is a control plane server. `dial` connects directly. A connection to a pod is instead a tunnel with
-two relays: first the leader (the elected master), then the node agent (Orchestra's kubelet) of the pod's
-node. `BackgroundConnection` keeps a direct connection or a tunnel open beyond the request that created it.
+`dial` connects directly. A connection to a pod is instead a tunnel with two relays: first the leader, then
+the agent of the pod's node. `BackgroundConnection` keeps a direct connection or a tunnel open beyond the
+request that created it.
 """
 
 import asyncio
@@ -32,15 +32,14 @@ class BackgroundConnection:
     """
 
     def __init__(self, connector: Connector, leader_changed: Callable[[], Awaitable[None]] | None) -> None:
-        # The received bytes that have not been read. `end()` marks end-of-file, after which they can still be
-        # read. `discard()` marks end-of-file and drops them.
+        # The received bytes that have not been read.
         self._inbox = Pipe()
         self._connection: ByteStream | None = None
         # Set once the attempt to connect has succeeded or failed.
         self._connect_finished = asyncio.Event()
         self._failure: Exception | None = None
-        # The task gets an empty context. Otherwise it would inherit CALLER, the context variable with the
-        # user whose API request happened to open this connection.
+        # The task gets an empty context. Otherwise it would inherit CALLER, the user whose API request
+        # happened to open this connection.
         self.task = asyncio.create_task(
             self._run(connector, leader_changed), name="outbound", context=contextvars.Context()
         )
@@ -74,7 +73,6 @@ class BackgroundConnection:
                 await self._connection.write(data)
 
     def close(self) -> None:
-        """Closes the connection."""
         self._inbox.discard()
         cancel_and_forget(self.task)
 
@@ -86,7 +84,6 @@ class BackgroundConnection:
         # Any API call that `connector` makes runs with the master's own identity, not a user's.
         CALLER.set(MasterCaller())
         try:
-            # `first_of` runs its arguments as tasks until one of them ends, and cancels the others.
             if leader_changed is None:
                 await first_of(self._receive(connector))
             else:
@@ -105,10 +102,10 @@ class BackgroundConnection:
 
 
 async def _fail_after(leader_changed: Callable[[], Awaitable[None]]) -> None:
-    # StoreUnavailable: this master cannot reach the cluster's database, and so cannot tell who the leader is.
+    # This master cannot reach the store, and so cannot tell who the leader is.
     with suppress(StoreUnavailable):
         await leader_changed()
-    # `not_done=True` means that the attempt had no effect, so `pools.py` may try to connect again.
+    # With `not_done`, the pool may try to connect again.
     raise Unavailable("the leading master has changed", not_done=True)
 
 
@@ -147,8 +144,6 @@ async def dial(host: str, port: int) -> AsyncIterator[ByteStream]:
         unused.close()
 
     attempts = [partial(connect, str(socket_address[0])) for *_, socket_address in address_infos]
-    # The attempts start at short intervals, and an OSError counts as a failed one. `discard` closes the
-    # further connections that succeed.
     _, connection = await first_to_succeed(attempts, (OSError,), discard)
     with closing(connection):
         yield connection

@@ -1,7 +1,4 @@
-"""An HTTP/1.1 client connection to a webhook or an aggregated API server, for one request at a time.
-
-`pools.py` creates these connections and reuses them.
-"""
+"""An HTTP/1.1 client connection to a webhook or an aggregated API server, for one request at a time."""
 
 import asyncio
 import zlib
@@ -47,8 +44,7 @@ class HttpConnection:
     """One connection. After `send_request`, `status` and `headers` are those of the response.
 
     `endpoint` is the server's address and port. `transport` carries the encrypted bytes: it is a direct TCP
-    connection or, for a server in a pod, a tunnel through the node agent (Orchestra's kubelet) of that pod's
-    node. `transport` reads in a background task, so it notices a disconnect even while idle. `tls` is the TLS
+    connection or, for a server in a pod, a tunnel through the agent of that pod's node. `tls` is the TLS
     session on top of it.
     """
 
@@ -87,7 +83,6 @@ class HttpConnection:
         else:
             self._sender = asyncio.create_task(self._send(head, request))
         while True:
-            # This reads from `tls` until h11 has parsed its next event.
             event = await next_event(http, self.tls)
             assert isinstance(event, h11.Response | h11.InformationalResponse)
             # Skip informational responses, except for 101 Switching Protocols.
@@ -126,8 +121,7 @@ class HttpConnection:
             async for piece in pieces:
                 body += piece
                 if len(body) > _LARGE_RESPONSE_BYTES:
-                    # A large body grows the heap, so schedule a garbage collection and a release of free
-                    # memory to the operating system.
+                    # A large body grows the heap.
                     release_memory_soon()
                     async with large_reads:
                         try:
@@ -174,12 +168,10 @@ class HttpConnection:
         """Prepares for another request, and returns whether the connection can carry one."""
         with suppress(h11.LocalProtocolError):
             self._http.start_next_cycle()
-            # `is_drained` means that no received data is unread.
             return not self.early_bytes and self.tls.is_drained and self.transport.is_drained
         return False
 
     def close(self) -> None:
-        """Closes the connection."""
         if self._sender is not None:
             self._sender.cancel()
         self.transport.close()

@@ -1,19 +1,15 @@
-"""The connection pools for the calls of a master (an API server) to webhooks and aggregated API servers.
+"""The connection pools for a master's calls to webhooks and aggregated API servers.
 
-There is one pool for each webhook or aggregated API server, called a "server" here (`ExtensionServer`). The
-pool resolves the server to its endpoints (each a `ServiceEndpoint`: address, port and pod), balances requests
-over them round-robin, retries where that is safe, and keeps idle connections. A "stream" is a long-running
-request, such as a watch.
-
-A connection to a pod is a tunnel through the agent (Orchestra's kubelet) of the pod's node. The tunnel passes
-through the leader, which is the master that the agents are connected to. `PodStreams` opens such tunnels. A
-`BackgroundConnection` is a tunnel or a direct TCP connection, with a task that keeps reading from it.
+There is one pool for each such server. The pool resolves the server to its endpoints, balances requests over
+them round-robin, retries where that is safe, and keeps idle connections. A "stream" is a long-running
+request, such as a watch. A connection to a pod is a tunnel through the leader and the agent of the pod's
+node.
 
 Unlike Kubernetes, Orchestra can scale a server's pods to zero while they are idle. They are then "asleep". A
-call wakes them and waits. The exception is a call for which the caller sets the context variable
-`IS_ROUTINE`, such as a periodic availability check: it fails instead.
+call wakes them and waits. The exception is a call for which the caller sets `IS_ROUTINE`, such as a periodic
+availability check: it fails instead.
 
-A failed call raises RemoteError, whose attribute `why` is a `FailureCause`.
+A failed call raises RemoteError.
 """
 
 import asyncio
@@ -89,7 +85,6 @@ class _PoolKey(NamedTuple):
     """The key of a pool. Only calls with equal keys share connections."""
 
     server: ExtensionServer
-    # The client certificate that the master presents, if any.
     client_certificate: Tls | None
     # Users' requests to an aggregated server have their own pool, so that they cannot delay the master's
     # availability checks.
@@ -233,7 +228,6 @@ class ConnectionPools:
             self._remove_if_unused(pool)
 
     async def close(self) -> None:
-        """Closes all connections."""
         transports = tuple(self._transports)
         for transport in transports:
             transport.close()
@@ -260,18 +254,15 @@ class ConnectionPools:
         awake until `exit_stack` is closed.
         """
         server = pool.server
-        # A request is repeatable if it does no harm when the server gets it twice.
         idle_seconds = IDLE_SECONDS if request.is_repeatable else _FRESH_SECONDS
         is_kept_awake = False
         while True:
             try:
                 if not pool.has_fresh_endpoints():
                     await self._resolve(pool)
-                # `server.service` is the Service's namespace and name, or None for a webhook with a URL.
                 if pool.may_sleep and server.service and not is_kept_awake and not IS_ROUTINE.get():
                     wait_reasons[:] = (_asleep_error(server),)
                     is_kept_awake = True
-                    # Entering this context wakes the pods, and waits until one of them is ready.
                     await exit_stack.enter_async_context(
                         keep_service_awake(self._pod_streams, *server.service, self._leader_changed)
                     )
@@ -328,8 +319,6 @@ class ConnectionPools:
 
         try:
             attempts = [partial(attempt, each) for each in endpoints]
-            # The next attempt starts when one raises RemoteError, or after a short time without a result. If
-            # several succeed, `discard` closes the extra connections.
             _, connection = await first_to_succeed(attempts, (RemoteError,), discard)
             return connection
         except RemoteError:
@@ -361,7 +350,6 @@ class ConnectionPools:
                 direct = BackgroundConnection(dial(endpoint.address, endpoint.port), leader_changed=None)
                 return await self._secure(pool, endpoint, direct)
             try:
-                # The pipe buffers the bytes that are written to the tunnel.
                 tunnel = tunnel_to(self._pod_streams, tunnel_request, outbox=Pipe())
                 return await self._secure(pool, endpoint, BackgroundConnection(tunnel, self._leader_changed))
             except Unavailable as error:
@@ -458,7 +446,6 @@ class _Pool:
             if (
                 connection.endpoint == endpoint
                 and (connection.idle_since or 0) > since
-                # The connection is open, and has no unread data.
                 and connection.transport.is_drained
             ):
                 self.idle.pop(connection).cancel()
@@ -467,7 +454,6 @@ class _Pool:
 
     def release(self, connection: HttpConnection) -> None:
         """Keeps a connection whose response has been read to its end, and closes any other."""
-        # `recycle` prepares the connection for another request, and returns whether it can carry one.
         if not connection.recycle() or connection.endpoint not in self.endpoints:
             connection.close()
             return
@@ -507,7 +493,6 @@ def _to_remote_error(error: Exception, endpoint: ServiceEndpoint, operation: str
         case NotFound():
             return RemoteError(FailureCause.NO_ENDPOINTS, f"{where}: {error}")
         case ApiError():
-            # `not_done` marks an error after which connecting again is safe, such as a change of leader.
             error_type = _TransientError if error.not_done else RemoteError
             return error_type(FailureCause.NO_AGENT, f"{where}: {error}")
         case ssl.SSLError():

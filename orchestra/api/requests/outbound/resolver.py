@@ -1,12 +1,7 @@
 """Resolves a webhook or an aggregated server to its endpoints, and finds the node through which to reach one.
 
-The connection pools in `pools.py` call it. An `ExtensionServer` is such a server. Its `service` is the
-(namespace, name) of its Service, or None if it is given by a host name. A `ServiceEndpoint` is one endpoint:
-an address, a port and possibly a pod.
-
-A master (a control plane server) may have no route to the pod network. So it reaches a pod through a tunnel
-to the agent (like the kubelet) on the pod's node. Unlike in Kubernetes, a Service's pods may "sleep":
-Orchestra scales them to zero while they are idle, and starts them again on demand.
+A master may have no route to the pod network. So it reaches a pod through a tunnel to the agent on the pod's
+node.
 """
 
 from orchestra.base.errors import NotFound
@@ -32,7 +27,7 @@ from orchestra.store.objects.extension_client import ExtensionServer, FailureCau
 async def resolve_endpoints(
     objects: ObjectStore, server: ExtensionServer
 ) -> tuple[list[ServiceEndpoint], bool]:
-    """Returns a server's ready endpoints, and whether its pods may sleep.
+    """Returns a server's ready endpoints, and whether its pods may sleep (be scaled to zero).
 
     The list can be empty only if they may sleep. Raises: RemoteError, ApiError.
     """
@@ -56,10 +51,9 @@ async def resolve_endpoints(
     endpoints = ready_endpoints(service, slices.items, ports[0].name)
     if not endpoints and not service_may_sleep(slices.items):
         # kube-apiserver calls the cluster IP, which falls back on terminating pods that still serve.
-        # `is_last_resort` selects those.
         endpoints = ready_endpoints(service, slices.items, ports[0].name, is_usable=is_last_resort)
-    # `are_connections_held` means that the pods sleep or are waking, so that clients have to wait. Having no
-    # endpoint is then no error: the caller wakes the pods, and calls this function again.
+    # While the pods sleep or are waking, having no endpoint is no error: the caller wakes the pods, and calls
+    # this function again.
     if not endpoints and not are_connections_held(slices.items):
         raise RemoteError(FailureCause.NO_ENDPOINTS, f'no endpoints available for service "{name}"')
     return endpoints, service_may_sleep(slices.items)
@@ -73,7 +67,7 @@ async def tunnel_request_for(
         return None
     namespace, name = server.service
     # The `proxy` field marks the tunnel as a request to services/proxy. Without it, the tunnel would be port
-    # forwarding, for which the node agent also tries 127.0.0.1 in the pod.
+    # forwarding, for which the agent also tries 127.0.0.1 in the pod.
     right = streams.ProxyRight(verb="create", resource="services", name=name)
     # With `for_master`, the tunnel counts against a separate limit on the number of a node's open streams,
     # which users' streams (logs, exec) cannot use up.

@@ -1,9 +1,9 @@
-"""TLS for the API server's calls to webhooks and aggregated API servers.
+"""TLS for a master's calls to webhooks and aggregated API servers.
 
-`pools.py` calls `TlsClient.secure` for each new connection to such a server. A server with a caBundle is
-verified after the handshake by the rules of Go's crypto/x509, so that Orchestra accepts the same certificates
-as kube-apiserver. Without a caBundle, OpenSSL verifies it against the system's CAs. Neither happens if the
-server's `skips_verification` is set, which is the `insecureSkipTLSVerify` of an APIService.
+A server with a caBundle is verified after the handshake by the rules of Go's crypto/x509, so that Orchestra
+accepts the same certificates as kube-apiserver. Without a caBundle, OpenSSL verifies it against the system's
+CAs. Neither happens if the server's `skips_verification` is set, which is the `insecureSkipTLSVerify` of an
+APIService.
 """
 
 import asyncio
@@ -43,7 +43,6 @@ class TlsClient:
         if verifies_ca_bundle and not self._trusted:
             self._trusted = await asyncio.to_thread(read_bundle, server.ca_bundle)
             if not self._trusted:
-                # `bundle_problem` describes why the PEM data has no certificate, or returns "".
                 why = bundle_problem(server.ca_bundle) or "no valid certificate authority data seen"
                 raise RemoteError(FailureCause.CERTIFICATE, f"unable to load root certificates: {why}")
         trusts_system = not server.ca_bundle and not server.skips_verification

@@ -2,5 +2,5 @@
 
 Start with `services.py`, which finds the APIService of a request. `proxy.py` forwards the request,
 `documents.py` fetches each server's discovery and OpenAPI documents, and `discovery.py` merges the servers'
-resources into the discovery documents that Orchestra's own API server returns under `/apis`.
+resources into the discovery documents that a master returns under `/apis`.
 """

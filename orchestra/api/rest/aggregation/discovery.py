@@ -1,7 +1,4 @@
-"""Merges aggregated APIs into the API discovery of the master (Orchestra's API server). It does no I/O.
-
-An aggregated API is a version of a group that an APIService delegates to an extension API server.
-"""
+"""Merges aggregated APIs into a master's API discovery. It does no I/O."""
 
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
@@ -13,8 +10,7 @@ from orchestra.objects.kinds.registry import GROUP_ORDER, version_rank
 if TYPE_CHECKING:
     from orchestra.pb import apiregistration
 
-# Routes (the resources and subresources that the master serves) by group name and then by version. The value
-# is None for a version that an extension server serves.
+# Routes by group name and then by version. The value is None for a version that an extension server serves.
 MergedGroups = Mapping[str, Mapping[str, Sequence[RestRoute] | None]]
 
 
@@ -29,26 +25,20 @@ def merge_groups(
     omitted.
     """
     groups = {name: dict(versions) for name, versions in local_groups.items()}
-    # `is_proxied` is true if the master forwards the API's requests to an extension server. It is false for
-    # the metrics API while that API's server is unavailable, because the master then serves it itself.
+    # `is_proxied` is false for the metrics API while that API's server is unavailable, because the master
+    # then serves it itself.
     for spec in (each.spec for each in services.values() if is_proxied(each)):
         if only_group in (None, spec.group):
             groups.setdefault(spec.group, {})[spec.version] = None
 
     def group_rank(name: str) -> tuple[int, int, str]:
-        """Sorts by highest priority first, then by GROUP_ORDER (unlisted groups last), then by name.
-
-        GROUP_ORDER is the order in which Kubernetes lists its own groups.
-        """
-        # `priorities` takes the name of an APIService, such as "v1.example.com", and returns its
-        # (groupPriorityMinimum, versionPriority). A built-in API, or one with no APIService, has defaults.
+        """Sorts by highest priority first, then by GROUP_ORDER (unlisted groups last), then by name."""
         highest = max(priorities(f"{version}.{name}", services)[0] for version in groups[name])
         return -highest, (*GROUP_ORDER, name).index(name), name
 
     def sorted_versions(name: str) -> list[str]:
         def version_key(version: str) -> tuple[object, ...]:
             _, version_priority = priorities(f"{version}.{name}", services)
-            # `version_rank` gives Kubernetes' order of preference: v2, v1, v2beta1, v1alpha1.
             return -version_priority, version_rank(version), version
 
         return sorted(groups[name], key=version_key)

@@ -1,8 +1,7 @@
 """Fetches the discovery and OpenAPI documents of an APIService's extension API server.
 
-The master (Orchestra's main API server) includes them in its own discovery and OpenAPI responses. It fetches
-them periodically in the background, so that a slow extension server does not delay those responses. The
-`Aggregator` in `services.py` keeps one `ApiServiceDocuments` for each available APIService.
+The master includes them in its own discovery and OpenAPI responses. It fetches them periodically in the
+background, so that a slow extension server does not delay those responses.
 """
 
 import asyncio
@@ -84,14 +83,12 @@ class ApiServiceDocuments:
         return not self._task.done() and revision <= own_revision
 
     def stop(self) -> None:
-        """Stops fetching."""
         self._task.cancel()
 
     async def _refresh_loop(self) -> None:
         while await self._is_api_service_unchanged():
-            # Orchestra can scale an idle server to zero pods, and a call normally scales it up again. A call
-            # that is marked as "routine" does not: it fails with FailureCause.ASLEEP. So a server is scaled
-            # up to fetch missing documents, but never just to refresh them.
+            # A routine call does not wake a server that is scaled to zero. So a server is scaled up to fetch
+            # missing documents, but never just to refresh them.
             with routine_calls(is_routine=self.discovered is not None):
                 await self._fetch()
             await asyncio.sleep(_RETRY_SECONDS if self.discovered is None else _REFRESH_SECONDS)
@@ -99,7 +96,6 @@ class ApiServiceDocuments:
     async def _fetch(self) -> None:
         try:
             response = await self._get(f"/{self.root}", DISCOVERY_BYTES_MAX)
-            # `parse_response` applies the function to the body, in a thread if the body is large.
             self.discovered = await parse_response(response, self._parse_discovery)
         except (RemoteError, ValueError) as error:
             if isinstance(error, RemoteError) and error.why is FailureCause.ASLEEP:
@@ -139,12 +135,9 @@ class ApiServiceDocuments:
 
         Raises: RemoteError if the call fails; ValueError unless the status is 200 or in `other_statuses`.
         """
-        # AS_AGGREGATOR has the identity headers of the user system:kube-aggregator.
         headers = [*AS_AGGREGATOR, ("accept", "application/json")]
         if etag:
             headers.append(("if-none-match", etag))
-        # `remote` is the master's HTTP client for extension servers. `aggregated_server` takes the server's
-        # Service and TLS settings from the APIService.
         response = await self._objects.remote.send(
             aggregated_server(self.service), "GET", path, headers, seconds=_FETCH_SECONDS, limit=bytes_max
         )

@@ -1,7 +1,7 @@
 """The front proxy of the aggregation layer: forwards a request to an APIService's extension API server.
 
-The master (Orchestra's control plane server, which runs this code) has already authenticated and authorized
-the request. It passes the user's identity on in X-Remote-* headers, as kube-apiserver does.
+The master has already authenticated and authorized the request. It passes the user's identity on in
+X-Remote-* headers, as kube-apiserver does.
 """
 
 from typing import TYPE_CHECKING, Final
@@ -39,13 +39,10 @@ async def forward(
     """
     request = call.request
     outbound = await _outbound_request(call)
-    # CURRENT_FLOW_ACCOUNT has this request's state in API Priority and Fairness. Free its seat (concurrency
-    # slot) for other requests, because the extension server may hang, or may itself call our API.
+    # Free this request's seat in API Priority and Fairness, because the extension server may hang, or may
+    # itself call our API.
     CURRENT_FLOW_ACCOUNT.get().release_seat()
     try:
-        # `for_user` selects the pool of connections for users' requests. The master's own availability checks
-        # of the server use a separate pool. UNARY_SECONDS_MAX is the timeout of an ordinary API call. With
-        # `is_stream` it covers only the wait for the response's headers.
         async with pools.exchange(
             aggregated_server(service), outbound, UNARY_SECONDS_MAX, is_stream=is_stream, for_user=True
         ) as connection:
@@ -77,7 +74,6 @@ def identity_headers(user: User) -> Headers:
 async def _outbound_request(call: RestCall) -> OutboundRequest:
     """Builds the request to the extension server from the client's. Raises: BadRequest."""
     request = call.request
-    # `call.target` is the parsed URL, and `request.target` is its text as the client has sent it.
     target = call.target
     path = request.target.partition("?")[0]
     if {".", ".."} & set(unquote(path).split("/")):
@@ -85,7 +81,6 @@ async def _outbound_request(call: RestCall) -> OutboundRequest:
         raise BadRequest('a path may not have the segments "." and ".."')
     length = request.header("content-length")
     upgrade = request.header("upgrade")
-    # Each `read` returns the next chunk of the body, or b"" at its end.
     body = b"" if upgrade else await request.read()
     # The limit on the number of digits keeps `int` from parsing a huge number.
     is_buffered = not body or (length.isdecimal() and len(length) < 10 and int(length) <= _BUFFERED_BYTES_MAX)
@@ -93,19 +88,16 @@ async def _outbound_request(call: RestCall) -> OutboundRequest:
         while more := await request.read():
             body += more
     dropped = ("host", "content-length") if is_buffered else ("host",)
-    # `uri` becomes X-Forwarded-Uri. `escape_target` percent-encodes the characters that HTTP/1.1 forbids.
     headers = [
         (name, value)
         for name, value in forwarded_headers(request, uri=escape_target(path))
         # Drop identity headers that the client has forged. Some servers treat an underscore like a dash.
         if name not in dropped and not name.replace("_", "-").startswith("x-remote-")
     ]
-    # `CALLER` is a context variable with the authenticated client of the current request.
     headers += identity_headers(CALLER.get().user)
     if upgrade:
         headers.append(("connection", "Upgrade"))
     query = f"?{target.query.raw}" if target.query.raw else ""
-    # Whether the request may be retried, because it does no harm if the server gets it twice.
     is_repeatable = request.method in ("GET", "HEAD") and is_buffered and not upgrade
     return OutboundRequest(
         request.method,
@@ -129,8 +121,7 @@ async def _relay_response(request: HttpRequest, connection: HttpConnection) -> N
         return
     try:
         if connection.status == 101:
-            # The protocol was switched, as to WebSocket: copy bytes in both directions from now on.
-            # `early_bytes` were read together with the headers, and `tls` is the byte stream to the server.
+            # The protocol was switched, as to WebSocket.
             await splice(request, connection.headers, connection.early_bytes, connection.tls)
             return
         await request.begin(connection.status, end_to_end_headers(connection.headers))

@@ -1,13 +1,8 @@
 """The aggregation layer's view of APIServices, which delegate an API to an extension API server.
 
-The REST server asks the `Aggregator` whether a request belongs to such an aggregated API, and has it forward
-the request. The `Aggregator` also provides each extension server's *documents*: its discovery information and
-its OpenAPI schemas. An APIService cannot take over a *built-in* API, such as apps/v1. It can take over the
-other APIs that the master (this control plane server) serves: metrics.k8s.io and those of custom resources.
-
-A `RestCall` is one request, and its `target` has what the method and the URL name: the verb, the resource and
-so on. A *route* (`RestRoute`) describes one resource of the REST API, and has its handlers by verb.
-`Outbound.pools()` returns the connection pools through which requests are proxied.
+The `Aggregator` forwards the requests of such an API, and provides each extension server's *documents*: its
+discovery information and its OpenAPI schemas. An APIService cannot take over a *built-in* API, such as
+apps/v1. It can take over the other APIs that a master serves: metrics.k8s.io and those of custom resources.
 """
 
 import asyncio
@@ -167,7 +162,6 @@ class Aggregator:
         return self._documents
 
     def stop(self) -> None:
-        """Stops fetching documents."""
         self.documents(services={})
 
 

@@ -1,7 +1,7 @@
 """Answers POST /compose/v1/plan, which converts a Compose file that was pasted into the dashboard.
 
 It runs `worker.py` as a child process, and gives it the stored objects that the conversion needs, as far as
-the caller may read them. `orchestra.api.rest.assembly` imports this module at the first such request.
+the caller may read them.
 """
 
 import asyncio
@@ -167,7 +167,6 @@ def parse_request(body: bytes, namespace: str) -> PlanRequest:
             raise BadRequest(f"the field {field} must be {_JSON_TYPES[type(default)]}")
     if not all(each is None or _is_image_settings(each) for each in request.images.values()):
         raise BadRequest("each value of the field images must be a response of /compose/v1/image")
-    # `dns_label` returns what is wrong with a name, or None.
     if request.namespace and names.dns_label(request.namespace):
         raise BadRequest("a namespace has up to 63 lower-case letters, digits and hyphens")
     return request

@@ -3,7 +3,7 @@
 The conversion gives each VOLUME of an image a PersistentVolumeClaim, so that its data survives an update.
 Only a node can read an image. So before the dashboard deploys a project, it asks here for each image, and
 passes the settings on in its next `PlanRequest`. `orchestra compose up` asks the nodes in the same way, and
-needs the same permissions. `orchestra.api.rest.assembly` imports this module at the first request.
+needs the same permissions.
 """
 
 import asyncio

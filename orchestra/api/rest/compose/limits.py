@@ -1,4 +1,4 @@
-"""Limits the concurrent requests to the endpoints for pasted Compose files, `handler.py` and `images.py`."""
+"""Limits the concurrent requests to the endpoints for pasted Compose files."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager

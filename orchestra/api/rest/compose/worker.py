@@ -1,8 +1,8 @@
 """The child process that converts one Compose file that was pasted into the dashboard.
 
-`handler.py` starts it, and `messages.py` describes their exchange. In a process of its own, the conversion
-cannot stall the master's event loop, can be killed, and leaves no code in the master's memory. The loader
-gets only the pasted texts: no file of this machine, and no environment variable.
+`messages.py` describes its exchange with the master. In a process of its own, the conversion cannot stall the
+master's event loop, can be killed, and leaves no code in the master's memory. The loader gets only the pasted
+texts: no file of this machine, and no environment variable.
 """
 
 import json

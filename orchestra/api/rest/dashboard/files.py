@@ -1,6 +1,6 @@
 """The static files of the web dashboard, with their security and caching headers.
 
-`handler.py` serves them. Each file is read from PAGE_FOLDER once, and kept in memory compressed.
+Each file is read from PAGE_FOLDER once, and kept in memory compressed.
 """
 
 import base64

@@ -2,7 +2,7 @@
 
 The REST API is repeated under this prefix so that a reverse proxy needs to forward only one path. The files
 are public. The page sends its session token in a header, never in a cookie, so that no other site can make a
-browser use the token. `orchestra.master.web` imports this module at the first request for /dashboard.
+browser use the token.
 """
 
 import asyncio
@@ -37,8 +37,8 @@ _NO_STORE: Final = ("cache-control", "no-store")
 class Dashboard:
     """The HTTP handler of the dashboard.
 
-    `api` is the handler of the REST API. `gate` is the access control of this master (control plane server).
-    `objects` is for signing in through a provider, which needs the keys in a Secret.
+    `api` is the handler of the REST API. `objects` is for signing in through a provider, which needs the keys
+    in a Secret.
     """
 
     def __init__(self, api: HttpHandler, gate: Gate, objects: ObjectStore) -> None:
@@ -93,10 +93,8 @@ class Dashboard:
                 "a link is checked with GET, and a session is begun with POST and ended with DELETE"
             )
         connection = request.origin
-        # `WebContext.token` extracts the bearer token from the Authorization header.
         credential = WebContext(request).token
         cluster_requires_authentication = self._gate.keys.is_secure
-        # `is_local` tests whether a socket's peer is this machine.
         if cluster_requires_authentication and not (
             connection.has_tls or (connection.socket and is_local(connection.socket))
         ):

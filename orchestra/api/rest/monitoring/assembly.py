@@ -1,12 +1,4 @@
-"""Adds the REST routes for monitoring: the API metrics.k8s.io, and `nodes/proxy`.
-
-`orchestra.api.rest.assembly` calls `add_monitoring` when it builds the API server's routes.
-
-A `RestRoute` takes the API version, the resource, the kind, and `message`: a function that returns the kind's
-protobuf class, or None if requests and responses are not API objects. `is_stream` marks long-running
-requests, which have no deadline. `allows_path_suffix` permits paths such as `nodes/NAME/proxy/stats/summary`.
-`with_admission` runs a handler only if admission control allows the request.
-"""
+"""Adds the REST routes for monitoring: the API metrics.k8s.io, and `nodes/proxy`."""
 
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.requests.usage import MetricsService
@@ -22,11 +14,6 @@ from orchestra.store.objects import ObjectStore
 def add_monitoring(
     routes: Routes, objects: ObjectStore, usage: MetricsService, pod_streams: PodStreams
 ) -> None:
-    """Adds the routes.
-
-    `objects` reads API objects, `usage` provides CPU and memory metrics, and `pod_streams` opens streams to
-    nodes.
-    """
     api = UsageApi(usage, objects.clock)
     version = "metrics.k8s.io/v1beta1"
     node_handlers = {"get": api.nodes, "list": api.nodes}

@@ -1,7 +1,7 @@
 """The REST handler of `nodes/proxy`: relays the kubelet's API of a node, and proxies to its other ports.
 
-Masters never connect to nodes, which may be behind NAT. So the request reaches the node's agent (Orchestra's
-kubelet) through the agent's own connection, and the agent renders the page as it does on its port 10250.
+Masters never connect to nodes, which may be behind NAT. So the request reaches the node's agent through the
+agent's own connection, and the agent renders the page as it does on its port 10250.
 
 An agent of version 0.5.0 or earlier sends only measurements, from which this module renders the page.
 """
@@ -69,11 +69,9 @@ class NodeProxy:
 
         Returns None if the response has already been streamed to the client.
         """
-        # `call.target` is the parsed URL, /api/v1/nodes/{name}/proxy/{path_suffix}. The name has the form
-        # [SCHEME:]NODE[:PORT].
+        # The name has the form [SCHEME:]NODE[:PORT].
         target = parse_target(call.target.name)
         node = await self._objects.get(NODE, "", target.name)
-        # `number` is the port as an integer, or 0 if it is not a valid number.
         if target.port and not target.number:
             raise BadRequest(f'"{target.port[:32]}" is not the number of a port')
         kubelet_ports = KUBELET_PORT, node.status.daemonEndpoints.kubeletEndpoint.Port
@@ -125,7 +123,6 @@ class NodeProxy:
 def _page_request(call: RestCall) -> streams.StreamRequest:
     path = call.target.path_suffix or "/"
     query = call.query.raw
-    # `escape_target` percent-encodes what HTTP does not allow.
     target = escape_target(f"{path}?{query}" if query else path)
     accepts_gzip = "gzip" in call.request.values("accept-encoding")
     page = streams.KubeletRequest(node=call.target.name, target=target, accepts_gzip=accepts_gzip)

@@ -1,11 +1,6 @@
 """Serves the API metrics.k8s.io: the current CPU and memory usage of nodes and pods.
 
-It replaces metrics-server for `kubectl top`, k9s and autoscalers. The node agents measure the usage, and
-`MetricsService` provides their reports.
-
-`call.target` is the parsed URL: the API group, the namespace, and the object's name or "" for a list.
-`call.route` describes the requested resource, `nodes` or `pods`, and `call.route.type` has its apiVersion,
-kind and protobuf class. A handler returns the response, or None if `send_body` has already streamed it.
+It replaces metrics-server for `kubectl top`, k9s and autoscalers.
 """
 
 from collections.abc import Sequence
@@ -28,8 +23,8 @@ from orchestra.pb.rest_v1_pb2 import ContainerMetrics, NodeMetrics, PodMetrics
 
 # An object, with the usage that its row of a Table shows.
 Row = tuple[NodeMetrics | PodMetrics, metrics.Usage]
-# The window is the period over which CPU usage is averaged. Node agents before Orchestra 0.5.0 do not report
-# it, so the field is 0. This lower bound of their real window is used instead.
+# The window is the period over which CPU usage is averaged. Agents before Orchestra 0.5.0 do not report it,
+# so the field is 0. This lower bound of their real window is used instead.
 _WINDOW_MS_MIN = 1000
 
 
@@ -55,7 +50,6 @@ class UsageApi:
         return await _respond(call, [row for row in rows if fields.matches(row[0])])
 
     async def pods(self, call: RestCall) -> HttpResponse | None:
-        """Answers with PodMetrics."""
         request = metrics.PodsRequest(
             namespace=call.target.namespace,
             name=call.target.name,
@@ -97,14 +91,12 @@ def _resource_list(usage: metrics.Usage) -> dict[str, meta.Quantity]:
 
 async def _respond(call: RestCall, rows: Sequence[Row]) -> HttpResponse | None:
     """Answers with one object, a list or a Table, as the request asks. Raises: NotFound."""
-    # Chooses the format by the Accept header. Besides the objects themselves, a client may ask for a Table.
     response_format = call.negotiate_format(formats.TABLE)
     target = call.target
     if target.name and not rows:
         raise not_found(
             f"{call.route.kind.lower()}.{target.group}", f"{target.namespace}/{target.name}".lstrip("/")
         )
-    # `as_kind` is the parameter `as` of the Accept header: "Table", or "" for the objects themselves.
     if not response_format.as_kind:
         if target.name:
             return call.object_response(rows[0][0])

@@ -1,9 +1,9 @@
 """The OpenAPI documents of the REST API, from which clients learn each kind's fields and paths.
 
 Start with `serving.py`, which caches and sends the documents. `definitions.py` derives schemas from protobuf
-descriptors, and `custom.py` from CustomResourceDefinitions. `operations.py` derives paths from `Routes`, the
-REST server's table of handlers. `aggregated.py` extracts the parts that extension API servers contribute.
-`documents.py` encodes a document as JSON, and `gnostic.py` as protobuf.
+descriptors, and `custom.py` from CustomResourceDefinitions. `operations.py` derives paths from the routes.
+`aggregated.py` extracts the parts that extension API servers contribute. `documents.py` encodes a document as
+JSON, and `gnostic.py` as protobuf.
 """
 
 from functools import cache

@@ -1,11 +1,10 @@
 """Extracts one aggregated API from an extension API server's OpenAPI v2 document.
 
-Orchestra's API server merges the result into its own /openapi/v2. kubectl and helm reject that whole document
-if it has a single error, so only what is known to be well-formed is copied. A malformed schema is copied
-without its type, and so accepts every value.
+A master merges the result into its own /openapi/v2. kubectl and helm reject that whole document if it has a
+single error, so only what is known to be well-formed is copied. A malformed schema is copied without its
+type, and so accepts every value.
 
-`orchestra.api.rest.aggregation.documents` downloads the document, and calls `extract_api` in a thread. The
-type `Json` is a decoded JSON object.
+`extract_api` runs in a thread.
 """
 
 from collections.abc import Iterator
@@ -19,7 +18,7 @@ _REFERENCE: Final = "#/definitions/"
 _DEPTH_MAX: Final = 32
 # A "node" is an element of the document: a schema, property, parameter or response. After this many nodes of
 # one definition or path, its remaining schemas lose their type, and its remaining parameters and responses
-# are dropped. The API server encodes each definition or path in one call, which blocks its event loop.
+# are dropped. The master encodes each definition or path in one call, which blocks its event loop.
 _NODES_MAX: Final = 2000
 # The most items that are copied from a list.
 _ITEMS_MAX: Final = 1000
@@ -27,7 +26,6 @@ _ITEMS_MAX: Final = 1000
 _ALL_NODES_MAX: Final = 200_000
 _SCALARS: Final = ("string", "number", "integer", "boolean")
 _METHODS: Final = ("get", "put", "post", "delete", "patch")
-# The keys of a schema that have string values and are copied.
 _SCHEMA_STRING_KEYS: Final = (
     "description",
     "format",

@@ -1,7 +1,7 @@
 """Converts the schema of a CustomResourceDefinition to a schema in the OpenAPI v2 or v3 document.
 
-`definitions.py` calls it while it collects a document's schemas. A schema may be huge, so the functions are
-generators (`Steps`) that yield wherever the caller may let other tasks run. They do no I/O.
+A schema may be huge, so the functions are generators (`Steps`) that yield wherever the caller may let other
+tasks run. They do no I/O.
 
 For OpenAPI v2, whatever that version cannot express is omitted, and so is whatever would make a client reject
 a valid object.
@@ -101,7 +101,7 @@ class SchemaConverter:
             return (yield from self._nested(value))
         if field.name in ("items", "additionalProperties") and value.HasField("schema"):
             return (yield from self._nested(value.schema))
-        # No nested schema is left to convert, so `field_to_json` turns the protobuf value into JSON as it is.
+        # No nested schema is left to convert.
         if not field.is_repeated:
             return field_to_json(field, value)
         items = []

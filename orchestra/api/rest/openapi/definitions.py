@@ -1,17 +1,14 @@
-"""Derives an OpenAPI document's definitions from protobuf messages and custom kinds (those of CRDs).
+"""Derives an OpenAPI document's definitions from protobuf messages and custom kinds. It does no I/O.
 
-The definitions have the names that Kubernetes gives them, such as `io.k8s.api.core.v1.Pod`. `operations.py`
+The definitions have the names that Kubernetes gives them, such as `io.k8s.api.core.v1.Pod`. The caller first
 asks for a reference to each type that a path uses. Afterwards `generate_all` generates those definitions, and
-all that they refer to. The module does no I/O.
+all that they refer to.
 
-`Schema`, `Field` and `Shape` are the JSON codec's description of a message, of a field, and of a field's JSON
-type. In comments, a lower-case "schema" is an OpenAPI schema. A `Resource` is a kind in one API version, and
-a `CustomVersion` is the `Resource` of a custom kind. A `BodyType` is the apiVersion, kind and message of a
-request or response body.
+`Schema` is the JSON codec's description of a message. In comments, a lower-case "schema" is an OpenAPI
+schema.
 
 Converting the schema of a large custom kind in one go would block the event loop. So that work is done in
-generators that yield None now and then, at which point the caller can let other tasks run. `Steps` is the
-type of such a generator; its result is its return value.
+generators that yield None now and then, at which point the caller can let other tasks run.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -192,7 +189,6 @@ class Definitions:
             converter = SchemaConverter(
                 self.major, object_fields={**_type_fields(), "metadata": metadata_schema}, encode=self._encode
             )
-            # `props` returns the version's openAPIV3Schema.
             schema = yield from converter.convert_root(custom_version.props())
             paths = [
                 {"fieldPath": each.jsonPath.removeprefix(".")}
@@ -262,7 +258,6 @@ class Definitions:
         extra_keys = _without_empty(
             ("description", field_doc(resource, schema.name, field.name)), *_merge_extensions(field)
         )
-        # `field.atomic` means that in server-side apply one manager owns the whole message, map or list item.
         atomic = {"x-kubernetes-map-type": "atomic"} if field.atomic else {}
         if field.is_list:
             return {**extra_keys, "type": "array", "items": self._extend(value, atomic)}
@@ -273,7 +268,7 @@ class Definitions:
         has_zero_default = field.plain and field.always_written and "type" in value
         if self.major == 3 and (field.key_default or has_zero_default):
             # `key_default` is set for a list-map key that has a default, such as a port's protocol ("TCP").
-            # Clients need it to merge lists. `served_zero` returns the field's zero value, such as "" or 0.
+            # Clients need it to merge lists.
             extra_keys["default"] = field.key_default or served_zero(field)
         return self._extend(value, {**extra_keys, **atomic})
 
@@ -335,11 +330,7 @@ def _type_fields() -> Json:
 
 
 def _merge_extensions(field: Field) -> Iterable[tuple[str, object]]:
-    """Yields the extensions that describe how server-side apply and a strategic merge patch treat a field.
-
-    For server-side apply, `map_keys` are the fields that identify a list's item, and `list_set` makes a list
-    of scalars a set. `merge_key` and `merge_set` are their counterparts for a strategic merge patch.
-    """
+    """Yields the extensions that describe how server-side apply and a strategic merge patch treat a field."""
     if field.is_list:
         if field.map_keys:
             list_type = "map"

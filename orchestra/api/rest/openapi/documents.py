@@ -1,7 +1,7 @@
 """Encodes OpenAPI v2 and v3 documents as JSON. It does no I/O.
 
-The documents are large, so the functions yield small pieces of bytes, some of them empty. `serving.py`
-compresses the pieces, and lets other tasks run in between.
+The documents are large, so the functions yield small pieces of bytes, some of them empty. The caller lets
+other tasks run in between.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -23,14 +23,11 @@ _SECURITY_SCHEMES: Final = {
 # the consumer may pause.
 Members: TypeAlias = Iterable[tuple[str, Json] | None]
 
-# Like `json.dumps`, with compact output.
 _dumps = large_json.encoder(check_circular=False)
 
 
 def v3_json(routes: Sequence[RestRoute]) -> Iterator[bytes]:
     """Yields the OpenAPI v3 document for the routes of one version of an API group."""
-    # `generate_paths` records in `definitions` which schemas the paths refer to. `generate_all` then yields
-    # those schemas, and the ones that they refer to in turn.
     definitions = Definitions(major=3)
     yield f'{{"openapi":"3.0.0","info":{_dumps(INFO)},"paths":{{'.encode()
     yield from _members(generate_paths(routes, definitions))
@@ -64,7 +61,7 @@ class V2JsonWriter:
         """Returns the bytes before the paths, between the paths and the definitions, and at the end.
 
         The arguments are the total bytes of the parts. Only the subclass that writes this document as
-        protobuf (`gnostic.py`) needs them.
+        protobuf needs them.
         """
         head = {
             "swagger": "2.0",

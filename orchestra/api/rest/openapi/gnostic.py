@@ -1,12 +1,10 @@
 """Encodes the OpenAPI v2 document in gnostic's protobuf format, which kubectl and helm request.
 
-`serving.py` uses this module, which does no I/O. We have no generated classes for these messages, so the
-tables at the end of the file map each JSON key to an encoder for its protobuf field. The numbers in this file
-are field numbers.
+It does no I/O. We have no generated classes for these messages, so the tables at the end of the file map each
+JSON key to an encoder for its protobuf field. The numbers in this file are field numbers.
 
 The document is large, so it is encoded by generators that yield wherever their caller may pause to let other
-tasks run. `Steps` is the type of such a generator, which handles at most ITEMS_PER_STEP items of a list
-between two pauses.
+tasks run. They handle at most ITEMS_PER_STEP items of a list between two pauses.
 
 Source of the field numbers: openapiv2/OpenAPIv2.proto in github.com/google/gnostic-models.
 """
@@ -34,8 +32,6 @@ class V2ProtobufWriter(V2JsonWriter):
     """
 
     def definitions(self) -> Definitions:
-        """Returns a collector of the schemas that the paths refer to, for the document's `definitions`."""
-        # `major` is the OpenAPI version. `encode` is applied to custom kinds' schemas, the innermost first.
         return Definitions(major=2, encode=_schema_in_steps)
 
     def encode_paths(self, members: Members, is_first: bool) -> Iterator[bytes]:

@@ -1,23 +1,8 @@
 """Describes the REST routes of one version of an API group as OpenAPI paths and operations.
 
-`documents.py` and `serving.py` call `generate_paths`. Operation IDs follow Kubernetes' scheme, such as
-`readAppsV1NamespacedDeploymentStatus`: a verb, the group, the version, and the rest, called the *subject*.
-`major` is the version of OpenAPI, 2 or 3. `Json` is a JSON object as a dict. The module does no I/O.
-
-A `RestRoute` is a resource or a subresource, with a `name` such as `pods` or `pods/log`. Its other fields:
-
-- `handlers` maps each verb to its handler. A handler under the key ANY_VERB handles all verbs.
-- `kind` is the kind of the request and response bodies.
-- `message` returns the protobuf class of that kind. It is None if no object is sent, as for `exec`.
-- `type` has the apiVersion, name and protobuf class of that kind.
-- `kind_api_version` is set if that apiVersion differs from the path's, as for a Scale.
-- `resource` describes the stored objects that the route reads and writes, if any. A TokenReview has none.
-- `is_custom` is true if a CustomResourceDefinition defines the resource.
-- `is_stream` is true if the requests are long-running.
-- `allows_path_suffix` is true if the path may go on after the subresource, as in `pods/NAME/proxy/a.html`.
-
-The methods `*_ref` of `Definitions` return a `$ref` to a schema: `kind_ref` for a kind, `list_ref` for a list
-of it, and `fixed_ref` for a predefined schema, such as that of a patch. STATUS is the kind Status.
+Operation IDs follow Kubernetes' scheme, such as `readAppsV1NamespacedDeploymentStatus`: a verb, the group,
+the version, and the rest, called the *subject*. `major` is the version of OpenAPI, 2 or 3. The module does no
+I/O.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

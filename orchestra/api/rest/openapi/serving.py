@@ -5,13 +5,7 @@ an API version, such as `apis/apps/v1`. A document is built at its first request
 its kinds change. The APIs of APIServices (aggregated APIs) are merged into the v2 document, and their v3
 documents are proxied.
 
-A `RestRoute` is a resource or subresource in one API version, such as `pods/log` in `v1`. `Routes` is the
-server's routing table. A `Resource` is a kind in one API version, and `resource.stored` is its
-version-independent `Kind`.
-
-Building a document takes long, so two types let the event loop run in between. `Members` iterates over the
-(name, JSON) entries of a document's `paths` or `definitions`, mixed with None values that mean "you may pause
-here". `Steps` is a generator that yields wherever it may be paused, and returns its result.
+Building a document takes long, so it is done in steps, between which the event loop runs.
 """
 
 import asyncio
@@ -97,7 +91,6 @@ class OpenApi:
         self._sections: dict[Kind | None, dict[tuple[str, Resource | None], _Section]] = {}
         self._v2_lock = asyncio.Lock()
         self._v3_lock = asyncio.Lock()
-        # The registry of kinds calls this for each kind that is added, replaced or removed.
         routes.kinds.follow(self._forget)
 
     def _forget(self, kind: Kind) -> None:
@@ -110,11 +103,9 @@ class OpenApi:
         """
         path = call.target.path.rstrip("/")
         media_type = _negotiate_media_type(call, (V2_PROTOBUF, _V2_PROTOBUF_LEGACY) if path == V2 else ())
-        # Wait until all CustomResourceDefinitions that have been stored so far are in the registry of kinds.
         await self._routes.defined.catch_up()
         if path == V2:
             fetched = [each for each in await self._aggregated_documents() if each.v2 is not None]
-            # `kinds.version` increases with each change of the registry.
             inputs = self._routes.kinds.version, *((each.root, each.v2_digest) for each in fetched)
             build = partial(self._build_v2, media_type, [each.v2 for each in fetched if each.v2])
             return await _send(call, await self._cached(media_type, inputs, build, self._v2_lock), media_type)
@@ -142,7 +133,6 @@ class OpenApi:
     async def _aggregated_documents(self) -> Sequence[ApiServiceDocuments]:
         aggregator = self._routes.aggregator
         fetched = list(aggregator.documents(await aggregator.services()).values())
-        # Wait, for a limited time, until the OpenAPI documents of new APIServices have been fetched.
         await wait_for_first_fetch(fetched, for_openapi=True)
         return fetched
 
@@ -164,7 +154,6 @@ class OpenApi:
 
     async def _roots(self, group: str | None) -> Mapping[str, Sequence[RestRoute]]:
         """Returns the routes by root, of one group or of all."""
-        # `group_routes` sorts the routes by API group, and then by version.
         groups = group_routes(await self._routes.all(group)).values()
         return {root_of(routes[0].api_version): routes for each in groups for routes in each.values()}
 
@@ -180,7 +169,6 @@ class OpenApi:
 
     async def _build_v2(self, media_type: str, aggregated_apis: Sequence[AggregatedOpenApi]) -> _Compressed:
         """Builds the v2 document from the sections of the built-in kinds, CRDs and aggregated APIs."""
-        # The protobuf writer is a subclass of the JSON writer.
         writer = V2JsonWriter() if media_type == formats.JSON else V2ProtobufWriter()
         # For each section, its routes grouped by API version. None stands for all built-in kinds.
         by_resource: dict[Resource | None, list[Sequence[RestRoute]]] = {None: []}
@@ -203,7 +191,6 @@ class OpenApi:
             )
         path_parts = [each.paths for each in sections]
         definition_parts = [each.definitions for each in sections]
-        # The bytes before the paths, between the paths and the definitions, and after the definitions.
         head, middle, end = writer.frame(
             sum(part.size for part in path_parts), sum(part.size for part in definition_parts)
         )
@@ -225,7 +212,6 @@ class OpenApi:
         # Do not cache the section of a kind that has been deleted meanwhile: nothing would remove it.
         cache = self._sections.setdefault(kind, {}) if kind is None or kind in self._routes.kinds else {}
         if (media_type, resource) not in cache:
-            # An empty collector, in which `generate_paths` records the schemas that the paths refer to.
             definitions = writer.definitions()
             # The built-in kinds come first in the document. In JSON, each later section begins with a comma.
             is_first = resource is None
@@ -256,7 +242,7 @@ class OpenApi:
             async with lock:
                 if key not in documents or documents[key][0] != inputs:
                     documents[key] = inputs, await build()
-                    # The build leaves much garbage. This schedules its collection in a few seconds.
+                    # The build leaves much garbage.
                     release_memory_soon()
         documents.move_to_end(key)
         while (
@@ -305,7 +291,6 @@ async def _compress(pieces: Iterable[bytes], *, is_slow: bool = False) -> _Compr
     """
     steps = _compression_steps(pieces)
     if is_slow:
-        # `finish` runs all steps without a pause. Calls with the same `queue_name` run one at a time.
         return await compute_in_thread(partial(finish, steps), queue_name="openapi")
     return await run_time_sliced(steps)
 

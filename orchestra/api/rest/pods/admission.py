@@ -1,8 +1,4 @@
-"""Runs admission for CONNECT requests: exec, attach, portforward and proxy.
-
-That includes admission webhooks and ValidatingAdmissionPolicies. The handlers of these subresources of pods,
-Services and nodes are wrapped in `with_admission`. A call's `target` is its parsed URL path.
-"""
+"""Runs admission for CONNECT requests: exec, attach, portforward and proxy."""
 
 from typing import Any, Final
 from urllib.parse import unquote
@@ -33,14 +29,12 @@ def _connect_options(call: RestCall) -> dict[str, Any]:
     query = call.query
     subresource = call.target.subresource
     if subresource == "proxy":
-        # `path_suffix` is the part of the URL's path after "/proxy".
         return {"path": unquote(call.target.path_suffix)}
     if subresource == "portforward":
         ports = (each for text in query.all("ports") for each in text.split(","))
         # A port number has at most five digits.
         return {"ports": [int(each) for each in ports if each.isdecimal() and len(each) < 6]}
     command = list(query.all("command")) if subresource == "exec" else []
-    # `query.flag` is true if the parameter is present with any value except 0 and false.
     return {
         **{each: query.flag(each) for each in _BOOLEAN_PARAMETERS},
         "container": query.text("container"),

@@ -1,12 +1,4 @@
-"""Adds the REST routes for a pod's log, exec, attach, portforward and proxy, and for a Service's proxy.
-
-`orchestra.api.rest.assembly` calls it when it assembles the API server's routes.
-
-The first arguments of a `RestRoute` are the API version, the resource and the kind. `message` is a function
-that returns the kind's protobuf class, or None for routes such as exec, which exchange no API object.
-`is_stream` marks long-running requests, which have no deadline. `allows_path_suffix` permits paths such as
-`pods/NAME/proxy/index.html`. `with_admission` makes a handler run only if admission control allows it.
-"""
+"""Adds the REST routes for a pod's log, exec, attach, portforward and proxy, and for a Service's proxy."""
 
 from collections.abc import Sequence
 
@@ -24,7 +16,6 @@ from orchestra.store.objects import ObjectStore
 
 
 def add_pod_streams(routes: Routes, objects: ObjectStore, pod_streams: PodStreams) -> None:
-    """Adds the routes. `pod_streams` opens the streams to the node agents on the pods' nodes."""
     commands = CommandHandlers(objects, pod_streams)
     proxy = ProxyHandlers(objects, pod_streams)
     log_handlers = {"get": LogHandler(objects, pod_streams).read}

@@ -1,7 +1,6 @@
 """Several byte streams (channels) multiplexed on one client connection, for exec, attach and port forwarding.
 
-The handlers in `commands.py` and `ports.py` use these types, so that they need not know the protocol.
-`websockets.py` implements them for WebSockets, and `spdy_connection.py` for SPDY.
+With these types, the handlers need not know whether the protocol is WebSocket or SPDY.
 """
 
 import asyncio
@@ -23,8 +22,8 @@ class StreamChannel:
     def __init__(self, send: Callable[[bytes, bool], Awaitable[None]]) -> None:
         self._send = send
         self._is_closed = False
-        # The bytes that the client has sent. A `Pipe` is a buffer in memory. Its size limit is soft: `put`
-        # always succeeds, so `deliver` below has to wait while the pipe `is_full`.
+        # The bytes that the client has sent. The size limit is soft, so `deliver` has to wait while the pipe
+        # is full.
         self.inbox = Pipe()
         # Set when the client has aborted the stream.
         self.reset = asyncio.Event()
@@ -69,7 +68,6 @@ async def serve(connection: MultiplexedConnection, work: Awaitable[None], grace_
         await connection.listen()
         await asyncio.sleep(grace_seconds)
 
-    # This waits until one of the two has ended, and cancels the other.
     await first_of(work, listen())
     await connection.close()
 

@@ -1,12 +1,7 @@
 """The REST handlers of `pods/exec` and `pods/attach`, over a WebSocket or SPDY.
 
 They implement Kubernetes' remote command protocol. It has one channel for each standard stream, one for the
-size of the terminal, and one on which the server reports the outcome. The handlers run in a master (a control
-plane server), which relays the bytes through `PodStreams` to the node agent (like the kubelet) of the pod.
-
-A channel's `inbox` buffers the bytes that the client has sent on it, and `inbox.discard` drops these and all
-later ones. `serve(connection, work, grace_seconds)` reads from a connection while `work` runs, and then
-closes it. If the client closes first, `work` is cancelled after `grace_seconds`.
+size of the terminal, and one on which the server reports the outcome.
 """
 
 import asyncio
@@ -49,7 +44,6 @@ _RESIZE: Final = "resize"
 # On a WebSocket, a channel's number is its index here.
 _CHANNEL_TYPES: Final = (_STDIN, _STDOUT, _STDERR, _ERROR, _RESIZE)
 _V1: Final = "channel.k8s.io"
-# PROTOCOLS_V4 has both the binary and the base64 variant of version 4.
 _WEBSOCKET_PROTOCOLS: Final = (PROTOCOL_V5, *PROTOCOLS_V4, _V1, "base64.channel.k8s.io")
 _SPDY_PROTOCOLS_WITH_RESIZE: Final = ("v4.channel.k8s.io", "v3.channel.k8s.io")
 _SPDY_PROTOCOLS: Final = (*_SPDY_PROTOCOLS_WITH_RESIZE, "v2.channel.k8s.io", _V1)
@@ -94,12 +88,10 @@ class CommandHandlers:
     async def _connect(self, call: RestCall, stream_request: streams.StreamRequest) -> None:
         request = call.request
         query = call.query
-        # `call.target` is the object that the request's URL names.
         stream_request.namespace = call.target.namespace
         stream_request.pod = call.target.name
         stream_request.container = query.text("container")
         # After the upgrade, an error can no longer be sent as an HTTP status, so the pod is checked first.
-        # `complete_stream_request` validates the request, and fills in the default container.
         pod = await find_scheduled_pod(self._objects, call)
         complete_stream_request(stream_request, pod)
         channel_types = {each for each in (_STDIN, _STDOUT, _STDERR) if query.flag(each)}
@@ -232,8 +224,7 @@ class _Relay:
 
 
 async def _over_websocket(request: HttpRequest, relay: _Relay) -> None:
-    # The streams may carry whole files, as for `kubectl cp`. With `is_bulk`, the WebSocket accepts larger
-    # messages, and gives a slow client time to read all output before it closes.
+    # The streams may carry whole files, as for `kubectl cp`.
     socket = await request.websocket(relay.protocol, is_bulk=True)
     input_numbers = [_CHANNEL_TYPES.index(each) for each in (_STDIN, _RESIZE) if each in relay.channel_types]
     connection = WebSocketConnection(socket, relay.protocol, len(_CHANNEL_TYPES), input_numbers)

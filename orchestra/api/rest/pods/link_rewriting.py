@@ -1,8 +1,7 @@
 """Rewrites the URLs in a proxied response, so that they lead through the API server's proxy again.
 
 A page behind `pods/NAME/proxy/` does not know that prefix. So, as in Kubernetes, the prefix is added to links
-such as `/style.css`. `reverse_proxy.py` applies this to HTML pages and to Location headers. The module does
-no I/O.
+such as `/style.css`. This applies to HTML pages and to Location headers. The module does no I/O.
 """
 
 import re

@@ -1,9 +1,4 @@
-"""The REST handler of `pods/log`: streams a container's log as plain text or over a WebSocket.
-
-The log comes through `PodStreams` from the node agent (Orchestra's kubelet) on the pod's node. A `RestCall`
-is an HTTP request with its parsed path (`target`) and its parsed `query`. For a missing parameter, the
-query's `text` returns "", `flag` returns False, and `number` returns None.
-"""
+"""The REST handler of `pods/log`: streams a container's log as plain text or over a WebSocket."""
 
 import base64
 from collections.abc import AsyncIterator
@@ -44,7 +39,6 @@ class LogHandler:
             choose_protocol(request, ("binary.k8s.io", _BASE64_PROTOCOL)) if is_websocket(request) else None
         )
         pod = await find_pod(self._objects, namespace, name)
-        # The client may omit the container's name if the pod has only one container.
         options.container = choose_container(pod, options.container)
         if not pod.spec.nodeName:
             return HttpResponse(204)
@@ -72,7 +66,6 @@ async def _log_data(first: bytes, chunks: AsyncIterator[bytes]) -> AsyncIterator
 
 
 async def _over_websocket(request: HttpRequest, protocol: str, pieces: AsyncIterator[bytes]) -> None:
-    # With `is_bulk`, `socket.close` gives a slow client more time to read the end of the log.
     socket = await request.websocket(protocol, is_bulk=True)
 
     async def send() -> None:
@@ -86,6 +79,5 @@ async def _over_websocket(request: HttpRequest, protocol: str, pieces: AsyncIter
         while await socket.receive() is not None:
             continue
 
-    # `first_of` returns when either coroutine ends, and cancels the other one.
     await first_of(send(), wait_for_client_close())
     await socket.close()

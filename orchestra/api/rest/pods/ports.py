@@ -1,9 +1,8 @@
-"""The REST handler of `pods/portforward`: forwards TCP to a pod, through the node agent (like the kubelet).
+"""The REST handler of `pods/portforward`: forwards TCP to a pod, through the agent.
 
 Clients use one of three protocols: SPDY, SPDY tunnelled in a WebSocket, or channels directly on a WebSocket.
 In each, a forwarded connection has two channels (byte streams, which SPDY calls "streams"): one for its data,
-and one for an error message. A channel's `inbox` buffers what the client sends on it, and `inbox.discard`
-drops that and all further input.
+and one for an error message.
 """
 
 import asyncio
@@ -47,7 +46,7 @@ _FLUSH_SECONDS: Final = 1.0
 
 
 class PortForwardHandler:
-    """The handler of `pods/portforward`. It reaches the agents of the pods' nodes through `pod_streams`.
+    """The handler of `pods/portforward`.
 
     Each forwarded connection counts as one toward the user's limit on open watches and streaming requests.
     """
@@ -61,11 +60,9 @@ class PortForwardHandler:
         request = call.request
         await find_scheduled_pod(self._objects, call)
         if is_websocket(request):
-            # PROTOCOLS_V4 are the subprotocols `v4.channel.k8s.io` and `v4.base64.channel.k8s.io`.
             protocol = choose_protocol(request, (_TUNNELLED_PROTOCOL, *PROTOCOLS_V4))
             if protocol != _TUNNELLED_PROTOCOL:
                 return await self._over_channels(call, protocol)
-            # With `is_bulk`, the WebSocket accepts larger messages, and waits longer for the client at close.
             transport = websocket_transport(await request.websocket(protocol, is_bulk=True))
         else:
             transport = await upgrade_to_spdy(request, choose_spdy_protocol(request, (_PROTOCOL,)))
@@ -91,7 +88,6 @@ class PortForwardHandler:
                 ):
                     tasks.create_task(self.connect(call, port, data, error, can_half_close=False))
 
-        # `serve` reads from the WebSocket until the relaying has ended, and then closes the WebSocket.
         await serve(connection, relay_all_ports(), grace_seconds=_FLUSH_SECONDS)
 
     async def connect(
@@ -107,7 +103,6 @@ class PortForwardHandler:
 
         With `can_half_close`, the client may keep sending after the pod has closed its side.
         """
-        # `call.target` is the object that the URL's path names.
         namespace = call.target.namespace
         name = call.target.name
         stream_request = streams.StreamRequest(
@@ -117,12 +112,9 @@ class PortForwardHandler:
         with contextlib.suppress(ConnectionError), contextlib.ExitStack() as cleanup:
             cleanup.callback(data.inbox.discard)
             try:
-                # CALLER holds the user of the current request. `count_stream` counts this TCP connection
-                # toward that user's limit, or raises an ApiError if the limit is reached.
                 uncount_stream = CALLER.get().count_stream()
                 cleanup.callback(uncount_stream)
-                # `tunnel_to` connects to the pod's port, and copies the client's bytes from `data.inbox` to
-                # it. The loop below copies the other direction.
+                # `tunnel_to` copies the client's bytes to the pod. The loop below copies the other direction.
                 async with tunnel_to(self._pod_streams, stream_request, data.inbox) as tunnel:
                     while piece := await tunnel.read():
                         await data.write(piece)
@@ -215,7 +207,6 @@ class _SpdyForward:
         for channel in channels:
             with contextlib.suppress(ConnectionError):
                 await channel.close()
-            # Any data that still arrives for the channel is dropped from now on.
             self._connection.forget(channel)
 
 

@@ -1,16 +1,10 @@
 """The REST handlers of `pods/proxy` and `services/proxy`: choose the pod and port, and proxy the request.
 
-The name in the URL path has the form [SCHEME:]NAME[:PORT]. The request travels through the node agent
-(Orchestra's kubelet) of the pod's node, so a master (API server) needs no network route to pods.
-`reverse_proxy.py` does the HTTP exchange. The handler of `nodes/proxy` uses `forward` too.
+The name in the URL path has the form [SCHEME:]NAME[:PORT]. The request travels through the agent of the pod's
+node, so a master needs no network route to pods.
 
 Unlike Kubernetes, Orchestra can scale a Service's workload to zero while it is idle ("asleep"). A proxied
-request then wakes it, and waits up to HOLD_SECONDS for a ready pod. `service_may_sleep` recognizes such a
-Service by an annotation on its EndpointSlices. `keep_service_awake` wakes the workload, and keeps it from
-being scaled to zero until its `async with` block ends.
-
-`call.target` is the parsed URL of the API request, whereas a `Target` is the parsed [SCHEME:]NAME[:PORT].
-`Target.number` is that port if it is given as a number.
+request then wakes it, and waits up to HOLD_SECONDS for a ready pod.
 """
 
 import asyncio
@@ -63,8 +57,7 @@ def _ready_endpoints(
 class ProxyHandlers:
     """The handlers of the proxy subresources. They accept any HTTP method.
 
-    `pod_streams` opens the streams to the nodes' agents. A handler returns None if it has already sent the
-    response to the client itself.
+    A handler returns None if it has already sent the response to the client itself.
     """
 
     def __init__(self, objects: ObjectStore, pod_streams: PodStreams) -> None:
@@ -72,7 +65,6 @@ class ProxyHandlers:
         self._pod_streams = pod_streams
 
     async def to_pod(self, call: RestCall) -> HttpResponse | None:
-        """Proxies a request to a pod."""
         target = parse_target(call.target.name)
         pod = await self._objects.get(POD, call.target.namespace, target.name)
         if not pod.status.podIP:
@@ -99,7 +91,7 @@ class ProxyHandlers:
                     )
                     # `keep_service_awake` waits for a ready endpoint, but does not guarantee one: the
                     # workload may have been just about to sleep, with its endpoints already marked as not
-                    # ready. `are_connections_held` is true while the Service may sleep and has none.
+                    # ready.
                     slices = await self._slices(service)
                     while are_connections_held(slices):
                         await asyncio.sleep(_RETRY_SECONDS)
@@ -124,9 +116,9 @@ class ProxyHandlers:
                 pod = await self._objects.get(POD, call.target.namespace, name)
             except NotFound:
                 continue
-            # Some Orchestra nodes run all pods in the host's network namespace, and may give a container
-            # another port than its containerPort. The EndpointSlice then has that other port, and
-            # `declared_port` translates it back to the containerPort, which the agent needs.
+            # Some nodes run all pods in the host's network namespace, and may give a container another port
+            # than its containerPort. The EndpointSlice then has that other port, and `declared_port`
+            # translates it back to the containerPort, which the agent needs.
             return await self._to_pod_port(call, target, pod, declared_port(pod, number))
         raise Unavailable(_no_endpoints_message(call))
 
@@ -144,15 +136,13 @@ class ProxyHandlers:
         """Proxies a request to the port in `stream_request`. `address` is the IP of that pod or node."""
         url = call.target
         request = call.request
-        # `path_suffix` is the part of the path after "/proxy", which is requested from the pod or node.
         prefix = quote(unquote(url.path.removesuffix(url.path_suffix)), safe="/:")
         if not url.path_suffix and url.verb == "get" and not request.header("upgrade"):
             # Redirect to the path with a trailing slash, which the page's relative links need.
             query = f"?{url.query.raw}" if url.query.raw else ""
             return HttpResponse(301, (("location", f"{prefix}/{query}"),))
-        # Only the leader among the masters is connected to the agents, so other masters relay the stream to
-        # it. `ProxyRight` tells the leader to check the user's permission for the `proxy` subresource,
-        # instead of the permission for port forwarding.
+        # A follower relays the stream to the leader. `ProxyRight` tells the leader to check the user's
+        # permission for the `proxy` subresource, instead of the permission for port forwarding.
         stream_request.port.proxy.CopyFrom(
             streams.ProxyRight(verb=url.verb, resource=url.plural, name=url.name)
         )

@@ -1,9 +1,7 @@
 """The HTTP reverse proxy behind `pods/proxy`, `services/proxy` and `nodes/proxy`.
 
-It runs in the API server, and sends one request as HTTP/1.1 to the backend, a port of a pod or a node. The
-request goes through a tunnel that the node's agent (its daemon, like the kubelet) provides. Both bodies are
-streamed, and links in HTML are rewritten. The proxy for APIServices shares the helpers for headers and
-upgrades.
+It sends one request as HTTP/1.1 to the backend, a port of a pod or a node. The request goes through a tunnel
+that the node's agent provides. Both bodies are streamed, and links in HTML are rewritten.
 """
 
 import asyncio
@@ -67,15 +65,12 @@ async def proxy_request(
 ) -> None:
     """Sends the request to the port that `stream_request` names, and the response to the client.
 
-    `call` has the client's HTTP request and its parsed URL (`target`). `pod_streams` sends `stream_request`
-    to the node's agent, which then connects to the backend. `prefix` is the request's path up to and
-    including `/proxy`, and `address` is the backend's address.
+    `prefix` is the request's path up to and including `/proxy`, and `address` is the backend's address.
     Raises: ApiError, and ConnectionError if the response is cut off.
     """
     request = call.request
     http = h11.Connection(h11.CLIENT)
     host = f"[{address}]" if ":" in address else address
-    # The outer `port` is a protobuf message, and the inner one is the port number.
     port = stream_request.port.port
     url_rewriter = UrlRewriter(
         prefix, proxy_host=request.header("host"), backend_hosts=(host, f"{host}:{port}")
@@ -83,7 +78,6 @@ async def proxy_request(
     first_chunk = b"" if request.header("upgrade") else await request.read()
     head = _request_head(http, call, prefix, host, has_body=bool(first_chunk))
     try:
-        # The `Pipe` is an in-memory queue for the bytes that wait to be sent to the backend.
         async with tunnel_to(pod_streams, stream_request, outbox=Pipe()) as tunnel:
             backend: ByteStream = tunnel
             if scheme == "https":
@@ -91,7 +85,6 @@ async def proxy_request(
                 await tls.handshake()
                 backend = tls
             await backend.write(head)
-            # `first_of` returns when one of the two has finished, and cancels the other.
             await first_of(
                 _send_body(request, first_chunk, http, backend),
                 _relay_response(request, http, backend, url_rewriter),
@@ -134,7 +127,6 @@ def _request_head(http: h11.Connection, call: RestCall, prefix: str, host: str, 
     """Returns the request line and the headers for the backend. Raises: BadRequest."""
     request = call.request
     target = call.target
-    # `path_suffix` is the part of the URL's path after the subresource `proxy`.
     path = escape_target(target.path_suffix or "/")
     query = escape_target(f"?{target.query.raw}" if target.query.raw else "")
     headers = forwarded_headers(request, prefix + path)
@@ -232,7 +224,6 @@ async def _rewrite_page(
         for piece in pieces(data):
             yield page.feed(piece)
             await asyncio.sleep(0)
-    # Feeding b"" tells the rewriter that the page has ended, so that it returns what it has buffered.
     yield page.feed(b"")
 
 

@@ -1,7 +1,7 @@
 """Encodes and decodes the SPDY/3.1 frames that a server of exec, attach and port forwarding needs.
 
-This module does no I/O: `spdy_connection.py` reads and writes the bytes. Kubernetes' clients ignore SPDY's
-flow control, and so does this module: only TCP slows a sender down.
+This module does no I/O. Kubernetes' clients ignore SPDY's flow control, and so does this module: only TCP
+slows a sender down.
 
 Source: "SPDY Protocol - Draft 3.1", sections 2.2 and 2.6.
 """

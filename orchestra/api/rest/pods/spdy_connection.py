@@ -1,10 +1,8 @@
 """The server side of a SPDY connection, for exec, attach and port forwarding.
 
 SPDY runs either directly on an upgraded HTTP connection, or tunnelled in a WebSocket. The client opens
-streams as it needs them, and each becomes a `StreamChannel` for the handlers in `commands.py` and `ports.py`.
-A channel's `inbox` buffers the bytes that the client has sent, and its asyncio Event `reset` is set if the
-client aborts the stream. `spdy.py` encodes frames, and decodes the received ones into "events", such as
-`spdy.Data`. `is_last` is SPDY's FIN flag: the sender has no more data for the stream.
+streams as it needs them, and each becomes a `StreamChannel`. `is_last` is SPDY's FIN flag: the sender has no
+more data for the stream.
 """
 
 import asyncio
@@ -125,7 +123,6 @@ class SpdyConnection:
         match event:
             case spdy.Data(stream, data, is_last) if stream in self._channels:
                 channel = self._channels[stream]
-                # While the inbox is full, `deliver` waits, and periodically pings to notice a lost client.
                 send_ping = partial(self._transport.write, spdy.ping(_SERVER_PING_ID))
                 await deliver(channel.inbox, data, send_ping)
                 if is_last:

@@ -1,8 +1,7 @@
 """Kubernetes' channel protocols on a WebSocket, for exec, attach and port forwarding.
 
 The first byte of each message is the number of the channel to which the rest belongs. In the base64 variants,
-messages are text: the number is a character counted from "0", and the rest is base64. The handlers in
-`commands.py` and `ports.py` use this module.
+messages are text: the number is a character counted from "0", and the rest is base64.
 """
 
 import asyncio
@@ -25,7 +24,6 @@ _MESSAGES_PER_YIELD: Final = 128
 
 
 def is_websocket(request: HttpRequest) -> bool:
-    """Whether a request asks for a WebSocket."""
     return "websocket" in request.header("upgrade").lower()
 
 
@@ -48,8 +46,8 @@ def choose_protocol(request: HttpRequest, supported: Collection[str]) -> str:
 class WebSocketConnection:
     """A client's WebSocket with `count` channels, such as stdin, stdout and stderr.
 
-    Each channel has an `inbox`, which buffers the client's bytes for the handler. `input_numbers` are the
-    channels that the handler reads. The inboxes of the others are set to discard all that is put into them.
+    `input_numbers` are the channels that the handler reads. The inboxes of the others are set to discard all
+    that is put into them.
     """
 
     def __init__(self, socket: WebSocket, protocol: str, count: int, input_numbers: Collection[int]) -> None:
@@ -76,7 +74,6 @@ class WebSocketConnection:
             channel.inbox.end()
 
     async def close(self) -> None:
-        """Closes the WebSocket."""
         await self._socket.close()
 
     async def _handle_message(self, message: bytes) -> None:
@@ -89,9 +86,6 @@ class WebSocketConnection:
                 data = base64.b64decode(data) if self._is_base64 else data
             except ValueError:
                 raise ConnectionAbortedError("a message of the client is not base64") from None
-            # This waits while the inbox is full. The socket is not read meanwhile, so a disconnect would go
-            # unnoticed. `deliver` therefore periodically calls `keep_alive`, which sends a Pong frame and
-            # raises if the client is gone.
             await deliver(self.channels[number].inbox, data, self._socket.keep_alive)
 
 

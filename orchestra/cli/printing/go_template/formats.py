@@ -1,7 +1,7 @@
 """Formats values as Go's package fmt does, so that `-o go-template` prints the same as with kubectl.
 
 A Go string may hold bytes that are not valid UTF-8. Here a `str` represents each such byte by a surrogate
-code point, as Python's "surrogateescape" does. `to_go_bytes` returns the bytes of the Go string.
+code point, as Python's "surrogateescape" does.
 """
 
 import re
@@ -12,7 +12,7 @@ from orchestra.cli.printing.go_template.tokens import ESCAPES, TemplateError, to
 
 # A verb of printf, such as `%-8.2f`. The groups are the flags, the width, the precision and the letter.
 _VERB: Final = re.compile(r"%([-+ 0]*+)([0-9]{0,3})(?:\.([0-9]{0,3}))?(.?)", re.DOTALL)
-# For the verb %q: maps a character such as a tab to its backslash escape. ESCAPES maps "t" to a tab, etc.
+# For the verb %q: maps a character such as a tab to its backslash escape.
 _QUOTED: Final = {character: f"\\{letter}" for letter, character in ESCAPES.items()}
 _TYPE_NAMES: Final = {bool: "bool", int: "int64", float: "float64", str: "string", list: "list", dict: "map"}
 

@@ -1,8 +1,6 @@
 """The functions that a template of `-o go-template` can call: Go's built-in ones, and kubectl's additions.
 
 Each raises TemplateError for a value that it does not accept. As in Go, strings are indexed by bytes.
-`to_go_bytes` and `from_go_bytes` convert to and from UTF-8, with Python's error handler "surrogateescape".
-`sprint` and `printf` are like Go's fmt.Sprint and fmt.Sprintf.
 """
 
 import base64

@@ -1,9 +1,6 @@
 """Parses the tokens of a Go template (`-o go-template`) into a tree of text and actions.
 
-`template.py` runs the tree. The terms (action, pipeline, command, dot) are those of Go's text/template.
-
-A `Token` has a `kind`, a `text`, and `follows_space`, which is whether white space precedes it. The kind of a
-bare identifier is "word", and that of `.name` is "field".
+The terms (action, pipeline, command, dot) are those of Go's text/template.
 """
 
 from collections import deque
@@ -65,7 +62,6 @@ class Parser:
         # The templates that `define` and `block` have declared, by name.
         self.named_templates: dict[str, Body] = {}
         self._scanner = scanner
-        # This yields each piece of plain text as a string, and each action as a list of tokens.
         self._parts = scanner.parts()
         # The remaining tokens of the current action.
         self._tokens: deque[Token] = deque()
@@ -114,7 +110,6 @@ class Parser:
         return body
 
     def _action(self, depth: int, *, in_loop: bool) -> str | Action:
-        # The position of this action's `{{` in the template's text.
         offset = self._scanner.offset
         if keyword := self._take("define", "block", "template"):
             return self._named_template_action(keyword, offset, depth)

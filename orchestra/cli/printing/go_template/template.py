@@ -1,8 +1,7 @@
 """Runs a Go template on a JSON value, for `-o go-template`.
 
 It counts the evaluation steps, so that no template runs forever. The terms (action, pipeline, dot) are those
-of Go's text/template. A `Body` is a sequence of literal texts and actions. An action such as `if` encloses
-two bodies: its `body`, and `otherwise`, which is the part after `{{else}}`.
+of Go's text/template.
 """
 
 from collections import ChainMap
@@ -118,7 +117,6 @@ class _Run:
 
     def _action(self, action: Action, scope: _Scope) -> str:
         self.offset = action.offset
-        # The keyword is "" for an action that only prints or assigns a value, such as `{{.name}}`.
         keyword = action.keyword
         if keyword in ("break", "continue"):
             return keyword
@@ -160,14 +158,11 @@ class _Run:
         for first, *rest in pipeline.commands:
             value = self._value(first, scope, rest + piped)
             piped = [Operand("constant", value)]
-        # `declares` is true for `$x := ...`, and false for `$x = ...`.
         for name in pipeline.variables:
             (scope.variables if pipeline.declares else scope.variables_with(name))[name] = value
         return value
 
     def _value(self, operand: Operand, scope: _Scope, arguments: Sequence[Operand] = ()) -> Any:
-        # `kind` is constant, dot, variable, function or pipeline. For a variable or a function, `value` is
-        # its name. For `$x.a.b`, `fields` has "a" and "b".
         kind, value, fields = operand
         if kind == "function":
             value = self._call(value, arguments, scope)
@@ -199,7 +194,6 @@ class _Run:
         if function is None or not function.arguments_min <= len(arguments) <= function.arguments_max:
             raise TemplateError(f"wrong number of arguments for {name}: {len(arguments)}")
         values = [self._value(argument, scope) for argument in arguments]
-        # For a function that reads every item of its lists and maps, each item counts as a step.
         self._count(values, recursive=function.reads_all)
         try:
             return function.call(*values)

@@ -1,7 +1,4 @@
-"""Splits a Go template (`-o go-template`) into plain text and actions, and the actions into tokens.
-
-An action is the content between `{{` and `}}`.
-"""
+"""Splits a Go template (`-o go-template`) into plain text and actions, and the actions into tokens."""
 
 import re
 from collections.abc import Iterator

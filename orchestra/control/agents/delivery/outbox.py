@@ -1,29 +1,11 @@
-"""The queue of everything that the leader has yet to send to one node agent.
+"""The queue of everything that the leader has yet to send in one session.
 
-The leader is the master (control plane server) that runs the controllers. It pushes the objects that a node
-needs into its outbox, and `hub.AgentHub` writes `Outbox.outgoing()` to the agent's gRPC stream. Each such
-stream is a *session*, and has its own outbox. Further terms:
+Updates are sent in *batches* of one or more `Orders` messages, each with a sequence number that the agent
+acknowledges. The first batch of a session is the *initial snapshot* of all that the node needs.
 
-- An *update* is a new, changed or removed object. It is encoded as an `Order`, an entry of the protobuf
-  message `Orders` (`agent_v1.proto`). Updates are sent in *batches* of one or more such messages, each with a
-  sequence number that the agent acknowledges. The first batch of a session is the *initial snapshot* of all
-  that the node needs.
-- *Shared* objects, such as Services, go to all agents. They are not queued here, but kept once in
-  `shared_table.SharedTable`. That table groups their changes into consecutive *chunks*. The outbox keeps only
-  the agent's *position*, which identifies the last chunk that it was sent, and fetches the later chunks.
-- A *round* makes a new chunk of the latest changes, and wakes every outbox to send it (`rounds.py`). In a
-  large cluster it wakes them gradually, and the next chunk is made only after it has ended. A change that
-  still waits for the next chunk is *unsealed*.
-- A *preview* is an unsealed change that is sent early, because a queued pod may depend on it. For example, a
-  pod gets environment variables for the Services of its namespace. The table keeps each preview under that
-  namespace. A change that concerns the pods of all namespaces, such as one of the Service `kubernetes`, is
-  kept under the key ALL_PODS.
-- The *drain version* is a counter that rises whenever a pod stops being a ready endpoint. Each position
-  records its value. If removing a deleted pod raised it to 7, then an agent that acknowledges a position with
-  7 or more no longer routes to that pod. The pod's termination waits for all agents to do so.
-- A *bookmark* is an encoded position, with which an agent resumes in its next session.
-- A *Pack* is a compressed group of updates. Agents of Orchestra 0.4.0 and older support neither Packs nor
-  bookmarks.
+Shared objects, such as Services, are not queued here, but kept once in the `SharedTable`. The outbox keeps
+only the agent's position in that table, and fetches the later chunks. Agents of Orchestra 0.4.0 and older
+support neither Packs nor bookmarks.
 
 The protobuf wire format is written by hand, so that an update is encoded only once for all its recipients.
 """
@@ -75,7 +57,6 @@ def object_key(obj: ApiObject) -> Hashable:
 
     It contains the uid, so that the update of a recreated object does not replace the old object's removal.
     """
-    # `number` is an integer that identifies the kind.
     return kind_of(obj).number, obj.metadata.uid
 
 
@@ -91,7 +72,6 @@ def encode_update(
         for field in ("name", "namespace", "uid"):
             setattr(reference.metadata, field, getattr(obj.metadata, field))
         obj = reference
-    # The envelope is a protobuf message with one field for each kind, of which this object's is set.
     wrapped = envelope(kind_of(obj), obj.SerializeToString(deterministic=deterministic))
     body = b"".join((_REMOVED if removed else b"", _FIELD_2, varint(len(wrapped)), wrapped))
     if token:
@@ -105,9 +85,8 @@ class Outbox:
     An update is queued under a key that identifies its object (see `object_key`), and replaces an unsent
     update with the same key. Besides the updates, the outbox holds at most MESSAGES_MAX other messages.
 
-    `rounds` provides the shared objects, and schedules the wake-ups of all outboxes. `bookmark` comes from
-    the agent's Register message. It is b"" if the agent has nothing to resume from, and None if the agent is
-    too old for bookmarks and Packs.
+    `bookmark` comes from the agent's Register message. It is b"" if the agent has nothing to resume from, and
+    None if the agent is too old for bookmarks and Packs.
 
     Create the outbox in the task that serves the agent's call: it ends that call if the agent stops reading.
     """
@@ -127,8 +106,7 @@ class Outbox:
         self._namespaces: dict[str, None] = {}
         # By namespace, or ALL_PODS: how many previews were sent since the agent's position last moved.
         self._previews_sent: dict[str, int] = {}
-        # Set when there may be something to send. `rounds.join(event)` makes every later round set it.
-        # `rounds.wake(event)` sets it once: immediately, or a little later if the cluster is large.
+        # Set when there may be something to send.
         self._wake = asyncio.Event()
         # The last sequence number that was sent.
         self._sequence = 0
@@ -136,7 +114,7 @@ class Outbox:
         # its position, and the futures of applied() that wait for it.
         self._unacknowledged: deque[tuple[int, int, list[asyncio.Future[None]]]] = deque()
         # The futures of applied() that belong to no batch yet, each with the `number` of the position that
-        # the agent must reach. Each new chunk raises that number by one.
+        # the agent must reach.
         self._waiters: list[tuple[int, asyncio.Future[None]]] = []
         # Whether the agent was asked to acknowledge the last batch.
         self._is_ack_requested = False
@@ -207,8 +185,6 @@ class Outbox:
             self._waiters = [each for each in self._waiters if not each[1].done()]
             # Wait for the first position that includes all changes so far, even the unsealed ones.
             self._waiters.append((table.next_position_number(), done))
-            # Rounds are slowed down while many pods are being created. `expedite` suspends that slowdown
-            # until this position has been sent.
             self._rounds.expedite()
             self._rounds.wake(self._wake)
         return done
@@ -339,7 +315,6 @@ class Outbox:
         Returns the chunks that take it there, and whether they are an initial snapshot resumed from a
         bookmark.
         """
-        # This turns the unsealed changes into a chunk, unless they have to wait for the end of a round.
         self._rounds.refresh()
         table = self._rounds.table
         previous_position = self._position

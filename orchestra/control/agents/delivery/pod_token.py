@@ -1,7 +1,6 @@
 """The type of the function that signs the ServiceAccount token which is sent to a node along with a new pod.
 
-Sending the token with the pod saves the node's agent (its kubelet) a CreateToken call, the equivalent of a
-TokenRequest, before it can start the pod. `api/requests/tokens.py` has the implementation.
+Sending the token with the pod saves the agent a CreateToken call before it can start the pod.
 """
 
 from collections.abc import Callable

@@ -1,17 +1,7 @@
 """Limits the rate at which the leader sends changes of shared objects, such as Services, to all agents.
 
-The leader is the leading control plane server, and an agent is Orchestra's kubelet and kube-proxy.
-
-Changes collect in a `SharedTable`. A *round* first *seals* them: the changes since the last seal become one
-*chunk*, which is encoded once for all agents. The round then wakes the outbox (the send queue) of each agent,
-which fetches the chunks that its agent lacks.
-
-The table's *position* identifies its state after a seal. It has the `number` of seals so far, the store
-revision up to which the table is complete, and the `drain_version` (see `Rounds`) at that time.
-
-The table also remembers deleted objects, so that a reconnecting agent can get only what has changed. But an
-informer's LIST does not show what was deleted before it. So `table.record_list(revision)` is called with the
-revision of each LIST. The table then cannot tell what to delete for an agent whose state is older than that.
+Changes collect in a `SharedTable`. A *round* first seals them into a chunk. It then wakes the outbox of each
+agent, which fetches the chunks that its agent lacks.
 
 In a small cluster a round finishes at once. In a large cluster it takes AGENT_SECONDS for each agent, and all
 changes that arrive meanwhile share the next round. So the leader sends a bounded number of messages a second.
@@ -127,7 +117,6 @@ class Rounds:
         self._outbox_events[wake] = None
 
     def leave(self, wake: asyncio.Event) -> None:
-        """Removes an outbox."""
         self._outbox_events.pop(wake, None)
         if not self._outbox_events and self._task is not None:
             self._task.cancel()
@@ -175,9 +164,7 @@ class Rounds:
         store_revision = self._store.revision
         complete_revision = store_revision
         for source in self._informers:
-            # `listed_revision` is the revision of the informer's latest LIST.
             self.table.record_list(source.listed_revision)
-            # `has_seen` says whether the informer has every change of its kind up to that revision.
             if not source.has_seen(store_revision):
                 complete_revision = min(complete_revision, source.revision)
         self.table.seal(complete_revision, self._drain_version())

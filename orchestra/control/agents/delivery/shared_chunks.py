@@ -1,10 +1,7 @@
 """Encodes changes of the objects that every node's agent gets, such as Services and EndpointSlices.
 
-The agent is Orchestra's kubelet and kube-proxy. The master (control plane server) that runs the controllers
-keeps these objects in a *table*, `shared_table.SharedTable`. The table periodically *seals* the changes so
-far into a *chunk*. A chunk is encoded once, and all agents are sent the same bytes. An agent receives changes
-in the protobuf message `Orders`, whose list `orders` has one `Order` for each change. An *update* is an
-encoded `Orders` with a single change.
+A chunk is encoded once, and all agents are sent the same bytes. Here, an update is an encoded `Orders` with a
+single `Order`.
 
 An agent of Orchestra 0.4.0 or older gets the plain updates. A newer agent gets `Pack` messages, compressed
 with zlib. In a Pack, objects have only the fields that agents read, and a changed EndpointSlice is a binary
@@ -50,7 +47,7 @@ class TablePosition(NamedTuple):
     digest: int
     # A counter, as of this seal, that rises whenever a pod stops being a ready endpoint of a Service. If it
     # rose to N for a pod that is being deleted, the pod may be stopped once all agents have acknowledged a
-    # position with at least N. No node routes new connections to the pod then (see `feeds/drains.py`).
+    # position with at least N. No node routes new connections to the pod then.
     drain_version: int
 
 
@@ -91,7 +88,6 @@ class Chunk:
     async def packed(self) -> list[bytes]:
         """Returns an encoded `Orders` for each Pack. Concurrent callers share the work of encoding."""
         for _ in self._packing:
-            # This lets other tasks run once the event loop's current iteration has used up its time.
             await yield_if_due()
         if not self._is_packed:
             raise RuntimeError("an earlier attempt to encode these orders has failed")
@@ -163,9 +159,8 @@ def _reduce_and_encode(endpoint_slice: discovery.EndpointSlice) -> bytes:
     # Agents need to know which slices do not list a selector's pods. Few do not, so only these get the label.
     if metadata.labels.get(MANAGED_BY_LABEL) != MANAGED_BY:
         reduced.labels[MANAGED_BY_LABEL] = metadata.labels.get(MANAGED_BY_LABEL, "")
-    # WAKES is the annotation that marks a Service whose workload Orchestra may scale to zero while it is
-    # idle. Agents hold connections to such a Service until a pod is ready again. ENDPOINT_WEIGHT has the
-    # weight of the endpoints of a UDPRoute's backend.
+    # Agents need WAKES to hold connections to a Service that was scaled to zero, and ENDPOINT_WEIGHT for the
+    # endpoints of a UDPRoute's backend.
     for name in (WAKES, ENDPOINT_WEIGHT):
         if name in metadata.annotations:
             reduced.annotations[name] = metadata.annotations[name]

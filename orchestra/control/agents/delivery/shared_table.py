@@ -1,11 +1,8 @@
 """The leader's table of the objects that every agent needs, such as Services, with their recent changes.
 
-An *agent* is the daemon on each node, and a *master* is a control plane server. Each agent has a *session* (a
-stream) with the *leader*, the master that runs the controllers.
-
 Changes are recorded with `put`, once for all agents. A change replaces an earlier one of the same object. The
-send queue of each session reads the changes that its agent lacks. An *update* is an object or its removal,
-encoded for agents. An *entry* is an update with its store revision and its hash.
+outbox of each session reads the changes that its agent lacks. An *entry* is an encoded update with its store
+revision and its hash.
 
 `seal` closes the changes so far into a *chunk*, and advances the table's *position*. A position has the
 number of seals so far, a store revision, and a *digest*, which is a hash of all objects. An agent's position
@@ -28,8 +25,8 @@ from typing import Final, NamedTuple
 from orchestra.control.agents.delivery.shared_chunks import PACK_FORMAT, Chunk, SharedEntry, TablePosition
 
 # The revision given to shared data without a resourceVersion: the cluster's network settings, and the tags in
-# Orchestra's built-in container image registry. It is newer than any bookmark, so that data is sent in every
-# new session. The digest does not cover it.
+# the built-in registry. It is newer than any bookmark, so that data is sent in every new session. The digest
+# does not cover it.
 ALWAYS_NEW: Final = 1 << 62
 # The scope of an object that must precede the pods of all namespaces.
 ALL_PODS: Final = ""
@@ -126,15 +123,17 @@ class SharedTable:
         return [self._changed[key].update for key in dict.fromkeys(keys[sent_count:])], len(keys)
 
     def record_list(self, revision: int) -> None:
-        """Records an informer's LIST at a revision. A LIST does not show what was deleted before it."""
+        """Records an informer's LIST at a revision.
+
+        A LIST does not show what was deleted before it, so the table cannot tell what to delete for an agent
+        whose state is older than that.
+        """
         self._removals_seen_after = max(self._removals_seen_after, revision)
 
     def seal(self, revision: int, drain_version: int) -> None:
         """Closes the changes so far into a chunk. The arguments become fields of the new `TablePosition`.
 
-        The changes must include everything up to the store's `revision`. `drain_version` is a counter that
-        rises whenever a pod stops being a ready endpoint of a Service. The table only stores it. From the
-        positions that agents acknowledge, the leader can then tell when no node routes to that pod any more.
+        The changes must include everything up to the store's `revision`.
         """
         # For each changed object: its previous entry, if any, and its new entry.
         changes: list[tuple[SharedEntry | None, SharedEntry]] = []

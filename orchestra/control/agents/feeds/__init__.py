@@ -1,7 +1,7 @@
-"""Decides which objects each agent (the node daemon, like the kubelet) is sent, and when.
+"""Decides which objects each agent is sent, and when.
 
-This runs on the leader, the control plane server that runs the controllers. A *feed* watches informers or
-other state of the leader, and puts updates into the send queues of the agents that need them.
+A *feed* watches informers or other state of the leader, and puts updates into the outboxes of the agents that
+need them.
 
 Start with `dispatcher`, the main feed: it sends pods, Services and EndpointSlices. Before it sends a pod, it
 calls the feeds for the objects that the pod needs: `config` (ConfigMaps and Secrets), `policies`

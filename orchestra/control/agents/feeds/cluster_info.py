@@ -1,10 +1,8 @@
 """Builds the Welcome messages, which give an agent the masters' addresses and its heartbeat interval.
 
-Each node's agent (like the kubelet) keeps a *session*, a gRPC stream, with the leader: the master (control
-plane server) that runs the controllers. The leader sends the first Welcome when it accepts the session. After
-each heartbeat, the agent gets another if the content has changed. The *pace* is the set of intervals for
-heartbeats and HTTP/2 keep-alive pings that suits the cluster's size (see `heartbeat_intervals.py`). In a
-*large* cluster, agents connect to any master, which relays their sessions to the leader.
+The leader sends the first Welcome when it accepts a session. After each heartbeat, the agent gets another if
+the content has changed. In a large cluster, agents connect to any master, which relays their sessions to the
+leader.
 """
 
 from collections.abc import Callable, Sequence
@@ -66,8 +64,8 @@ class WelcomeSender:
         pace = pace_of(nodes, previous=self._pace, large_nodes=self._large_nodes)
         if pace is not self._pace:
             self._pace = pace
-            # `slack_ms` is how much later than in a small cluster an agent notices that its master is gone.
-            # Agents get that much more time to reconnect before their nodes count as down.
+            # Agents get this much more time to reconnect before their nodes count as down, because they
+            # notice later that their master is gone.
             self._liveness.slack_ns = pace.slack_ms * NS_PER_MS
             self._liveness.frozen_slack_ns = pace.frozen_slack_ms * NS_PER_MS
             log.info(
@@ -81,8 +79,7 @@ class WelcomeSender:
 
         This spreads the connections of a large cluster over all masters.
         """
-        # Register is an agent's first message. The agent sets this field if it has not chosen a master yet,
-        # and understands such a refusal.
+        # The agent sets this field if it has not chosen a master yet, and understands such a refusal.
         if not register.may_choose_master:
             return None
         pace = self.pace()
@@ -95,9 +92,8 @@ class WelcomeSender:
     def first_welcome(self, session: AgentSession, *, is_receipt_accepted: bool) -> agent.MasterMessage:
         """Returns the Welcome that accepts an agent.
 
-        A reconnecting agent may send a *receipt*, a digest of its pods' resource versions. The leader accepts
-        it if it has the same versions of these pods. `takes_receipt` then tells the agent that it need not
-        report their statuses again.
+        If the agent's receipt is accepted, `takes_receipt` tells it that it need not report its pods'
+        statuses again.
         """
         message = self._welcome(session, tuple(self._masters()), self._pace_for(session))
         welcome = message.welcome
@@ -135,7 +131,7 @@ class WelcomeSender:
 
     def set_keepalive(self, session: AgentSession) -> None:
         """Sets the pings of a session's connection, from the content of the session's last Welcome."""
-        # `origin` is the agent's connection, or None if another master relays the session.
+        # Another master relays the session.
         if session.origin is None:
             return
         keepalive = session.pace.keepalive_for(has_sites=session.site_ping_timeout_ms > 0)

@@ -1,11 +1,7 @@
 """Sends each agent the ConfigMaps and Secrets that the pods on its node refer to, and no others.
 
-An agent is the node daemon, like the kubelet. Its *session* is its open stream to this process, and the
-session's *outbox* queues the updates for it. A *feed* watches objects and queues their changes there.
-The feed for pods, `dispatcher.ObjectFeed`, creates the `ConfigFeed` and calls its `spec_changed`.
-
 A *config* is a ConfigMap or a Secret. ClusterTrustBundles that a pod mounts are sent as synthetic ConfigMaps,
-which are not in the store (see `trust_bundles.py`).
+which are not in the store.
 """
 
 from collections import Counter
@@ -48,7 +44,6 @@ class ConfigFeed:
         self._sessions = sessions
         self._informer_by_kind = {kind.singular: informers.of(kind) for kind in (CONFIG_MAP, SECRET)}
         self._bundles = TrustBundles(informers)
-        # `ObjectFeed` reads this, to wait until these informers have caught up with the store.
         self.informers: tuple[Informer, ...] = (self._bundles.informer, *self._informer_by_kind.values())
         # For each config: how many pods of each node refer to it.
         self._reference_counts: dict[_ConfigKey, Counter[str]] = {}
@@ -65,10 +60,7 @@ class ConfigFeed:
         ]
 
     def snapshot(self, node: str) -> dict[Hashable, bytes]:
-        """Returns the encoded updates for a newly connected agent, each under its `object_key`.
-
-        That key is the object's kind and uid. In an outbox, an update replaces a queued one of the same key.
-        """
+        """Returns the encoded updates for a newly connected agent, each under its `object_key`."""
         found = filter(None, map(self._get, self._configs_by_node.get(node, ())))
         return {object_key(each): encode_update(each) for each in found}
 
@@ -116,7 +108,6 @@ class ConfigFeed:
 
     def _stored_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         """Sends a changed ConfigMap or Secret, or its deletion, to the nodes whose pods refer to it."""
-        # `latest` returns `new`, or `old` after a deletion.
         obj = latest(old, new)
         nodes = self._reference_counts.get(
             (kind_of(obj).singular, obj.metadata.namespace, obj.metadata.name), ()

@@ -1,8 +1,7 @@
-"""The leader's side of CSI in the sessions of the node agents. `hub.AgentHub` owns this feed.
+"""The leader's side of CSI in the sessions of the node agents.
 
-It sends each agent all CSIDrivers, and the VolumeAttachments of its node. PersistentVolumes and their claims
-are sent by `volumes.py`, whatever their type. In the other direction, it writes the agent's list of volumes
-in use to Node.status.volumesInUse, and acknowledges the list.
+It sends each agent all CSIDrivers, and the VolumeAttachments of its node. In the other direction, it writes
+the agent's list of volumes in use to Node.status.volumesInUse, and acknowledges the list.
 
 The acknowledgement closes the race between a mount and a detach. The attach/detach controller deletes a
 VolumeAttachment only in a transaction in which the Node does not list the volume as in use. So a deletion
@@ -46,7 +45,6 @@ class CsiFeed:
         self._unsubscribe: list[Callable[[], None]] = []
 
     def start(self) -> None:
-        """Subscribes to the informers."""
         self._unsubscribe = [
             self._drivers.subscribe(self._driver_changed, replays=False),
             self._attachments.subscribe(self._attachment_changed, replays=False),
@@ -54,7 +52,6 @@ class CsiFeed:
         ]
 
     def stop(self) -> None:
-        """Unsubscribes."""
         while self._unsubscribe:
             self._unsubscribe.pop()()
 
@@ -143,6 +140,6 @@ class CsiFeed:
 
 def _send(session: AgentSession, obj: storage.CSIDriver | storage.VolumeAttachment, *, removed: bool) -> None:
     if session.volumes_in_use is not None:
-        # Agents identify these objects by name, not by uid. `number` is the numeric id of the kind.
+        # Agents identify these objects by name, not by uid.
         key = kind_of(obj).number, obj.metadata.name
         session.outbox.push(key, encode_update(obj, removed=removed))

@@ -1,21 +1,11 @@
-"""Turns changes of pods, Services and EndpointSlices into updates for the node agents (Orchestra's kubelets).
-
-`hub.AgentHub` owns the `ObjectFeed`, which sends updates while this master (control plane server) is the
-elected leader. An *update* is an encoded object or its removal, and a *feed* produces the updates for some
-kinds. A *session* is the connection to one agent, and its *outbox* is the queue of updates for that agent.
+"""Turns changes of pods, Services and EndpointSlices into updates for the agents.
 
 A pod goes only to the agent of its node, after the NetworkPolicies, volumes, ConfigMaps and Secrets that it
 needs; this module drives the feeds for those. Services, EndpointSlices and the nodes' pod CIDRs go to every
-agent. `Rounds` collects their changes, and sends them to all agents in batches, called *rounds*, at a limited
-rate.
+agent, in rounds.
 
-Two functions adapt the copy of a pod that is sent. `for_agent` replaces the projected volume that holds the
-ServiceAccount token by `automountServiceAccountToken: true`, from which the agent creates the same files more
-cheaply. `pod_for_node` shifts the status timestamps by the difference between the node's clock and ours.
-
-`ObjectFeed` also starts the *drain* of each terminating pod: the wait until no node routes new connections to
-the pod, after which its agent may stop it (see `drains.py`). A drain also ends at a deadline. A *stand-in* is
-a terminating pod that goes on serving a Service without ready endpoints, until its replacement is ready.
+A pod is sent without its projected volume for the ServiceAccount token, because the agent can create the same
+files more cheaply. `ObjectFeed` also starts the drain of each terminating pod.
 """
 
 from collections.abc import Callable, Hashable, Iterable
@@ -122,7 +112,6 @@ class ObjectFeed:
             self._pod_stopping(pod, was_terminating=True)
 
     def stop(self) -> None:
-        """Unsubscribes."""
         for unsubscribe in self._unsubscribe:
             unsubscribe()
         self._unsubscribe = []
@@ -155,7 +144,6 @@ class ObjectFeed:
             return snapshot
         pods = self.pods.by_index(BY_NODE, node)
         session = self._sessions.get(node)
-        # `unsealed_count` is the number of changes that no round has included yet.
         has_changes_for_next_round = self._rounds.table.unsealed_count > 0
         if session is not None and has_changes_for_next_round:
             # A pod gets environment variables for the Services of its namespace. So the outbox must send the
@@ -206,8 +194,8 @@ class ObjectFeed:
         session = self._sessions.get(pod.spec.nodeName)
         awaits_slice = self._needs_slice_update(pod)
         if session is not None:
-            # `pod_reports` stores the pod statuses that the agent reports. If the agent has already reported
-            # this pod as stopped, the call deletes the Pod object from the store.
+            # If the agent has already reported this pod as stopped, the call deletes the Pod object from the
+            # store.
             session.pod_reports.pod_stopping(pod)
         # Agents that have not connected to this leader yet may still route to a pod that was already
         # terminating, so its drain lasts until the deadline.
@@ -228,7 +216,6 @@ class ObjectFeed:
         ready, a Service selects it, and no slice lists it yet as either ready or terminating.
         """
         uid = pod.metadata.uid
-        # `is_listed` is true if a slice has the pod as a ready endpoint, and also for a stand-in.
         if self._drain_notifier.drains.is_listed(uid) or not pod_plans.is_ready(pod) or not pod.status.podIP:
             return False
         if self._slices.by_index(_BY_TERMINATING_POD, uid):
@@ -248,7 +235,6 @@ class ObjectFeed:
     def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
         # A pod gets environment variables for the Services of its namespace and for default/kubernetes, so a
         # changed Service must reach a node before these pods.
-        # `latest` returns `new`, or `old` after a deletion.
         service = latest(old, new)
         namespace = service.metadata.namespace
         name = service.metadata.name
@@ -257,7 +243,6 @@ class ObjectFeed:
     def _slice_changed(
         self, old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None
     ) -> None:
-        # `service_of` returns the Service's "namespace/name" in a tuple, which is empty if there is none.
         service = next(iter(service_of(latest(old, new))), "")
         stand_ins = set() if ready_uids(new) else self._stand_ins(service)
         # `drains` numbers the EndpointSlice changes, and agents report the number of the last one that they
@@ -265,11 +250,8 @@ class ObjectFeed:
         drained_pods = self._drain_notifier.drains.slice_changed(old, new, service, stand_ins)
         self._send_to_all(old, new)
         if new is not None and WAKES in new.metadata.annotations:
-            # In Orchestra an idle workload can be scaled to zero. WAKES marks the slices of its Service,
-            # whose clients may be waiting for this endpoint. Rounds are normally less frequent while many
-            # pods are being created; `expedite` keeps that from delaying this change.
+            # The Service's workload can scale to zero, so clients may be waiting for this endpoint.
             self._rounds.expedite()
-        # Tells the agents of these pods that the drains have finished.
         self._drain_notifier.notify(drained_pods)
 
     def _stand_ins(self, service: str) -> set[str]:
@@ -306,7 +288,7 @@ class ObjectFeed:
         `precedes` is the namespace whose pods must not reach their nodes before this change, or ALL_PODS.
         """
         obj = latest(old, new)
-        # Agents identify these objects by name, not by uid. `number` is the numeric id of the kind.
+        # Agents identify these objects by name, not by uid.
         key = kind_of(obj).number, obj.metadata.namespace, obj.metadata.name
         if new is None:
             self._rounds.remove(key, encode_update(obj, removed=True), precedes)

@@ -1,13 +1,6 @@
 """Tells an agent when a terminating pod of its node is drained, so that it may stop the pod.
 
-An *agent* is the daemon on each node, like the kubelet and kube-proxy together. It has a *session* (a stream)
-with the *leader*, the control plane server that runs the controllers and this module. A session's `outbox` is
-its send queue.
-
-A pod is *drained* once every connected agent has confirmed that it routes no new connections to the pod, or
-at the latest at a *deadline* shortly after the deletion. This is unrelated to `kubectl drain`. The class
-`Drains` decides without I/O: when told of an event, it returns the (node, pod uid) of each newly drained pod.
-This module adds the timers, and sends the Drained messages.
+`Drains` decides without I/O. This module adds the timers, and sends the Drained messages.
 """
 
 import asyncio

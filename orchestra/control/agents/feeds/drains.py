@@ -1,8 +1,6 @@
 """Decides when an agent may stop a terminating pod: once no node routes new connections to it. No I/O.
 
-Each node's agent (Orchestra's kubelet) runs the node's pods, and also routes connections to Services, as
-kube-proxy does. On connecting, it gets a *snapshot* of all EndpointSlices, and afterwards their changes.
-`drain_notifier.DrainNotifier` sends the decisions to the agents. Terms:
+On connecting, an agent gets a snapshot of all EndpointSlices, and afterwards their changes. Terms:
 
 - The *version* counts the changes of EndpointSlices. Each agent acknowledges the version that it has applied.
 - A pod is *listed* while an EndpointSlice has it as a ready endpoint, or while it is a stand-in.
@@ -69,8 +67,7 @@ class Drains:
 
     def __init__(self) -> None:
         self.version = 0
-        # The most recent version that unlisted a pod. The code that sends changes to the agents reads it, to
-        # give such changes priority.
+        # The most recent version that unlisted a pod. Such changes are sent with priority.
         self.last_withdrawal = 0
         # By pod uid: in how many slices the pod is ready, plus for how many Services it is a stand-in.
         self._listed: Counter[str] = Counter()
@@ -195,8 +192,8 @@ class Drains:
 
         Args:
             until_deadline: always wait until the deadline. This is for a pod that was already terminating
-                when this control plane server became the leader. Agents connect to the leader, and those
-                that have not reconnected yet may still route to the pod.
+                when this master became the leader. Agents connect to the leader, and those that have not
+                reconnected yet may still route to the pod.
             awaits_slice: also wait until an EndpointSlice has the pod as terminating, or drops it. This is
                 for a pod that became ready just before its deletion, and is in no slice yet. The
                 EndpointSlice controller may not have seen the deletion, and may still add the pod as ready.

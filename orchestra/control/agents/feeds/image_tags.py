@@ -1,10 +1,7 @@
-"""Sends every node agent the digest of each tag in the image registry that is built into the masters.
+"""Sends every agent the digest of each tag in the built-in registry.
 
 A node that has cached another image under the same tag then pulls it again, instead of running the older
-image. `TagFeed.run` runs only on the master that is elected to run the controllers.
-
-`Rounds` keeps a table of the objects that every agent needs, and sends the table's changes in batches. An
-`Order` is the protobuf message of one update for an agent.
+image.
 """
 
 from orchestra.control.agents.delivery.rounds import Rounds
@@ -33,8 +30,7 @@ class TagFeed:
             tag = agent.ImageTag(name=f"{record.repository}:{record.name}", digest=record.digest)
             order = agent.Order(object=agent.OrderedObject(image_tag=tag))
             update = agent.Orders(orders=[order]).SerializeToString()
-            # An agent that reconnects is sent only the objects with a higher revision than it has seen.
-            # ALWAYS_NEW is higher than any real revision, so that agent is sent all tags again.
-            # `precedes=ALL_PODS` keeps pods from overtaking this update while it waits for the next batch.
-            # Otherwise a pod that is created right after a push could start with the old image.
+            # With ALWAYS_NEW, an agent that reconnects is sent all tags again. `precedes=ALL_PODS` keeps pods
+            # from overtaking this update while it waits for the next batch. Otherwise a pod that is created
+            # right after a push could start with the old image.
             self._rounds.put(key, update, revision=ALWAYS_NEW, precedes=ALL_PODS)

@@ -1,11 +1,11 @@
 """Measures all pods of a HorizontalPodAutoscaler over the same time window, when the usage of one pod jumps.
 
-A pod's *load* is its CPU and memory usage, and a *window* is the time over which the CPU usage is averaged.
-A node agent reports on its own initiative a pod whose load has *risen* sharply, or that is *fresh* (measured
-for the first time). But suppose that all traffic has moved from pod A to pod B. Then B's new value plus A's
-outdated one is twice the real load, and the autoscaler would add needless pods. So such a report triggers a
-*resample*, which queries all pods of the autoscaler, and stores the answers together. All load reports pass
-through this module. A *key* identifies an autoscaler.
+A *window* is the time over which the CPU usage is averaged. A node agent reports on its own initiative a pod
+whose load has *risen* sharply, or that is *fresh* (measured for the first time). But suppose that all traffic
+has moved from pod A to pod B. Then B's new value plus A's outdated one is twice the real load, and the
+autoscaler would add needless pods. So such a report triggers a *resample*, which queries all pods of the
+autoscaler, and stores the answers together. All load reports pass through this module. A *key* identifies an
+autoscaler.
 """
 
 import asyncio
@@ -55,11 +55,7 @@ class _Resample:
 
 
 class LoadResampler:
-    """Passes the agents' reports on to PodLoads. It runs at most one resample at a time for an autoscaler.
-
-    `loads` keeps each pod's latest measurement for the autoscalers. `sessions` has the connection to each
-    agent, by the name of its node.
-    """
+    """Passes the agents' reports on to PodLoads. It runs at most one resample at a time for an autoscaler."""
 
     def __init__(self, loads: PodLoads, sessions: SessionTable) -> None:
         self._loads = loads
@@ -94,7 +90,6 @@ class LoadResampler:
             for pod in report.pods:
                 if pod.uid not in triggers:
                     continue
-                # `followers` returns the keys of the autoscalers that use this pod's load.
                 for key in self._loads.followers(node, pod.uid):
                     risen_on_node = self._request_resample(key, pod.window_ms).risen.setdefault(node, [])
                     if pod.uid in risen:
@@ -125,7 +120,6 @@ class LoadResampler:
         asked: dict[str, AgentSession] = {}
         for node in pods:
             session = self._sessions.get(node)
-            # `follows_loads` is false for an agent that does not support the messages about loads.
             if session is not None and session.follows_loads:
                 asked[node] = session
         for node, session in asked.items():

@@ -1,10 +1,8 @@
-"""Collects the CPU and memory usage ("load") of autoscaled pods from the agents that run them on the nodes.
+"""Collects the CPU and memory usage ("load") of autoscaled pods from their agents.
 
 A HorizontalPodAutoscaler *follows* the pods whose usage it needs, by registering them in `PodLoads`.
 `LoadFeed` sends each agent the list of followed pods on its node, queries their loads periodically, and
-stores the reports in `PodLoads`. The feed belongs to `hub.AgentHub`, which serves all agents' connections.
-
-A *session* is the gRPC stream of one agent, and its `outbox` is the queue of the messages to send to it.
+stores the reports in `PodLoads`.
 """
 
 import asyncio
@@ -41,10 +39,7 @@ class LoadFeed:
         self._following: dict[str, AgentSession] = {}
         # The task that queries these sessions periodically.
         self._query_task: asyncio.Task[None] | None = None
-        # Passes reports on to PodLoads. If one pod's load has risen sharply, it first measures that
-        # autoscaler's other pods again. Traffic that has moved away from them would otherwise count twice.
         self._resampler = LoadResampler(loads, sessions)
-        # PodLoads calls this with a node's name when the set of followed pods on that node changes.
         loads.on_followed = self._changed
 
     def stop(self) -> None:
@@ -73,7 +68,6 @@ class LoadFeed:
         session = self._sessions.get(node)
         task = self._tasks.get(node)
         if session is not None and (task is None or task.done()):
-            # `follows_loads` is whether the agent supports the message FollowLoads.
             work = self._send(session) if session.follows_loads else self._poll(session)
             self._tasks[node] = asyncio.get_running_loop().create_task(work, name=f"loads/{node}")
 
@@ -118,8 +112,7 @@ class LoadFeed:
                 containers = {uid: [each.name for each in pod.containers] for uid, pod in pods.items()}
                 report = agent.LoadReport()
                 for uid in sorted(self._loads.followed_on(session.node)):
-                    # `window_ms` is the period over which the CPU usage is averaged. An entry without
-                    # containers means that the pod has no valid measurement.
+                    # An entry without containers means that the pod has no valid measurement.
                     usage = report.pods.add(uid=uid, window_ms=pause_s * 1000)
                     if uid in containers and containers[uid] == previous_containers.get(uid):
                         usage.containers.extend(pods[uid].containers)

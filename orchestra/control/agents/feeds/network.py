@@ -1,12 +1,6 @@
-"""Sends every node agent the cluster's address ranges, and each node's address and pod ranges.
+"""Sends every agent the cluster's address ranges, and each node's address and pod ranges.
 
-An agent (Orchestra's kubelet) needs them to route traffic to the pods of other nodes. This feed runs in a
-master (a control plane server), as part of `dispatcher.ObjectFeed`.
-
-`Rounds` keeps the latest update of each object in its `table`, and broadcasts the changes to all agents in
-rate-limited batches. A session is one agent's stream to this master, and its `outbox` queues updates for that
-agent alone. Both identify an object by a hashable key. In the protobuf messages, an update is an `Order`, and
-the object in it is an `OrderedObject`.
+An agent needs them to route traffic to the pods of other nodes.
 """
 
 from collections.abc import Callable, Hashable
@@ -99,7 +93,6 @@ class NetworkFeed:
         self._cidrs = informers.of(SERVICE_CIDR)
         self._nodes = informers.of(NODE)
         self._sessions = sessions
-        # The informers that this feed reads.
         self.informers = (self._cidrs, self._nodes)
         self._rounds = rounds
 
@@ -141,18 +134,15 @@ class NetworkFeed:
                 pod_cidrs=map(str, ranges.pods),
                 service_cidrs=map(str, service_networks(self._cidrs.list())),
                 domain=ranges.domain,
-                # The addresses for Services of type LoadBalancer.
                 load_balancer_pool=ranges.pool,
                 encryption=_ENCRYPTIONS.get(ranges.encryption, agent.ClusterNetwork.ENCRYPTION_OFF),
             )
             update = _encode_update(agent.OrderedObject(cluster_network=network))
-            # An agent that reconnects is normally sent only the objects whose resourceVersion is newer than
-            # what it has. ALWAYS_NEW makes it get this update every time. `precedes=ALL_PODS` keeps a later
-            # update of a pod from reaching an agent before this one.
+            # An agent that reconnects gets this update every time, and no later update of a pod reaches an
+            # agent before it.
             self._rounds.put(_CLUSTER, update, revision=ALWAYS_NEW, precedes=ALL_PODS)
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
-        # `latest` returns `new`, or `old` if the Node was deleted.
         name = latest(old, new).metadata.name
         if new is not None and new.spec.podCIDRs:
             update = _encode_update(_network_of(new, self._site_of(new)))

@@ -1,13 +1,8 @@
 """Sends each node agent the NetworkPolicies that its pods need, before it sends the pods themselves.
 
-The node agent is Orchestra's kubelet, and also enforces the policies. It does not watch the API: the control
-plane pushes objects to it. While it is connected it has a *session*, whose *outbox* queues what is yet to be
-sent to it. `dispatcher.ObjectFeed` owns the `PolicyFeed`, and reports the changes of pods to it.
-
-The *model* (`NodePolicyTracker`, from `objects/traffic`) works out which compiled policies and *groups* each
-node needs. A group is the set of IP addresses that the selectors of a rule's peer match. The model exists
-only while the cluster has policies. Changes of objects are collected, and applied to the model in *passes*.
-The model produces *updates* for agents. An update adds or removes one policy, group or member of a group.
+The *model* (`NodePolicyTracker`) works out which compiled policies and groups of IP addresses each node
+needs. The model exists only while the cluster has policies. Changes of objects are collected, and applied to
+the model in *passes*. Each of the model's updates adds or removes one policy, group or member of a group.
 
 A pod that is new on its node, or has new labels, is *held* until a pass has queued the policies for it.
 Informers of different kinds are not synchronized, so a pod may be seen before a policy that was stored
@@ -63,9 +58,8 @@ class PolicyFeed:
         self._endpoints = informers.of(ENDPOINTS)
         self._sessions = sessions
         self._release = release
-        # When `ObjectFeed` waits for its informers to catch up with the store, it also waits for these.
         self.informers = (self._policies, self._namespaces, self._endpoints)
-        # The model. It is None while the cluster has no policies.
+        # None while the cluster has no policies.
         self._model: NodePolicyTracker | None = None
         # The changes for the next pass. A deleted pod has the value None; the other three are ordered sets.
         self._changed_pods: dict[Key, core.Pod | None] = {}
@@ -148,7 +142,6 @@ class PolicyFeed:
 
     def _has_to_wait(self, old: core.Pod | None, new: core.Pod) -> bool:
         """Whether a pod must be held: it is new on its node or has new labels, and policies may select it."""
-        # `has_seen` is whether the informer has every change of a policy up to that revision.
         if self._model is None and self._policies.has_seen(int(new.metadata.resourceVersion)):
             return False
         if new.spec.hostNetwork or self._sessions.get(new.spec.nodeName) is None:
@@ -160,7 +153,6 @@ class PolicyFeed:
     ) -> None:
         if self._model is None:
             self._reset_model()
-        # `latest` is the new object, or the old one if it was deleted.
         self._changed_policies[key_of(latest(old, new))] = None
         self._wake()
 
@@ -225,7 +217,6 @@ class PolicyFeed:
             for done in self._waiting[:waiter_count]:
                 done.set()
             del self._waiting[:waiter_count]
-            # `has_unused` is whether a node still has a policy that it no longer needs.
             if self._model is not None and self._model.has_unused and self._sweep is None:
                 self._sweep = asyncio.get_running_loop().call_later(SWEEP_SECONDS, self._sweep_now)
         self._task = None
@@ -271,7 +262,6 @@ class PolicyFeed:
         from orchestra.objects.traffic.api_access import api_servers, with_api_rules
         from orchestra.objects.traffic.compiling import CompiledPolicy, compile_policy
 
-        # The masters (the API servers), as the Endpoints of the Service default/kubernetes list them.
         masters = api_servers(self._endpoints.get(*KUBERNETES_SERVICE_KEY))
 
         def compile_one(policy: networking.NetworkPolicy) -> CompiledPolicy:
@@ -311,7 +301,6 @@ class PolicyFeed:
     def _send(self, nodes: Collection[str], update: "PolicyUpdate") -> None:
         """Queues an update at the front of the nodes' outboxes, so that it arrives before any queued pod."""
         if sessions := [session for node in nodes if (session := self._sessions.get(node)) is not None]:
-            # An `Order` adds or removes one object on an agent. `piece` is the policy, group or member.
             sent = agent.Order(object=agent.OrderedObject(policy=update.piece), removed=update.removed)
             entry = agent.Orders(orders=[sent]).SerializeToString()
             for session in sessions:

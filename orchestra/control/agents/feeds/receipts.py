@@ -1,10 +1,5 @@
 """Receipts, which let an agent reconnect to a leader without exchanging its unchanged pods again.
 
-An *agent* is a node's daemon, like the kubelet. The *leader* is the control plane server that runs the
-controllers. A *session* is one long-lived gRPC stream between the two. On it, the agent reports the status of
-its pods, and the leader first sends a snapshot of the objects that the node needs. A session's *outbox*
-queues the messages for its agent.
-
 A *receipt* is a digest of the resource versions of a node's pods. An agent asks for it in a heartbeat. The
 leader issues it only when it has stored every pod status that the agent has reported, and has sent all
 updates queued for the agent. The agent presents the receipt when it next registers, unless it has had
@@ -24,8 +19,7 @@ from orchestra.pb import core
 from orchestra.store.informer import BY_NODE, Informer
 
 # What the snapshot contains instead of the node's pods if the receipt is valid: "keep the pods that you
-# have". In the protocol, an `Order` is one update for an agent, and `Orders` is a batch of them. The key
-# "keeps-pods" only identifies this update in the outbox.
+# have". The key "keeps-pods" only identifies this update in the outbox.
 KEEPS_PODS: Final[Mapping[Hashable, bytes]] = {
     "keeps-pods": agent.Orders(
         orders=[agent.Order(object=agent.OrderedObject(keeps_pods=True))]
@@ -55,10 +49,8 @@ class Receipts:
         harmless: such a receipt no longer matches once the informer has caught up, and a later heartbeat gets
         a new one.
         """
-        # `synced` means that the agent has applied the snapshot, and `is_idle` that all reports are written.
         if not session.synced or not session.pod_reports.is_idle or session.outbox.has_updates:
             return
-        # `session.receipt` is the last receipt that was sent in this session.
         if session.receipt[0] == id_ and session.receipt_revision == self._pods.revision:
             return
         digest = self._digest(session.node)

@@ -1,15 +1,9 @@
 """Sends agents the NodeResources update, and records the free disk space that they report.
 
-An agent is the daemon on each node, like the kubelet. NodeResources has two parts. The first is the node's
-extended resources: the agent rejects pods that request more than the node has. The second is a list of
-folders. Orchestra's built-in provisioner creates each volume as a directory on a node, below a folder that
-the StorageClass can name in a parameter. The agent measures the file systems of these folders, and of its
-*data directory*, where it keeps its own files. The scheduler reads the results from the `CapacityTracker`.
-
-A *feed* is a class that keeps agents up to date on one subject. `hub.AgentHub`, which serves the connections
-of all agents, owns this one. A *session* is the gRPC stream of one agent, which begins with a `Register`
-message. Its *outbox* is the queue of updates (`Order` messages) to send. `session.node` is the node's name,
-and `session.follows_resources` says whether the agent supports NodeResources.
+NodeResources has two parts. The first is the node's extended resources: the agent rejects pods that request
+more than the node has. The second is a list of folders, below which the built-in provisioner creates volumes.
+The agent measures the file systems of these folders, and of its data directory. The scheduler reads the
+results from the `CapacityTracker`.
 """
 
 from collections.abc import Callable
@@ -43,14 +37,12 @@ class ResourceFeed:
         self._unsubscribe: list[Callable[[], None]] = []
 
     def start(self) -> None:
-        """Subscribes to the informers of Nodes and StorageClasses."""
         self._unsubscribe = [
             self._nodes.subscribe(self._node_changed),
             self._classes.subscribe(self._class_changed),
         ]
 
     def stop(self) -> None:
-        """Unsubscribes."""
         while self._unsubscribe:
             self._unsubscribe.pop()()
 
@@ -86,10 +78,8 @@ class ResourceFeed:
         return {folder: sizes[folder] for folder in self._folders if folder in sizes}
 
     def _encode_update(self, node: str) -> bytes:
-        # Nodes have no namespace, hence the "".
         extended = _extended_resources(self._nodes.get("", node))
         resources = agent.NodeResources(extended=extended, folders=self._folders)
-        # `OrderedObject` is the payload of an update, with one field for each type of payload.
         order = agent.Order(object=agent.OrderedObject(node_resources=resources))
         return agent.Orders(orders=[order]).SerializeToString()
 
@@ -101,14 +91,11 @@ class ResourceFeed:
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         if new is None:
-            # The node was deleted, so `latest` returns `old`.
             self.capacity.forget_node(latest(old, new).metadata.name)
         elif _extended_resources(old) != _extended_resources(new):
             self._send(self._sessions.get(new.metadata.name))
 
     def _class_changed(self, old: storage.StorageClass | None, new: storage.StorageClass | None) -> None:
-        # `checked_folder` returns the folder whose disk must have room for a class's new volumes. It returns
-        # None if the class does not use the built-in provisioner, or has turned off the check for free space.
         checked = set(map(volumes.checked_folder, self._classes.list()))
         folders = sorted(each for each in checked if each is not None and each != volumes.VOLUMES_FOLDER)
         if folders != self._folders:

@@ -1,12 +1,7 @@
 """Sends the HTTP routes of Ingresses and Gateways to the agents, and keeps their proxies' status reports.
 
-It runs on the leader: the control plane server that runs the controllers. The agent (Orchestra's kubelet) on
-each node configures the node's reverse proxy with the routes, and sends the proxy's status as a ProxyReport.
-A *session* is one agent's connection, and begins with a *snapshot*: the complete state that the agent needs.
-
 The *model* is the routing configuration of the whole cluster. It is sent in *pieces*, so that a change does
-not resend all of it. Each session has an *outbox*, a queue of encoded updates for its agent. Each update is
-queued under a key that identifies its piece, and replaces any unsent update with the same key.
+not resend all of it.
 
 The package `orchestra.control.edge` computes the model, and sets the callbacks of `RouteFeed`. It is imported
 only if the cluster has routes, so this module must not import it, and treats pieces and reports as bytes.
@@ -22,7 +17,7 @@ from orchestra.pb import agent_v1_pb2 as agent
 
 
 def _pending_marker(*, removed: bool) -> bytes:
-    """Encodes the update (an `Order`, in the protocol) that adds or removes the marker `routes_pending`."""
+    """Encodes the update that adds or removes the marker `routes_pending`."""
     order = agent.Order(object=agent.OrderedObject(routes_pending=True), removed=removed)
     return agent.Orders(orders=[order]).SerializeToString()
 
@@ -61,7 +56,6 @@ class RouteFeed:
         """Marks the model as complete, and sends it to the agents that have connected in the meantime."""
         self.completed.set()
         for session in self._sessions:
-            # An outbox "has begun" once the agent's initial snapshot is queued in it.
             if session.outbox.has_begun:
                 session.outbox.push_all({**self.pieces_for(session.node), **_COMPLETE})
 

@@ -1,9 +1,8 @@
 """Builds the synthetic ConfigMaps that carry ClusterTrustBundles to nodes.
 
-Node agents (Orchestra's kubelets) do not read ClusterTrustBundles. Instead, for each clusterTrustBundle
-projection in a pod's volumes, `feeds/config.py` sends the pod's node a ConfigMap. It has the selected
-certificates under the key `CERTIFICATES`, or an error message under the key `PROBLEM`. These ConfigMaps are
-not stored as API objects. `orchestra.objects.pods.trust_bundles` defines their names and keys.
+Agents do not read ClusterTrustBundles. Instead, for each clusterTrustBundle projection in a pod's volumes,
+the pod's node is sent a ConfigMap. It has the selected certificates under the key `CERTIFICATES`, or an error
+message under the key `PROBLEM`. These ConfigMaps are not stored as API objects.
 """
 
 from typing import Final

@@ -1,14 +1,7 @@
-"""Sends each agent (the node daemon) the PersistentVolumes and PersistentVolumeClaims that concern its node.
+"""Sends each agent the PersistentVolumes and PersistentVolumeClaims that concern its node.
 
-These are the claims of the node's pods with their volumes, and the volumes that the node *holds*. Orchestra
-provisions volumes on the nodes' own disks, and can keep copies of a volume on other nodes. `holders` returns
-the nodes that have the original or a copy.
-
-`dispatcher.ObjectFeed` owns this feed, and reports the changes of pods to it. A claim's *key* is its
-namespace/name.
-
-Each connected agent has a *session*, whose *outbox* queues the updates (new, changed or removed objects) that
-are yet to be sent to it.
+These are the claims of the node's pods with their volumes, and the volumes that the node *holds*, as the
+original or as a copy. A claim's *key* is its namespace/name.
 """
 
 import hmac
@@ -38,7 +31,6 @@ class VolumeFeed:
         self._sessions = sessions
         self._caches = VolumeCaches(informers)
         self._caches.volumes.add_index(_BY_HOLDER, holders)
-        # The dispatcher reads this, to wait until these informers have caught up with the store.
         self.informers = (self._caches.claims, self._caches.volumes)
         # By node: how many of its pods use each claim.
         self._claims: dict[str, Counter[str]] = {}
@@ -68,7 +60,6 @@ class VolumeFeed:
             return set()
         if isinstance(obj, storage.PersistentVolumeClaim):
             return {pod.spec.nodeName for pod in self._caches.pods_using(claim_key(obj))}
-        # `reservation_key` returns the key of the claim that the volume's spec.claimRef names.
         key_in_claim_ref = reservation_key(obj)
         pods = self._caches.pods_using(key_in_claim_ref)
         return {pod.spec.nodeName for pod in pods}.union(holders(obj))
@@ -137,5 +128,5 @@ def _claim_uses(pod: core.Pod | None) -> set[tuple[str, str]]:
 
 def _outbox_key(obj: ApiObject) -> Hashable:
     """Returns the key by which an outbox replaces an unsent update of the same object with a newer one."""
-    # Agents identify these objects by name, not by uid. `number` is the numeric id of the kind.
+    # Agents identify these objects by name, not by uid.
     return kind_of(obj).number, obj.metadata.namespace, obj.metadata.name

@@ -1,7 +1,7 @@
 """Sends the gateway of the VPN for laptops and phones its clients, and what each of them may reach.
 
-This module runs on the leader, and handles the configuration only as bytes. `vpn_config.py` computes it, and
-is imported once the cluster has a VPN.
+This module handles the configuration only as bytes. `vpn_config.py` computes it, and is imported once the
+cluster has a VPN.
 
 The configuration is not part of a session's initial snapshot. An agent keeps the one that it has, also across
 sessions, until it is sent another one or a removal. So a new leader can take its time to compute it.

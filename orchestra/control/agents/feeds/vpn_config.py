@@ -1,8 +1,8 @@
 """Computes the configuration of the VPN's gateway: the clients, and the Services that each may reach.
 
-`vpn.py` runs the `ConfigWatcher` on the leader. The configuration has *grants*, which name namespaces and
-Services as RBAC rules do, and no addresses. The gateway's agent looks those up, so a change of a Service
-costs the leader nothing. An *access* is a set of grants, which all clients with the same grants share.
+The configuration has *grants*, which name namespaces and Services as RBAC rules do, and no addresses. The
+gateway's agent looks those up, so a change of a Service costs the leader nothing. An *access* is a set of
+grants, which all clients with the same grants share.
 """
 
 import asyncio

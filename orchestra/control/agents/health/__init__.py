@@ -1,9 +1,8 @@
 """Tracks the health of the connections between agents and masters.
 
-An *agent* is a node's daemon, like the kubelet, and a *master* is a control plane server. Unlike in
-Kubernetes, a node's *lease* is not a Lease object, but a deadline that the masters extend at each heartbeat.
-If the deadline passes, the agent kills each pod that must not run at the same time as its replacement, such
-as a StatefulSet's pod. The replacements can then safely start on other nodes.
+A node's lease is a deadline that the masters extend at each heartbeat. If the deadline passes, the agent
+kills each pod that must not run at the same time as its replacement, such as a StatefulSet's pod. The
+replacements can then safely start on other nodes.
 
 `leases` renews the leases. `lease_extension` makes them last longer in a large cluster, where agents need
 more time to reconnect after a master fails. `lease_duration` honors the longer leases of earlier leaders.

@@ -1,14 +1,12 @@
-"""Distinguishes a crashed node agent (Orchestra's kubelet), whose pods still run, from a lost machine.
+"""Distinguishes a crashed agent, whose pods still run, from a lost machine.
 
-The *spawner* is the process on a node that starts containers and outlives the node agent. When the agent
-dies, the spawner calls the master within moments to *vouch* for the pods: it confirms that they still run. It
-uses either the unary call Vouch, or the call Attend, which stays open until the next agent has connected.
+When the agent dies, the spawner calls the master within moments to *vouch* for the pods: it confirms that
+they still run. It uses either the unary call Vouch, or the call Attend, which stays open until the next agent
+has connected.
 
-Each agent has a *session* with the master (control plane server) that runs the controllers. It is one gRPC
-stream, which begins with a *snapshot* of the objects that the node needs. An agent that ends it on purpose
-sends the message Goodbye. When a stream breaks, `hub.py` reports that here, and the node stays Ready for a
-short time, so that healthy pods keep their traffic. Only if no spawner calls and no agent returns is the node
-reported as lost to `Liveness`, which tracks all nodes' connections.
+An agent that ends its session on purpose sends the message Goodbye. When a stream breaks, the node stays
+Ready for a short time, so that healthy pods keep their traffic. Only if no spawner calls and no agent returns
+is the node reported as lost to `Liveness`.
 
 An *instance* is the id of one agent process. In a large cluster heartbeats are sent less often, so an agent
 notices a dead connection later. The *slack* (`Liveness.slack_ns`) is that additional delay. Times in

@@ -1,12 +1,11 @@
 """Makes it safe to lower the flag --node-lease while some node is not connected.
 
-A node's *lease* is its time-limited permission to run at-most-one pods (see `objects/pods/fencing.py`). An
-agent learns the lease's duration when it connects. So a node that is cut off still has the former duration,
-and with a site lease it keeps renewing its lease by that duration for many minutes.
+An agent learns its lease's duration when it connects. So a node that is cut off still has the former
+duration, and with a site lease it keeps renewing its lease by that duration for many minutes.
 
 The key-value store therefore records the longest duration that any node may have. A leader raises the value
 before it accepts agents. If its own flag is lower, its controllers use the stored duration until all earlier
-leases have expired. `master/control_plane.py` calls `load`, and in that case `run`.
+leases have expired.
 """
 
 import asyncio
@@ -34,7 +33,6 @@ class LeaseDuration:
     def __init__(
         self, objects: ObjectStore, nodes: Informer[core.Node], liveness: Liveness, lease_ms: int
     ) -> None:
-        # The key-value store, wrapped so that writes fail once this process is no longer the leader.
         self._store = objects.guarded_store
         self._now_ns = objects.clock.monotonic_ns
         self._nodes = nodes

@@ -1,17 +1,12 @@
 """Lengthens the agents' leases in a large cluster, so that they do not expire while the leader changes.
 
-The leader is the elected control-plane process that runs the controllers. An agent is the daemon on each
-node, like the kubelet. Thousands of agents need tens of seconds to reconnect to a new leader.
-
-Some pods, such as those of a StatefulSet, must never run in two copies at once. An agent runs them only while
-it holds a *lease*. That is no Lease object, but a time-limited permission, which the leader renews at each of
-the agent's heartbeats. If an agent is no longer connected, the leader replaces these pods only when the lease
-has certainly expired, even if an earlier leader granted it.
+Thousands of agents need tens of seconds to reconnect to a new leader. If an agent is no longer connected, the
+leader replaces its at-most-one pods only when the lease has certainly expired, even if an earlier leader
+granted it.
 
 An *extension* is the time that is added to a lease's normal duration. So that a new leader knows how long to
 wait, the key-value store records the longest extension that any node's lease may have. The value is raised
-before a longer extension is granted, and lowered only when all longer leases have expired. `LeaseRenewer`,
-which renews the leases, gets their extension from `grant`.
+before a longer extension is granted, and lowered only when all longer leases have expired.
 """
 
 from typing import Final
@@ -40,7 +35,6 @@ class LeaseExtension:
     """
 
     def __init__(self, objects: ObjectStore, liveness: Liveness, lease_ms: int) -> None:
-        # The key-value store, wrapped so that writes fail once this process is no longer the leader.
         self._store = objects.guarded_store
         self._now_ns = objects.clock.monotonic_ns
         self._liveness = liveness
@@ -71,7 +65,6 @@ class LeaseExtension:
         """Records that a lease with this extension may begin now."""
         liveness = self._liveness
         lease_ns = (max(self._lease_ms, liveness.former_lease_ms) + extension_ms) * NS_PER_MS
-        # `safe_after_ns` adds a margin to the duration, for clock drift and for killing the pods.
         self._expiry_ns[extension_ms] = self._now_ns() + safe_after_ns(lease_ns)
         liveness.lease_extension_ns = max(liveness.lease_extension_ns, extension_ms * NS_PER_MS)
 
@@ -104,5 +97,5 @@ class LeaseExtension:
             self._stored_ms = extension_ms
             self._revision = commit.revision
         else:
-            # The comparison has failed. `current_kvs` has the present values of the `read_on_failure` keys.
+            # The comparison has failed.
             self._adopt(commit.current_kvs[0])

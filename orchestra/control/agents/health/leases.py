@@ -23,17 +23,13 @@ BATCH_PAUSE_SECONDS: Final = 0.1
 class LeaseRenewer:
     """Answers heartbeats in batches: one confirmation serves all heartbeats that arrived before it began.
 
-    A lease lasts for a normal duration plus an "extension". The extension depends on the cluster's size: in a
-    large cluster, agents need longer to reconnect to a new leader, and leases must not expire meanwhile.
-
     Args:
         confirm: raises an ApiError unless this master is the leader.
-        pace: returns the timing settings for the cluster's current size, which include the wanted
-            `lease_extension_ms`, and whether the cluster `is_large`.
+        pace: returns the timing settings for the cluster's current size.
         extend: records the wanted extension, in milliseconds, in the store, and returns the extension to send
             to the agents. If the write fails, it returns no more than the value that was recorded before,
             because a later leader reads that record to learn how long leases can last.
-        site_lease: returns the site lease to send to a node now, if any (see `site_leases.py`).
+        site_lease: returns the site lease to send to a node now, if any.
         long_lease: likewise for the terms of its long lease.
         now_ns: the monotonic clock.
     """
@@ -53,7 +49,7 @@ class LeaseRenewer:
         self._site_lease = site_lease
         self._long_lease = long_lease
         self._now_ns = now_ns
-        # For each agent's outbox (its send queue): `Heartbeat.asked_ns` of its last unanswered heartbeat.
+        # For each agent's outbox: `Heartbeat.asked_ns` of its last unanswered heartbeat.
         self._unanswered: dict[Outbox, int] = {}
         self._task: asyncio.Task[None] | None = None
 

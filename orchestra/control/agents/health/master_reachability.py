@@ -1,11 +1,7 @@
-"""Reports which masters (control plane servers) the connected nodes cannot reach.
+"""Reports which masters the connected nodes cannot reach.
 
-A *session* is the stream from a node's agent (its kubelet) to the leader, the master that runs the
-controllers and this code. An agent that cannot reach the leader connects to another master, which *relays*
-its session. A session's `relay` is the name of that master, or "".
-
-If all sessions are relayed because no node can reach the leader, the leader hands its role to one of the
-`relaying_masters` (see `master/leader_handover.py`).
+An agent that cannot reach the leader connects to another master, which *relays* its session. If all sessions
+are relayed because no node can reach the leader, the leader hands its role to one of the `relaying_masters`.
 """
 
 import asyncio
@@ -44,8 +40,6 @@ class MasterReachability:
         """
         is_already_running = self._try_masters_lock.locked()
         async with self._try_masters_lock:
-            # A session is `synced` once its agent has processed the objects that it is sent on connecting.
-            # `masters` has the masters' addresses as they were last sent to the agent.
             candidates = [
                 session for session in self._sessions if session.synced and len(session.masters) > 1
             ]
@@ -56,7 +50,6 @@ class MasterReachability:
             for session, answer in zip(asked, answers, strict=True):
                 # The session sets this event when the agent reports the result of its connection attempts.
                 session.has_tried_masters = answer
-                # A Welcome is the message that lists the masters. It may be sent again during a session.
                 welcome = agent.Welcome(masters=session.masters, try_masters=True)
                 session.outbox.send(agent.MasterMessage(welcome=welcome))
             with contextlib.suppress(TimeoutError):

@@ -9,7 +9,7 @@ three steps:
 2. A heartbeat confirms that the agent has received such an answer, and so holds none.
 3. The annotation is written, and the answers carry the new site lease.
 
-`site_health.py` imports this module once the cluster has several sites, or a Node has the annotation.
+This module is imported once the cluster has several sites, or a Node has the annotation.
 """
 
 import asyncio

@@ -1,8 +1,4 @@
-"""Carries out the calls of the gRPC service Sites, which `orchestra mesh`, doctor and the dashboard use.
-
-`api/grpc/sites.py` imports this module on the leading master at the first call. `sites_v1.proto` documents
-the calls. The `SiteAssigner` has the nodes' sites and the agents' sessions, and its `mesh` the members.
-"""
+"""Carries out the calls of the gRPC service Sites, on the leader. `sites_v1.proto` documents them."""
 
 import asyncio
 from ipaddress import IPv4Network

@@ -1,8 +1,7 @@
 """Gives each node its site, and starts the mesh when the cluster needs one.
 
-`AgentHub` calls `SiteAssigner.place` for each registering agent, and writes the result with the Node.
-So a site costs no write of its own, and no agent learns of a node before that node has its site. A session is
-an agent's stream to the leading master.
+The result of `SiteAssigner.place` is written with the registering agent's Node. So a site costs no write of
+its own, and no agent learns of a node before that node has its site.
 """
 
 import asyncio
@@ -74,7 +73,6 @@ class SiteAssigner(Topology):
         self._unsubscribe: list[Callable[[], None]] = []
 
     def start(self) -> None:
-        """Subscribes to the informers."""
         self._unsubscribe = [
             self.nodes.subscribe(self._node_changed),
             self.cidrs.subscribe(lambda old, new: self._setting_changed()),

@@ -1,8 +1,6 @@
 """Explains what is wrong with a cluster's sites and its mesh, with the remedy for each problem.
 
-It does no I/O. `administration.py` adds the findings to the status of the mesh, from which `orchestra mesh
-status`, `orchestra doctor` and the dashboard show them. Each agent knows only its own end of a path, so this
-module combines the reports of both ends.
+It does no I/O. Each agent knows only its own end of a path, so this module combines the reports of both ends.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

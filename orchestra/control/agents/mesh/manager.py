@@ -1,8 +1,8 @@
 """Stores the members of the mesh, and sends them to all agents.
 
-`assigner.py` starts a `MeshManager` on the leading master when the cluster needs a mesh. All members are in
-one key of the store, which only the leader writes and nodes cannot access. So a node cannot change another
-member or its own mesh address, and backups include the mesh. Agents are sent only what has been stored.
+All members are in one key of the store, which only the leader writes and nodes cannot access. So a node
+cannot change another member or its own mesh address, and backups include the mesh. Agents are sent only what
+has been stored.
 """
 
 import asyncio
@@ -79,7 +79,6 @@ class MeshManager:
         self._task = asyncio.create_task(self._run(), name="mesh", context=contextvars.Context())
 
     def stop(self) -> None:
-        """Ends the background task."""
         self._task.cancel()
 
     def wake(self) -> None:

@@ -1,8 +1,8 @@
 """Decides which machines are members of the mesh, and what each agent is told about them.
 
-It does no I/O. `manager.py` collects the `Facts`, calls `plan`, and stores the result. A machine becomes a
-member when its agent is connected while the cluster needs a mesh, or by an invitation. It stays one while it
-is offline, and is removed when its credentials are revoked or its Node is deleted.
+It does no I/O. A machine becomes a member when its agent is connected while the cluster needs a mesh, or by
+an invitation. It stays one while it is offline, and is removed when its credentials are revoked or its Node
+is deleted.
 """
 
 import hashlib

@@ -1,4 +1,4 @@
-"""Decides to which site a node belongs. It does no I/O; `assigner.py` calls it when an agent registers.
+"""Decides to which site a node belongs. It does no I/O.
 
 Nodes of one site exchange unencrypted packets. So in doubt a node gets a site of its own, which only costs
 the encryption. The evidence is the agent's `Uplink` message and the addresses of its connection to a master.
@@ -53,7 +53,7 @@ class Location(NamedTuple):
         pairs = (word[:128].partition("=") for word in text.split()[:16])
         found = cls(**{name: value for name, _, value in pairs if name in cls._fields})
         return found._replace(
-            # The masters copy the site into the Node's label. `label_value` returns an error message or None.
+            # The masters copy the site into the Node's label.
             site="" if label_value(found.site) else found.site,
             interface=_valid_interface(found.interface),
             public=str(_ip(found.public) or ""),

@@ -1,4 +1,4 @@
-"""Decides whether the cluster's encryption may change. It does no I/O; `administration.py` calls it."""
+"""Decides whether the cluster's encryption may change. It does no I/O."""
 
 from collections.abc import Sequence
 from itertools import combinations

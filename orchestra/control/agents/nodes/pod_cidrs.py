@@ -1,16 +1,13 @@
-"""Allocates a node's pod CIDRs when its node agent (Orchestra's kubelet) registers with the control plane.
+"""Allocates a node's pod CIDRs when its agent registers.
 
 This is the job of Kubernetes' node IPAM controller. A node's pod CIDR is called a "range" or a "block" here.
 It is cut from a "cluster range", of which there is one for each IP family. Unlike Kubernetes, Orchestra keeps
-the cluster ranges in the annotation POD_CIDRS of the default ServiceCIDR (named KUBERNETES), and doubles the
-size of one that is full. `hub.AgentHub`, the server that agents connect to, calls `PodCidrAllocator.assign`.
+the cluster ranges in the annotation POD_CIDRS of the default ServiceCIDR, and doubles the size of one that is
+full.
 
 A range is taken for as long as a Node has it in its spec, so no range can leak. Each range also has a key in
 the store, which prevents two concurrent writes from giving it to two Nodes. An assignment reads that key,
 checks that no Node has the range, and then writes the Node and the key only if the key is still unchanged.
-
-The "pod network" gives pods IP addresses of their own. An informer's `wait_revision` waits until its cache
-has caught up with the given revision of the store.
 """
 
 import asyncio
@@ -56,8 +53,7 @@ def _networks(texts: Iterable[str]) -> list[Network]:
 def _has_old_agent(node: core.Node) -> bool:
     """Whether a node is not simulated and has an agent of release 0.3.0, which predates the pod network.
 
-    Such an agent does not set NETWORK_LABEL, which says what kind of network the node can give to pods.
-    RUNTIME_LABEL says how the node runs containers. It is "simulated" for a fake node that runs none.
+    Such an agent does not set NETWORK_LABEL.
     """
     labels = node.metadata.labels
     return NETWORK_LABEL not in labels and labels.get(RUNTIME_LABEL, "simulated") != "simulated"
@@ -68,7 +64,6 @@ class PodCidrAllocator:
 
     def __init__(self, objects: ObjectStore, informers: Informers) -> None:
         self._objects = objects
-        # The raw key-value store, with a deadline on each call.
         self._store = GuardedStore(objects.store)
         self._nodes = informers.of(NODE)
         self._cidrs = informers.of(SERVICE_CIDR)
@@ -94,7 +89,6 @@ class PodCidrAllocator:
         self._changed = asyncio.Event()
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
-        # `latest` returns the new Node, or the old one after a deletion.
         name = latest(old, new).metadata.name
         was_old = name in self._old_agents
         self._old_agents.discard(name)
@@ -117,8 +111,7 @@ class PodCidrAllocator:
 
         Raises: ApiError.
         """
-        # Only a node whose pods get their own addresses needs ranges. Its NETWORK_LABEL has the value PODS,
-        # or VXLAN if other nodes can reach these pods only through a tunnel.
+        # Only a node whose pods get their own addresses needs ranges.
         if register.labels.get(NETWORK_LABEL) not in (PODS, VXLAN):
             return ""
         await self._nodes.wait_revision(self._objects.store.revision)
@@ -157,7 +150,6 @@ class PodCidrAllocator:
             return NO_RESERVATIONS
 
         try:
-            # `allocate` reads the Node, calls `plan`, and commits the Node together with the returned keys.
             node = await self._objects.allocate(NODE, "", register.name, plan)
             await self._nodes.wait_revision(int(node.metadata.resourceVersion))
         finally:
@@ -208,11 +200,9 @@ class PodCidrAllocator:
                     "addresses: upgrade it, or delete its Node"
                 )
             ranges = ranges_of(default)
-            # `ranges.pods` has the cluster range of each IP family.
             for cluster_range in ranges.pods:
                 block = self._taken.first_free_of(cluster_range, candidates=preferred)
                 if block is None:
-                    # This searches the whole cluster range, beginning after the range that was assigned last.
                     block = self._taken.next_free(cluster_range, last_assigned=self._last.values())
                     if block is None:
                         break
@@ -221,8 +211,7 @@ class PodCidrAllocator:
                 held.append(block)
             else:
                 return ""
-            # `cluster_range` is full. `pod_limits` are the configured CIDRs that it must stay within: with
-            # the limit 10.0.0.0/14, 10.0.0.0/16 can become a /15 and then a /14. After that, `wider` is None.
+            # `cluster_range` is full. `wider` is None if it cannot grow within the configured limits.
             wider = doubled_range(cluster_range, ranges.pod_limits)
             obstacle = ""
             if wider is not None:
@@ -250,7 +239,6 @@ class PodCidrAllocator:
             why = self._not_widened.get(cluster_range) or await self._node_within(wider, cluster_range)
             if not why:
                 try:
-                    # This write bypasses admission webhooks and admission policies.
                     with writing_as(EXEMPT):
                         await self._objects.mutate(SERVICE_CIDR, "", KUBERNETES, replace)
                 except Forbidden as error:
@@ -263,7 +251,6 @@ class PodCidrAllocator:
 
     async def _node_within(self, wider: Network, cluster_range: Network) -> str:
         """Returns a message that names a node whose own address lies in the part to be added, or ""."""
-        # `iterate_time_sliced` lets other tasks run during a long loop.
         async for node in iterate_time_sliced(self._nodes.list()):
             for each in node.status.addresses:
                 if each.type.endswith("IP") and not ip_problem(each.address):

@@ -1,9 +1,6 @@
 """Validates the Register message with which an agent opens its session, and writes the agent's Node object.
 
-An agent is a node's daemon. Unlike a kubelet, it does not write its own Node: the leader (the control plane
-server that runs the controllers) does, from the agent's messages. A session is an agent's gRPC stream to the
-leader. `AgentHub`, which serves the sessions, calls these functions at registration. `reports/node_status.py`
-calls `update_report` for later changes.
+Unlike a kubelet, an agent does not write its own Node: the leader does, from the agent's messages.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -44,11 +41,7 @@ LABEL_ARCH: Final = "kubernetes.io/arch"
 LABEL_OS: Final = "kubernetes.io/os"
 # Lists the extended resources that the agent has declared, so that they can be removed later.
 ANNOTATION_RESOURCES: Final = "orchestra.dev/agent-resources"
-# The Node conditions that agents may set. Only the node lifecycle controller sets Ready. Orchestra's own are:
-# PodsIsolated (pods get Linux namespaces), LimitsEnforced (resource limits take effect), POD_NETWORK (pods
-# get their own addresses, and Services work), POLICIES_ENFORCED (NetworkPolicies can be enforced),
-# MIRRORS_SUPPORTED (the node can hold copies of mirrored volumes), DISK_FAILURE, and
-# REBOOT_CONDITIONS (whether the node can be rebooted, and whether it needs a reboot).
+# The Node conditions that agents may set. Only the node lifecycle controller sets Ready.
 AGENT_CONDITIONS: Final = (
     "MemoryPressure", "DiskPressure", "PIDPressure", "PodsIsolated", "LimitsEnforced", "NetworkUnavailable",
     POD_NETWORK, POLICIES_ENFORCED, MIRRORS_SUPPORTED, DISK_FAILURE, ACTORS_CRASHING, *REBOOT_CONDITIONS,
@@ -63,7 +56,7 @@ REFUSED_RETRY_MS: Final = 1000
 DISPLACED_RETRY_MS: Final = 10_000
 
 
-# Sets a Node's site, and returns whether that has changed the Node. `mesh/assigner.py` provides it.
+# Sets a Node's site, and returns whether that has changed the Node.
 WriteSite = Callable[[core.Node], bool]
 
 
@@ -77,8 +70,8 @@ def refusal_reason(register: agent.Register, *, is_restricted: bool = False) -> 
 
     `is_restricted` means that the agent has authenticated with a node certificate, and so has only a node's
     rights. It is then refused if it gives its node a label under node-restriction.kubernetes.io, or the label
-    orchestra.dev/proxy. Orchestra runs its built-in ingress proxy on the nodes with that label, so a
-    compromised node could use the label to obtain the Ingresses' TLS keys.
+    orchestra.dev/proxy. The proxy runs on the nodes with that label, so a compromised node could use the
+    label to obtain the Ingresses' TLS keys.
     """
     if is_restricted:
         for key in register.labels:
@@ -87,7 +80,6 @@ def refusal_reason(register: agent.Register, *, is_restricted: bool = False) -> 
     problem = dns_subdomain(register.name)
     if problem:
         return f'the node name "{register.name[:64]}" is not valid: {problem}'
-    # The instance is a random id that the agent chooses each time that it starts.
     if not 0 < len(register.instance) <= _INSTANCE_CHARS_MAX:
         return "the agent names no instance: it has to be new at each start of the agent"
     return ""
@@ -264,7 +256,6 @@ def _update_kubelet_port(node: core.Node, port: int) -> bool:
 
 
 def _update_images(node: core.Node, report: agent.ImageReport) -> bool:
-    # `report.largest` has the node's largest container images. The call sorts them and limits their number.
     images = largest_images(report.largest)
     if list(node.status.images) == images:
         return False
@@ -377,11 +368,9 @@ async def write_node(objects: ObjectStore, register: agent.Register, write_site:
 
     async def update(change: Callable[[core.Node, agent.Register], bool], subresource: str = "") -> None:
         try:
-            # Yields to the event loop if the loop's current iteration has used up its time budget.
             await yield_if_due()
             await objects.mutate(NODE, "", name, lambda node: change(node, register), subresource=subresource)
         except ApiError as error:
-            # `is_from_review` marks the errors of admission webhooks and policies.
             if not error.is_from_review:
                 raise
             log.warning("admission has rejected an agent's update of its Node", node=name, why=error)

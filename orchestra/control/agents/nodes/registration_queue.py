@@ -1,9 +1,6 @@
-"""Limits how many node agents register at the same time, so that thousands cannot stall a new leader.
+"""Limits how many agents register at the same time, so that thousands cannot stall a new leader.
 
-The leader is the control plane server that runs the controllers. Every node agent (Orchestra's kubelet) keeps
-a gRPC stream open to it, so all of them reconnect when the leader changes. `AgentHub`, which serves these
-streams, acquires a *slot* for each connecting agent. It releases the slot when the agent has applied the
-initial snapshot of the API objects that its node needs, or has disconnected.
+Each connecting agent holds a *slot* until it has applied its initial snapshot, or has disconnected.
 """
 
 import asyncio

@@ -1,7 +1,4 @@
-"""Records the Kubernetes Events that node agents (like kubelets) send to the control plane.
-
-`inbox.Inbox`, which handles the agents' reports, calls it.
-"""
+"""Records the Kubernetes Events that agents send."""
 
 from collections.abc import Callable
 from typing import Final
@@ -72,7 +69,6 @@ def record_events(
             "Warning" if is_warning else "Normal",
             event.reason,
             message,
-            # The host of the Event's source.
             host=node,
             times=times,
             field_path=involved.fieldPath[:_FIELD_PATH_CHARS_MAX],

@@ -1,9 +1,8 @@
 """Tracks which nodes can serve which images, so that nodes can pull from each other.
 
-This covers the images of Orchestra's built-in registry, which runs on the masters. The table lives only in
-the memory of the leading master. Each node's agent sends that master an `ImageReport`, whose field `shared`
-lists the images that the node serves, as REPOSITORY@DIGEST. A node that wants to pull an image queries the
-table with the gRPC call FindImage.
+This covers the images of the built-in registry. The table lives only in the leader's memory. An agent's
+`ImageReport` lists the images that its node serves, as REPOSITORY@DIGEST. A node that wants to pull an image
+queries the table with the gRPC call FindImage.
 """
 
 import ipaddress

@@ -1,10 +1,10 @@
-"""Translates timestamps between the wall clocks of a node and of the master (the control plane server).
+"""Translates timestamps between the wall clocks of a node and of the master.
 
 A Raspberry Pi without a battery-backed clock may be hours off until it reaches a time server, but controllers
 compare the timestamps in statuses with the master's clock. So the master has a `NodeClock` for each connected
-node agent (Orchestra's kubelet). It translates the timestamps in the agent's reports, and translates them
-back in the pods that the agent is sent. A container that started a minute ago then looks a minute old on both
-machines, whichever clock is wrong.
+agent. It translates the timestamps in the agent's reports, and translates them back in the pods that the
+agent is sent. A container that started a minute ago then looks a minute old on both machines, whichever clock
+is wrong.
 """
 
 from collections.abc import Iterable

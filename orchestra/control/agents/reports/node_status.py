@@ -1,8 +1,4 @@
-"""Writes a node agent's NodeReports (conditions, addresses, images and devices) to its Node's status.
-
-Unlike a kubelet, the agent does not write the status itself. It sends reports over its session, a gRPC stream
-to the master (control plane server) that runs the controllers. That master runs one writer for each session.
-"""
+"""Writes an agent's NodeReports (conditions, addresses, images and devices) to its Node's status."""
 
 import asyncio
 from functools import partial
@@ -35,8 +31,7 @@ class NodeStatusWriter:
 
     async def run(self) -> None:
         """Writes reports until it is cancelled. A failed write is retried with the newest report."""
-        # AUTHOR is a context variable with the user whom admission plugins see for this task's writes. Here
-        # that is system:node:NAME, as for a kubelet.
+        # Admission sees this task's writes as made by system:node:NAME, as for a kubelet.
         AUTHOR.set(node_author(self._node))
         backoff = Backoff(initial_ms=50, limit_ms=2000, rng=self._objects.rng)
         while True:
@@ -47,7 +42,6 @@ class NodeStatusWriter:
                 if self._newest.device_capacity:
                     annotate = partial(update_devices_annotation, report=self._newest)
                     await self._objects.mutate(NODE, "", self._node, annotate)
-                # A read-modify-write of the Node in the cluster's database. A Node has no namespace ("").
                 await self._objects.mutate(NODE, "", self._node, merge_into_status, subresource="status")
             except NotFound:
                 # The Node was deleted. The master then closes the session, and the agent registers again.

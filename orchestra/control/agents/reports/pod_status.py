@@ -1,8 +1,4 @@
-"""Merges the pod status that an agent reports into the stored status. No I/O.
-
-Agents (the node daemons, like the kubelet) do not write to the API themselves. The leader (the master that
-runs the controllers) does it for them in `pods.py`, which calls this module.
-"""
+"""Merges the pod status that an agent reports into the stored status. No I/O."""
 
 from typing import Final
 

@@ -1,12 +1,10 @@
-"""Writes the pod reports of a node agent (Orchestra's kubelet) to the API. It runs in the control plane.
+"""Writes an agent's pod reports to the API.
 
-Unlike a kubelet, an agent does not call the API for its pods. It sends PodReports in its session, a
-long-lived gRPC stream. The session's `PodReportWriter` updates each pod's status, removes a terminating pod
-once it has stopped, and maintains the mirror pods of static pods. `mirrored_hash(pod)` returns the annotation
-kubernetes.io/config.mirror, which only mirror pods have. It is a hash of the static pod's manifest.
+Unlike a kubelet, an agent does not call the API for its pods. Its session's `PodReportWriter` updates each
+pod's status, removes a terminating pod once it has stopped, and maintains the mirror pods of static pods.
 
-A report has the pod's status. `finished` means that all its processes have ended and its resources are
-released, and `manifest` is set only for a static pod, to the Pod that the node runs.
+In a report, `finished` means that all the pod's processes have ended and its resources are released.
+`manifest` is set only for a static pod, to the Pod that the node runs.
 """
 
 import asyncio
@@ -64,7 +62,7 @@ class PodReportWriter:
     """Writes one agent's pod reports: different pods in parallel, and only the newest report of each.
 
     A report is retried if the store is temporarily unavailable, or if an admission webhook or policy rejects
-    it (`ApiError.is_from_review`). Any other error drops only that report.
+    it. Any other error drops only that report.
     """
 
     def __init__(
@@ -78,7 +76,6 @@ class PodReportWriter:
     ) -> None:
         """Creates the writer for one node.
 
-        `objects` writes API objects, with admission and validation, and `pods` is the cache of all pods.
         `write_slots` limits the concurrent writes of all nodes. `is_restricted` means that the agent has
         authenticated with a node certificate, so that it has only the permissions of a kubelet.
         """
@@ -158,11 +155,11 @@ class PodReportWriter:
     async def run(self) -> None:
         """Writes until cancelled, from begin() on."""
         await self._begun.wait()
-        # `author` is the identity that admission sees: the user system:node:NAME. The object store calls its
-        # `waiting` before it waits for an admission webhook, so a slow webhook does not use up write slots.
+        # The object store calls `waiting` before it waits for an admission webhook, so a slow webhook does
+        # not use up write slots.
         author = replace(authors.node_author(self._node), waiting=self._release_write_slot)
-        # This calls `_step` in a loop, normally in one task. When a call has to wait for a webhook or a
-        # retry, a new task takes over the loop, so that other pods' reports are not held up.
+        # When a call of `_step` has to wait for a webhook or a retry, a new task takes over the loop, so that
+        # other pods' reports are not held up.
         await run_workers(self._step, count=1, author=author)
 
     async def _step(self) -> None:
@@ -189,7 +186,6 @@ class PodReportWriter:
                 backoff = self._backoffs.setdefault(
                     uid, Backoff(initial_ms=50, limit_ms=2000, rng=self._objects.rng)
                 )
-                # This sleeps, and lets another task take over the loop of `_step` calls (see `run`).
                 await sleep_with_replacement(backoff.next_ms() / 1000)
         finally:
             self._writing.discard(uid)
@@ -211,7 +207,6 @@ class PodReportWriter:
         await self._write_slots.acquire()
         self._slot_holders.add(asyncio.current_task())
         try:
-            # Let other tasks run first if this iteration of the event loop has used up its time.
             await yield_if_due()
             await self._write(report)
         except ApiError as error:
@@ -236,7 +231,6 @@ class PodReportWriter:
             # When the ingress proxy's pod is replaced, the old and the new pod report at about the same time.
             # Both have the same mirror pod name, so their writes must stay in order.
             async with self._ingress_proxy_lock:
-                # EXEMPT is an identity whose writes skip admission.
                 with authors.writing_as(authors.EXEMPT):
                     await self._write_mirror(report)
             return
@@ -260,9 +254,9 @@ class PodReportWriter:
     def _is_for_ingress_proxy(self, report: agent.PodReport) -> bool:
         """Whether a report is for one of the static pods that run the node's ingress proxy.
 
-        That is Orchestra's built-in reverse proxy for Ingresses and Gateways, orchestra-proxy-NODE. If the
-        agent is not root, a second pod, orchestra-relay-NODE, forwards the node's ports to it. The mirrors of
-        both skip admission: the pods run in any case, so a rejection would only hide them.
+        The proxy's pod is orchestra-proxy-NODE. If the agent is not root, a second pod, orchestra-relay-NODE,
+        forwards the node's ports to it. The mirrors of both skip admission: the pods run in any case, so a
+        rejection would only hide them.
         """
         names = (proxy_name(prefix, self._node) for prefix in (PROXY, RELAY))
         return (
@@ -325,7 +319,6 @@ class PodReportWriter:
 
     async def _write_status(self, report: agent.PodReport) -> None:
         now = time_from_ns(self._objects.clock.wall_ns())
-        # The callback gets the stored pod. It returns the status after the report, or None to write nothing.
         await self._objects.report_status(
             report.namespace,
             report.name,

@@ -1,24 +1,13 @@
 """Repairs PersistentVolumes from the nodes' records, after the store was restored from an older backup.
 
-The store is the control plane's database, like etcd. Orchestra provisions volumes itself, as folders on the
-nodes. Each node keeps on its disk the last PersistentVolume object that it has seen for each of its volumes:
-its *record*. If the control plane sends an older version or lacks the volume, the node agent sends a
-`VolumeReport`, with the record in the field `held`. Its `has_data` tells whether the volume's data is on the
-node's disk. `volumes.py` in this package then applies these functions, which do no I/O.
-
-A volume's version, unlike a resourceVersion, can be compared across a restore. It is the tuple of a
-`generation` (how often the data was replaced or moved), a `serial` (which rises with changes such as a new
-snapshot) and the `size`. `advance(volume, beyond=other)` raises the volume's version above both its present
-one and the version `other`. With `new_data=True` it also increments the generation.
-
-The annotation COPIES lists a volume's snapshots, its *replica* (a standby copy on another node), and a queue
-of *chores* (`Cleanup`). Each snapshot is a `Copy`, and so is the replica, whose name is always REPLICA. A
-chore is a task for one node: to delete folders or, if its field `keep` has a `Copy`, to turn the node's
-outdated data of the volume into that copy by renaming the data's folder.
+Each node keeps on its disk the last PersistentVolume object that it has seen for each of its volumes: its
+*record*. If the leader sends an older version or lacks the volume, the agent sends a `VolumeReport`, with the
+record in the field `held`. The functions here do no I/O. A volume's version, unlike a resourceVersion, can be
+compared across a restore.
 
 No data is deleted because of a node's report: data that is superseded is *set aside* as a snapshot whose name
 begins with SET_ASIDE. Only after a restore can a node take a volume over from another node, or recreate a
-volume. The annotation FOUND is a notice for the user about what was recovered.
+volume.
 """
 
 from typing import Final
@@ -77,7 +66,7 @@ def _copy_record(volume: storage.PersistentVolume, record: storage.PersistentVol
     elif stored_source or snapshots.source_of(record):
         snapshots.clear_source(volume)
     volumes.set_node(volume, volumes.node_of(record))
-    # `size` is the capacity in bytes. A volume never shrinks, so the larger size is the newer.
+    # A volume never shrinks, so the larger size is the newer.
     if version_of(record).size > version_of(volume).size:
         volume.spec.capacity["storage"].CopyFrom(record.spec.capacity["storage"])
 
@@ -217,10 +206,7 @@ def _set_aside(volume: storage.PersistentVolume, copies: Copies, node: str, now_
     """
     version = version_of(volume)
     name = f"{SET_ASIDE}{version.generation}-{version.serial}"
-    # The arguments are the name, the node, the path relative to the directory in which the node keeps this
-    # volume's data and copies, and the Unix time.
     kept = Copy(name, node, f"{SNAPSHOTS_FOLDER}/{name}", now_ns // NS_PER_SECOND)
-    # `what` names the data in the Kubernetes Event that reports the chore to the user.
     copies.chores.insert(0, Cleanup(node, what="its own data of the volume", keep=kept))
     write_copies(volume, copies)
     return name

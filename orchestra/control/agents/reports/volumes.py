@@ -1,16 +1,8 @@
-"""Writes an agent's VolumeReports to the annotations of PersistentVolumes, on the leader.
+"""Writes an agent's VolumeReports to the annotations of PersistentVolumes.
 
-An agent is Orchestra's kubelet. It sends the reports in its session, a gRPC stream to the leading master
-(control plane server).
-
-The *holders* of a volume are the nodes that have its data, or a copy, on disk. `volumes.node_of` returns the
-one node on which pods use the volume. A report has one of these fields: `provided`, the size (such as "1Gi")
-with which the agent has set up the volume's folder; `erased`; `failure`, an error message; or `held`.
-
-The agent also saves a copy of each PersistentVolume object on its disk, called its *record* of the volume.
-After the store (Orchestra's etcd) was restored from a backup, that record may be newer than the stored
-object. The agent then sends the record in the report's field `held`. With such a report, this module updates
-or recreates the whole object (see `volume_recovery.py`). With any other report, it changes only annotations.
+After the store was restored from a backup, a node's record of a volume may be newer than the stored object.
+The agent then sends the record in the report's field `held`. With such a report, this module updates or
+recreates the whole object. With any other report, it changes only annotations.
 """
 
 import asyncio
@@ -57,7 +49,6 @@ def apply_report(node: str, report: agent.VolumeReport, volume: storage.Persiste
     if node == volumes.node_of(volume) and report.provided == volume.spec.capacity["storage"].string:
         # Pods wait for this annotation, which has the size with which the node has set up the volume.
         annotations[volumes.PROVIDED] = report.provided
-        # `has_quota` is whether the node's file system enforces the volume's size.
         annotations[volumes.QUOTA] = "enforced" if report.has_quota else "none"
         annotations.pop(FAILURE, None)
         return True
@@ -130,14 +121,13 @@ class VolumeReportWriter:
         except (NotFound, PreconditionFailed):
             log.debug("report ignored: its volume is gone", node=self._node, volume=name)
         except ApiError as error:
-            # `is_from_review`: an admission webhook or admission policy refused, and may accept it later.
+            # An admission webhook or policy that has refused the write may accept it later.
             if isinstance(error, BadRequest | Invalid) and not error.is_from_review:
                 log.warning("a volume report is refused", node=self._node, volume=name, why=error)
             else:
                 log.debug("cannot write a volume report yet", node=self._node, why=error)
                 self._waiting.setdefault(name, report)
-                # During this sleep, `run_workers` runs `_step` in another task, so that the reports of other
-                # volumes are still written.
+                # During this sleep, another task writes the reports of other volumes.
                 await sleep_with_replacement(self._backoff.next_ms() / 1000)
         else:
             self._backoff.reset()
@@ -167,8 +157,7 @@ class VolumeReportWriter:
         else:
             # The volume must not be recreated, for example because a user has deleted it.
             return
-        # The annotation FOUND tells the user what was recovered from the record, for example that the store
-        # lacked this volume. If the write above has changed that message, also record it as an Event.
+        # If the write above has changed the notice about what was recovered, also record it as an Event.
         notice = volume.metadata.annotations.get(FOUND)
         if notice and (before is None or notice != before.metadata.annotations.get(FOUND)):
             log.warning(notice, volume=name)

@@ -1,10 +1,9 @@
-"""Connects API clients to node agents (Orchestra's kubelets), for logs, exec and port forwarding.
+"""Connects API clients to agents, for logs, exec and port forwarding.
 
-This runs on the leading master: the control plane server that is elected to run the controllers. Masters
-never connect to agents, which may be behind NAT. So the handler of the client's request (the *caller*) opens
-a *relay*, and sends the relay's id over the gRPC stream that the agent keeps open to this master. The agent
-*dials back*: it makes a new gRPC call with that id. Then each side reads the other's encoded messages.
-Nothing is buffered, so a side that does not read slows the other down.
+Masters never connect to agents, which may be behind NAT. So the handler of the client's request (the
+*caller*) opens a *relay*, and sends the relay's id over the agent's session. The agent *dials back*: it makes
+a new gRPC call with that id. Then each side reads the other's encoded messages. Nothing is buffered, so a
+side that does not read slows the other down.
 """
 
 import asyncio

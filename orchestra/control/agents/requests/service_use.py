@@ -1,9 +1,7 @@
 """Serves a stream that keeps the pods of a scale-to-zero Service running while the stream is open.
 
-Orchestra can scale an idle workload to zero replicas, and up again when its Service is used. A client or a
-master (control plane server) that connects directly to a pod bypasses the Service, so it declares the use by
-opening a stream with a `UseRequest`. `api/requests/pod_streams.py` then calls this on the master that runs
-the controllers. `ServiceUse.using` wakes a Service's workloads, and keeps them awake during a `with` block.
+A client or a master that connects directly to a pod bypasses the Service, so it declares the use by opening a
+stream with a `UseRequest`.
 """
 
 import asyncio
@@ -27,22 +25,17 @@ async def use_service(
     `service` is namespace/name. Yields one encoded `StreamOutput(opened=True)` once a pod is ready. If the
     Service does not use scale-to-zero, it yields that at once.
 
-    Raises: Unavailable once the event `use.closed` is set, which means that this master is no longer the
-    leader that runs the controllers.
+    Raises: Unavailable once this master is no longer the leader.
     """
     changed = asyncio.Event()
 
     def slice_changed(old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None) -> None:
-        # `latest` is the new slice, or the old one after a deletion. `service_of` returns a tuple with the
-        # namespace/name of its Service, which is its key in the index BY_SERVICE.
         if service in service_of(latest(old, new)):
             changed.set()
 
     with use.using(service):
-        # With `replays=False`, the handler is not called for the slices that are already cached.
         unsubscribe = slices.subscribe(slice_changed, replays=False)
         try:
-            # `are_connections_held` is true if the Service uses scale-to-zero and has no ready endpoint.
             while are_connections_held(slices.by_index(BY_SERVICE, service)) and not use.closed.is_set():
                 await first_of(changed.wait(), use.closed.wait())
                 changed.clear()
@@ -51,5 +44,4 @@ async def use_service(
         if not use.closed.is_set():
             yield streams.StreamOutput(opened=True).SerializeToString()
             await use.closed.wait()
-    # `not_done` tells the client that it is safe to send the request again.
     raise Unavailable("this master no longer leads: retry", not_done=True)

@@ -1,12 +1,8 @@
 """Asks agents on demand for their pods' resource usage and listening sockets, and their volumes' usage.
 
-An agent is Orchestra's kubelet. The metrics API returns the usage. The sockets help to explain to a user why
-a Service does not answer, as when its pods listen on another port.
-
-The elected leader of the control plane servers sends a Measure message in the agent's session, a long-lived
-gRPC stream. `session.outbox` queues the messages to the agent. The agent answers with a UsageReport in a
-separate call, PushUsage. A query's `detail` selects what is measured: RATES for the pods' current usage, or
-TOTALS for the CPU time that they have used so far and their memory.
+The leader sends a Measure message in the agent's session. The agent answers with a UsageReport in a separate
+call, PushUsage. A query's `detail` selects what is measured: RATES for the pods' current usage, or TOTALS for
+the CPU time that they have used so far and their memory.
 """
 
 import asyncio

@@ -1,13 +1,7 @@
 """Tracks the kinds of the available aggregated API servers, and caches the metadata of their objects.
 
-An aggregated server is an extension API server that an APIService registers. It stores its objects itself, so
-the informers of the masters (the control plane servers) do not have them. The garbage collector uses this
-cache to find owners and dependents among them, the namespace controller deletes them with their namespace,
-and the HorizontalPodAutoscaler controller looks up the kinds of its targets. The module `availability` checks
-that each server responds, and refreshes its kinds with each check.
-
-A `RemoteKind` is one version of a kind at such a server, and its `discovery_entry` is its APIResource in the
-server's discovery document. A `RemoteObject` has only an object's kind and metadata.
+An aggregated server stores its objects itself, so the masters' informers do not have them. Its kinds are
+refreshed with each check of its availability.
 """
 
 import asyncio
@@ -34,9 +28,9 @@ from orchestra.store.objects.extension_client import aggregated_server, routine_
 
 log = get_logger("controllers.aggregation")
 
-# The module `availability` writes the namespaced resources of an APIService's server into this annotation. It
-# is absent if the server has none, or has never responded. A namespace's deletion waits only for servers that
-# have the annotation. It is stored in the API so that a master that restarts during an outage still has it.
+# On an APIService: the namespaced resources of its server. It is absent if the server has none, or has never
+# responded. A namespace's deletion waits only for servers that have the annotation. It is stored in the API
+# so that a master that restarts during an outage still has it.
 NAMESPACED_RESOURCES_ANNOTATION: Final = "orchestra.dev/namespaced-resources"
 # The most kinds of one server that are watched, since each watch takes a connection. Objects of further kinds
 # are not garbage collected, but they are still deleted with their namespace.
@@ -58,7 +52,6 @@ class AggregatedApis:
     """The kinds and the cached objects of all aggregated servers. `run` keeps the cache current."""
 
     def __init__(self, context: ControllerContext) -> None:
-        # `remote` is the master's HTTP client for webhooks and aggregated servers.
         self.client = AggregatedApiClient(context.objects.remote)
         self.api_services = context.informers.of(API_SERVICE)
         # The garbage collector sets these three callbacks. This one is called when a cached object is added,
@@ -86,7 +79,6 @@ class AggregatedApis:
     def _api_service_changed(
         self, old: apiregistration.APIService | None, new: apiregistration.APIService | None
     ) -> None:
-        # `latest` returns `new`, or `old` after a deletion.
         spec = latest(old, new).spec
         if new is not None and is_aggregated(new):
             self._group_versions.add(f"{spec.group}/{spec.version}")
@@ -196,8 +188,6 @@ class AggregatedApis:
             await self.client.delete(kind, namespace, "", meta.DeleteOptions(propagationPolicy="Background"))
         else:
             for obj in found:
-                # The delete has the object's uid as a precondition. It is no error if the object is gone, or
-                # if a new one has taken its name.
                 await unless_gone(self.client.delete(kind, namespace, obj.metadata.name, delete_options(obj)))
         remaining, _resource_version = await self.client.list(kind, namespace)
         return remaining
@@ -238,9 +228,8 @@ class AggregatedApis:
         try:
             while True:
                 try:
-                    # Unlike Kubernetes, Orchestra can scale an idle workload to zero pods, and back up at the
-                    # next request. `routine_calls` marks these requests as background traffic, which neither
-                    # starts the aggregated server nor keeps it running.
+                    # These requests are background traffic, which neither starts a server that was scaled to
+                    # zero nor keeps it running.
                     with routine_calls():
                         resource_version = await self._relist(kind, cache)
                         while True:

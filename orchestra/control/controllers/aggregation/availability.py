@@ -3,9 +3,8 @@
 A check first looks at the APIService's Service and endpoints, and then requests the aggregated server's
 discovery document. The resulting *verdict* is the status, reason and message of the condition.
 
-A server's workload may use Orchestra's scale to zero (docs/how-to/scale-to-zero.md): it *sleeps* with zero
-replicas while it is unused, and a connection *wakes* it. Such a server stays available without ready
-endpoints: the nodes *hold* connections to it, for up to HOLD_SECONDS, until a pod is ready.
+A server's workload may use scale to zero. Such a server stays available without ready endpoints: the nodes
+hold connections to it, for up to HOLD_SECONDS, until a pod is ready.
 """
 
 from typing import Final
@@ -58,17 +57,12 @@ def _backing_service(api: apiregistration.APIService) -> list[str]:
 
 
 class AvailabilityReconciler:
-    """Checks each APIService periodically and after relevant changes. The keys are APIService names.
-
-    `apis` makes the discovery requests. `scale_to_zero_index` finds the workloads that a Service selects and
-    that use scale to zero.
-    """
+    """Checks each APIService periodically and after relevant changes. The keys are APIService names."""
 
     def __init__(
         self, context: ControllerContext, apis: AggregatedApis, scale_to_zero_index: ScaleToZeroIndex
     ) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
-        # Writes objects, and remembers the writes so that the next reconcile can wait for the cache.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._clock = context.clock
         self._apis = apis
@@ -86,20 +80,17 @@ class AvailabilityReconciler:
             *scale_to_zero_index.informers,
         )
         self._api_services.add_index(_BY_BACKING_SERVICE, _backing_service)
-        # `service_of` returns a tuple with the `NAMESPACE/NAME` of a slice's Service, or an empty tuple.
         self._slices.add_index(BY_SERVICE, service_of)
         self._api_services.subscribe(self._api_changed)
         self._services.subscribe(self._service_changed)
         self._slices.subscribe(self._slice_changed)
 
     def all_keys(self) -> list[str]:
-        """Returns the names of all APIServices."""
         return [each.metadata.name for each in self._api_services.list()]
 
     def _api_changed(
         self, old: apiregistration.APIService | None, new: apiregistration.APIService | None
     ) -> None:
-        # `latest` returns `new`, or `old` if the object was deleted.
         self.queue.add(latest(old, new).metadata.name)
 
     def _slice_changed(
@@ -133,12 +124,11 @@ class AvailabilityReconciler:
         slices = self._slices.by_index(BY_SERVICE, f"{reference.namespace}/{reference.name}")
         # This is None if the Service and its endpoints have no problem. The discovery request then decides.
         verdict = verdict_from_cluster_state(api, service, slices)
-        # `are_connections_held` is true if the Service uses scale to zero and has no ready endpoint.
         if verdict is not None and verdict.reason == MISSING_ENDPOINTS and are_connections_held(slices):
             workloads = self._scale_to_zero_index.selected_by((reference.namespace, reference.name))
             # A workload goes to sleep in two steps. First its pods are taken out of the endpoints
             # (`are_endpoints_withdrawn`), and then it is scaled to zero. `waking_replicas` is nonzero only
-            # after the second step: it returns the replica count that the workload will get when it wakes.
+            # after the second step.
             if any(each.are_endpoints_withdrawn or waking_replicas(each.workload) for each in workloads):
                 if is_available(api):
                     return ReconcileResult(requeue_after_ns=_CHECK_INTERVAL_NS)

@@ -1,12 +1,7 @@
 """The controllers' REST client for the objects of aggregated API servers, which APIServices register.
 
-The garbage collector, the namespace controller and the autoscalers use it to list, watch, delete and scale
-such objects. Their schemas are unknown here, so only their metadata and their scale subresource are parsed.
-AS_AGGREGATOR has the headers, such as X-Remote-User, that identify the caller as system:kube-aggregator.
-
-`ExtensionClient` is the control plane's HTTPS client for such servers. Its `send` returns a whole response of
-at most `limit` bytes, and its `lines` yields a response line by line. An `ExtensionServer` is the address of
-one server.
+The objects' schemas are unknown here, so only their metadata and their scale subresource are parsed. Requests
+identify the caller as system:kube-aggregator.
 """
 
 import asyncio
@@ -119,7 +114,6 @@ class AggregatedApiClient:
         if not 200 <= response.status < 300:
             raise Unavailable(f"bad status from {url}: {response.status}")
         try:
-            # Calls `parse_resources` on the body, in a thread if the body is large.
             listed = await parse_response(response, parse_resources)
         except ValueError as error:
             raise Unavailable(f"{url} is no APIResourceList: {error}") from None

@@ -1,7 +1,7 @@
 """Maintains the Local APIServices, like kube-apiserver's autoregister controller.
 
-A Local APIService has no Service, and means that the control plane's own API servers serve the API. There is
-one for each version of each built-in API group, and of each group that CustomResourceDefinitions add.
+A Local APIService has no Service, and means that the masters themselves serve the API. There is one for each
+version of each built-in API group, and of each group that CustomResourceDefinitions add.
 """
 
 import contextlib
@@ -26,7 +26,6 @@ _DONE_WITH_COOLDOWN: Final = ReconcileResult(cooldown_ns=100_000_000)
 def _local_api_service(name: str) -> apiregistration.APIService:
     """Builds the Local APIService with a name of the form `VERSION.GROUP`."""
     version, _, group = name.partition(".")
-    # BUILT_IN_PRIORITIES has an entry for the name of each built-in APIService.
     group_priority, version_priority = BUILT_IN_PRIORITIES.get(name, CUSTOM_PRIORITIES)
     return apiregistration.APIService(
         metadata=meta.ObjectMeta(
@@ -48,23 +47,19 @@ class LocalApisReconciler:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._api_services = context.informers.of(API_SERVICE)
-        # The controller's workers start only once this cache is synced.
         self.informers = (self._api_services,)
         self._api_services.subscribe(lambda old, new: self.queue.add(_ALL))
         # This listener is called whenever a CustomResourceDefinition adds, changes or removes a kind.
         context.informers.follow_kinds(lambda kind: self.queue.add(_ALL))
 
     def all_keys(self) -> list[str]:
-        """Returns the only key."""
         return [_ALL]
 
     async def reconcile(self, key: str) -> ReconcileResult:
         """Creates missing APIServices, and corrects or deletes the APIServices of custom groups."""
         objects = self._objects
-        # `objects.defined` is the cache of CustomResourceDefinitions. Wait until it has added their latest
-        # kinds to the registry `objects.kinds`.
+        # Wait until the CustomResourceDefinitions' latest kinds are in `objects.kinds`.
         await objects.defined.catch_up()
-        # A resource here is one served API version of a kind, and its `stored` is the `Kind` it belongs to.
         custom = (each for each in objects.kinds.resources() if not each.stored.is_built_in)
         wanted = {*BUILT_IN_PRIORITIES, *(f"{each.version}.{each.group}" for each in custom)}
         # This name stays free for the APIService that metrics-server's manifests create.
@@ -74,8 +69,6 @@ class LocalApisReconciler:
             if existing.metadata.labels.get(AUTOMANAGED_LABEL) != "true" or name in BUILT_IN_PRIORITIES:
                 continue
             if name not in wanted:
-                # The delete has the uid as a precondition. It is no error if the APIService has been deleted
-                # or recreated meanwhile.
                 await unless_gone(objects.delete(API_SERVICE, "", name, delete_options(existing)))
                 continue
             spec = _local_api_service(name).spec

@@ -1,4 +1,4 @@
-"""Decides the Available condition of an APIService, without I/O, for the controller in `availability`.
+"""Decides the Available condition of an APIService, without I/O.
 
 The reasons and messages are those of Kubernetes' kube-aggregator.
 """
@@ -47,7 +47,7 @@ def verdict_from_cluster_state(
         # An APIService without a Service is "local": the API server serves it itself.
         return AvailabilityVerdict(True, *LOCAL_REASON_AND_MESSAGE)
     # Unlike in Kubernetes, an APIService cannot redirect a built-in API, such as apps/v1, to a Service. The
-    # masters (Orchestra's API servers) always serve those themselves.
+    # masters always serve those themselves.
     if is_built_in(api.metadata.name):
         return AvailabilityVerdict(
             False, "BuiltIn", "the masters serve this API themselves, and pass no request on"

@@ -1,6 +1,5 @@
 """The attach/detach controller, which maintains the VolumeAttachments of CSI volumes.
 
-- `loader` starts the controller once the cluster has a CSI volume.
 - `reconciler` creates and deletes the VolumeAttachments of one volume at a time.
 - `node_status` lists each node's attached volumes in its status.
 - `plans` decides, without I/O.

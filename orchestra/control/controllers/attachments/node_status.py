@@ -1,7 +1,6 @@
 """Lists the CSI volumes that are attached to each node in Node.status.volumesAttached.
 
 Orchestra's agents read the VolumeAttachments instead, but operators and other programs read this list.
-`loader.py` starts this controller beside the attach/detach controller.
 """
 
 from orchestra.aio.workqueue import WorkQueue
@@ -30,7 +29,6 @@ class AttachedVolumesReconciler:
         self._caches.attachments.subscribe(self._attachment_changed, replays=False)
 
     def all_keys(self) -> list[str]:
-        """Returns the names of all nodes."""
         return list(self._nodes.names())
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:

@@ -1,4 +1,4 @@
-"""Decides to which nodes one CSI volume is attached. These pure functions are called by `reconciler.py`.
+"""Decides to which nodes one CSI volume is attached.
 
 A node *wants* a volume while it has a pod that uses the volume and has not terminated. Such a node gets a
 VolumeAttachment, unless the volume is attached to another node and allows only one. An attachment counts from

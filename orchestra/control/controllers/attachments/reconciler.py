@@ -1,4 +1,4 @@
-"""Creates and deletes the VolumeAttachments of CSI volumes, as `plans.py` decides. `loader.py` starts it.
+"""Creates and deletes the VolumeAttachments of CSI volumes, as `plans.py` decides.
 
 The caches may be stale, and a write that has timed out may still be applied later. So the two rules that
 protect a volume's data are preconditions of the transactions:

@@ -1,9 +1,7 @@
 """The two controllers that use the cluster's certificate authority (CA).
 
 `SigningReconciler` combines Kubernetes' CSR signer and CSR cleaner. `RootCaReconciler` is its root CA
-publisher. The controller framework waits until a reconciler's `informers` are synced, queues `all_keys`, and
-calls `reconcile` for queued keys. That returns DONE if nothing is left to do until the object changes, or
-`requeue_at(...)` to be called again at a given time.
+publisher.
 """
 
 import contextlib
@@ -41,7 +39,7 @@ _RETENTION_NS: Final = 86400 * NS_PER_SECOND
 
 
 class Authority(Protocol):
-    """The cluster's certificate authority. `token_secrets.py` also uses it to sign ServiceAccount tokens."""
+    """The cluster's certificate authority. It also signs ServiceAccount tokens."""
 
     def notify(self, method: Callable[[], None]) -> None:
         """Subscribes a bound method to possible changes of the CA. Only a weak reference to it is kept."""
@@ -75,18 +73,15 @@ class SigningReconciler:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._authority = authority
         self._clock = context.clock
-        # Remembers each write, so that the next reconcile can wait until the informer's cache has it.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._requests = context.informers.of(CERTIFICATE_SIGNING_REQUEST)
         self.informers = (self._requests,)
         self._requests.subscribe(self._changed)
 
     def all_keys(self) -> list[str]:
-        """Returns the names of all CertificateSigningRequests."""
         return [request.metadata.name for request in self._requests.list()]
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        # `latest` returns `new`, or `old` after a deletion.
         self.queue.add(latest(old, new).metadata.name)
 
     async def reconcile(self, key: str) -> ReconcileResult:
@@ -99,8 +94,6 @@ class SigningReconciler:
         times = request.metadata.creationTimestamp, *(c.lastUpdateTime for c in request.status.conditions)
         expires_ns = max(map(ns_of, times)) + _RETENTION_NS
         if expires_ns <= now_ns:
-            # `unchanged` makes the cached resourceVersion a precondition of the deletion. `unless_gone`
-            # ignores a failed precondition and NotFound.
             await unless_gone(self._writes.delete(key, request, unchanged=True))
             return DONE
         if _awaits_signature(request):
@@ -124,7 +117,7 @@ class SigningReconciler:
 
 
 def _awaits_signature(request: CertificateSigningRequest) -> bool:
-    # CLIENT_SIGNER is kubernetes.io/kube-apiserver-client, the only signer that Orchestra implements.
+    # Orchestra implements only the signer kubernetes.io/kube-apiserver-client.
     return (
         request.spec.signerName == csr.CLIENT_SIGNER
         and csr.has_condition(request, csr.APPROVED)
@@ -152,7 +145,6 @@ class RootCaReconciler:
         authority.notify(self._authority_changed)
 
     def all_keys(self) -> list[str]:
-        """Returns the names of all namespaces."""
         return [namespace.metadata.name for namespace in self._namespaces.list()]
 
     def _authority_changed(self) -> None:

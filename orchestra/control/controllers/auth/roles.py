@@ -38,25 +38,22 @@ class RolesReconciler:
             informer.subscribe(self._changed)
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        # `latest` returns the new object, or the old one if it was deleted. The default Roles are all in
-        # SYSTEM_NAMESPACE (kube-system), so Roles in other namespaces do not matter.
+        # The default Roles are all in SYSTEM_NAMESPACE (kube-system), so Roles in other namespaces do not
+        # matter.
         if latest(old, new).metadata.namespace in ("", SYSTEM_NAMESPACE):
             self.queue.add(_ALL)
 
     def all_keys(self) -> list[str]:
-        """Returns the keys to reconcile when the controller starts. There is only one."""
         return [_ALL]
 
     async def reconcile(self, key: str) -> ReconcileResult:
         """Creates or updates each role and binding that differs from its desired state."""
         cluster_roles, bindings, roles = self.informers
-        # The plans return the desired state of those objects that are missing or differ from it.
         cluster_wide_to_write = list(plan(cluster_roles.list(), bindings.list()))
         system_roles_to_write = plan_in_namespace(roles.list(SYSTEM_NAMESPACE))
         planned = (*cluster_wide_to_write, *system_roles_to_write)
         await run_in_batches([partial(self._write, obj) for obj in planned])
-        # The cooldown is a pause before the next reconcile, so that it handles several changes together. It
-        # grows with the number of ClusterRoles.
+        # The cooldown lets the next reconcile handle several changes together.
         return ReconcileResult(cooldown_ns=cooldown_ns_for(len(cluster_roles)))
 
     async def _write(self, obj: ApiObject) -> None:

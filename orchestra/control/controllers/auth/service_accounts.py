@@ -23,28 +23,24 @@ class ServiceAccountsReconciler:
     """Creates missing `default` ServiceAccounts. The keys in its work queue are the names of namespaces."""
 
     def __init__(self, context: ControllerContext) -> None:
-        # The random generator adds jitter to the queue's retry delays.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._namespaces = context.informers.of(NAMESPACE)
         self._accounts = context.informers.of(SERVICE_ACCOUNT)
-        # The controller's workers start only once these caches are synced.
         self.informers = (self._namespaces, self._accounts)
         for informer in self.informers:
             informer.subscribe(self._changed)
 
     def all_keys(self) -> list[str]:
-        """Returns the keys to reconcile when the controller starts: the names of all namespaces."""
         return [namespace.metadata.name for namespace in self._namespaces.list()]
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         """Queues the namespace of a changed ServiceAccount, or a changed Namespace itself."""
-        # `latest` returns `new`, or `old` if the object was deleted.
         metadata = latest(old, new).metadata
         self.queue.add(metadata.namespace or metadata.name)
 
     async def reconcile(self, key: str) -> ReconcileResult:
-        """Creates the namespace's default ServiceAccount if it is missing. DONE asks for no requeue."""
+        """Creates the namespace's default ServiceAccount if it is missing."""
         namespace = self._namespaces.get(namespace="", name=key)
         if namespace is not None and self._accounts.get(namespace=key, name=DEFAULT) is None:
             await create_default_account(self._objects, key)

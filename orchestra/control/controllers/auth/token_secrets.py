@@ -1,10 +1,10 @@
 """The token controller: fills Secrets of the type `kubernetes.io/service-account-token`.
 
-Each such Secret names a ServiceAccount in the annotation `kubernetes.io/service-account.name` (ACCOUNT_NAME).
-The controller adds a token, the cluster's CA certificates and the namespace to the Secret's data, and puts
-the ServiceAccount's uid in the annotation ACCOUNT_UID. The token is valid as long as both objects exist. A
-Secret stays unchanged if it holds a token that Orchestra has not issued, or if its ServiceAccount does not
-exist yet.
+Each such Secret names a ServiceAccount in the annotation `kubernetes.io/service-account.name`. The controller
+adds a token, the cluster's CA certificates and the namespace to the Secret's data, and puts the
+ServiceAccount's uid in the annotation ACCOUNT_UID. The token is valid as long as both objects exist. A Secret
+stays unchanged if it holds a token that Orchestra has not issued, or if its ServiceAccount does not exist
+yet.
 """
 
 from typing import Final
@@ -41,13 +41,11 @@ def _accounts_of(secret: core.Secret) -> list[str]:
 
 
 class TokenSecretsReconciler:
-    """Fills, renews and deletes token Secrets. `authority` is the cluster's CA, which also signs tokens."""
+    """Fills, renews and deletes token Secrets."""
 
     def __init__(self, context: ControllerContext, authority: Authority) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._authority = authority
-        # Writes objects and remembers their revisions, so that `wait_until_cached` can wait until the
-        # informer's cache shows this controller's earlier writes of a Secret.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._secrets = context.informers.of(SECRET)
         self._accounts = context.informers.of(SERVICE_ACCOUNT)
@@ -55,11 +53,9 @@ class TokenSecretsReconciler:
         self._secrets.add_index(_BY_ACCOUNT, _accounts_of)
         self._secrets.subscribe(self._secret_changed)
         self._accounts.subscribe(self._account_changed)
-        # Registers a callback for changes of the CA, such as a rotation.
         authority.notify(self._authority_changed)
 
     def all_keys(self) -> list[Key]:
-        """Returns the keys of all token Secrets."""
         found = (each.metadata for each in self._secrets.list() if each.type == TOKEN_TYPE)
         return [(each.namespace, each.name) for each in found]
 
@@ -68,7 +64,6 @@ class TokenSecretsReconciler:
             self.queue.add(key)
 
     def _secret_changed(self, old: core.Secret | None, new: core.Secret | None) -> None:
-        # `latest` returns `new`, or `old` after a deletion.
         secret = latest(old, new)
         if secret.type == TOKEN_TYPE:
             self.queue.add((secret.metadata.namespace, secret.metadata.name))
@@ -89,9 +84,6 @@ class TokenSecretsReconciler:
         metadata = secret.metadata
         annotations = secret.metadata.annotations
         token = secret.data.get(service_account_files.TOKEN, b"")
-        # The token contains the id of its signing key and the uid of its Secret. This reads both without
-        # checking the signature, or returns None for a token that is malformed, has another issuer, or is
-        # bound to no Secret.
         key_id_and_uid = unverified_secret_binding(token)
         if token and key_id_and_uid is None:
             return DONE
@@ -100,8 +92,6 @@ class TokenSecretsReconciler:
         account = self._accounts.get(key[0], annotations.get(ACCOUNT_NAME, ""))
         is_issued_for_secret = key_id_and_uid is not None and key_id_and_uid[1] == metadata.uid
         if is_issued_for_secret and (account is None or account.metadata.uid != annotations.get(ACCOUNT_UID)):
-            # `unchanged` deletes the Secret only if it has not been modified since it was read. `unless_gone`
-            # ignores NotFound and a failed precondition.
             await unless_gone(self._writes.delete(key, secret, unchanged=True))
         elif account is not None and not secret.immutable:
             filled = await self._filled(secret, account, ca_pem)

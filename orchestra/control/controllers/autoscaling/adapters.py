@@ -4,9 +4,6 @@ These metrics come from *adapters*, such as prometheus-adapter: aggregated API s
 custom.metrics.k8s.io and external.metrics.k8s.io. Each metric is polled by its own task, and a reconcile only
 takes the latest readings. So an adapter that hangs delays no reconcile, and no other metric of the same
 autoscaler.
-
-A `Key` is an autoscaler's namespace and name. A `MetricReading` has the time of a request, and either its
-values or an error message.
 """
 
 import asyncio
@@ -69,10 +66,8 @@ class AdapterPoller:
         self, context: ControllerContext, targets: ScaleTargets, on_reading: Callable[[Key], None]
     ) -> None:
         self.services = context.informers.of(API_SERVICE)
-        # The client for requests to aggregated API servers. It raises RemoteError if it gets no response.
         self._remote = context.objects.remote
         self._clock = context.clock
-        # Finds the API resource, and so the plural name, of a kind that an autoscaler refers to.
         self._targets = targets
         self._on_reading = on_reading
         self._polls: dict[Key, dict[MetricQuery, _Poll]] = {}
@@ -120,7 +115,6 @@ class AdapterPoller:
                     asked_ns, (), f"unable to fetch metrics from {api} metrics API: {error}"
                 )
             self._on_reading(key)
-            # This is Kubernetes' period for autoscaling decisions, 15 seconds.
             await asyncio.sleep(SYNC_SECONDS)
 
     def _api_service(self, api: str) -> apiregistration.APIService:
@@ -128,7 +122,6 @@ class AdapterPoller:
         group = f"{api}.metrics.k8s.io"
         no_namespace = ""
         named = (self.services.get(no_namespace, f"{version}.{group}") for version in _VERSIONS[api])
-        # `is_aggregated` means that the APIService points to another server, through `spec.service`.
         found = [each for each in named if each is not None and is_aggregated(each)]
         if not found:
             raise Unavailable(f"no APIService serves {group}: install an adapter for it")
@@ -138,7 +131,6 @@ class AdapterPoller:
 
     def _url_suffix(self, metric: v2.MetricSpec, metric_query: MetricQuery) -> str:
         """Returns the part of the request's URL that follows the namespace: the path and the query string."""
-        # The field that the metric's type selects: `pods`, `object` or `external`.
         source = source_of(metric)
         selector = str(selector_from(source.metric.selector))
         object_path = tuple[str, ...]()
@@ -166,8 +158,6 @@ class AdapterPoller:
     ) -> list[tuple[str, int]]:
         service = self._api_service(api)
         root = f"/apis/{service.spec.group}/{service.spec.version}/namespaces/{metric_query.namespace}"
-        # `aggregated_server` takes the adapter's Service and TLS settings from the APIService. AS_AGGREGATOR
-        # has the headers that identify the caller as system:kube-aggregator.
         response = await self._remote.send(
             aggregated_server(service),
             "GET",
@@ -179,7 +169,6 @@ class AdapterPoller:
         if response.status != 200:
             # Encoding replaces unpaired surrogates, which the adapter's JSON may contain, with "?".
             raise Unavailable(failure_message(response).encode(errors="replace").decode())
-        # This calls `_parse_items` with the response's body, in a thread if the body is large.
         items = await parse_response(response, _parse_items)
         if not items:
             raise Unavailable(f"no metrics returned from {api} metrics API")

@@ -1,9 +1,6 @@
 """The HorizontalPodAutoscaler controller: gathers the inputs of a scaling decision, and applies the decision.
 
-An autoscaler's *target* is the workload that it scales, and a Key is an autoscaler's (namespace, name). The
-node agents (Orchestra's kubelets) measure each pod's *load*, its CPU and memory usage, and `context.loads`
-keeps the latest measurements. All other metrics come from metrics adapters, the aggregated API servers of
-custom and external metrics. The pure function `decision.plan` computes the new replicas and status.
+A Key is an autoscaler's (namespace, name).
 """
 
 import asyncio
@@ -68,7 +65,7 @@ def _target_of(autoscaler: v2.HorizontalPodAutoscaler) -> tuple[str]:
 
 @dataclass(slots=True)
 class _AutoscalerState:
-    """The state of one autoscaler that is only in the memory of the server that runs the controllers."""
+    """The state of one autoscaler that is only in the leader's memory."""
 
     # The spec at the last reconcile.
     spec: v2.HorizontalPodAutoscalerSpec
@@ -89,18 +86,14 @@ class AutoscalersReconciler(Actor):
         self.controller = Controller("horizontal-pod-autoscaler", self, context.settings.workers)
         self._context = context
         self._recorder = context.recorder("horizontal-pod-autoscaler")
-        # Makes the writes and remembers them, so that a reconcile can wait until the informer shows them.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._states: dict[Key, _AutoscalerState] = {}
-        # Reads and writes the targets' scale subresources. `apis` is for targets in aggregated API servers.
         self._targets = ScaleTargets(context.objects, apis)
         self._adapters = AdapterPoller(context, self._targets, self.queue.add)
         self._autoscalers = context.informers.of(HORIZONTAL_POD_AUTOSCALER)
         self._autoscalers.add_index(_BY_TARGET, _target_of)
         self._autoscalers.subscribe(self._autoscaler_changed)
         pods = context.informers.of(POD)
-        # Holds each autoscaler's pod selector, and finds the pods that match it. When a pod changes, it calls
-        # `_pod_changed` for each autoscaler that selects the pod.
         self._selectors = ControllerSelectors(context.selections, self._pod_changed)
         # The informers, by kind, of all kinds that may be targets.
         self._caches = context.informers.subscribe_all(
@@ -109,7 +102,6 @@ class AutoscalersReconciler(Actor):
         # Queue an autoscaler when one of its pods is first measured, or when a pod's usage spikes.
         context.loads.subscribe(lambda key: self.queue.add(cast("Key", key)))
         api_services_informer = self._adapters.services
-        # The controller starts its workers once these informers have synced.
         self.informers = (self._autoscalers, pods, api_services_informer)
 
     async def run(self) -> None:
@@ -119,18 +111,15 @@ class AutoscalersReconciler(Actor):
             group.create_task(self.controller.run())
 
     def all_keys(self) -> list[Key]:
-        """Returns the keys of all autoscalers."""
         return [key_of(each) for each in self._autoscalers.list()]
 
     def _autoscaler_changed(
         self, old: v2.HorizontalPodAutoscaler | None, new: v2.HorizontalPodAutoscaler | None
     ) -> None:
         if old is None or new is None or old.spec != new.spec:
-            # `latest` returns `new`, or `old` if the object was deleted.
             self.queue.add(key_of(latest(old, new)))
 
     def _pod_changed(self, key: Key, old: core.Pod | None, new: core.Pod | None) -> None:
-        # `is_relevant_pod_change` says whether the change can affect what the pod's workload does or reports.
         if is_relevant_pod_change(old, new) or (old and new and old.spec.nodeName != new.spec.nodeName):
             self.queue.add(key)
 
@@ -236,7 +225,6 @@ class AutoscalersReconciler(Actor):
         overlapping_names = {name for _, name in self._selectors.overlapping_keys(key, is_relevant=is_active)}
         kind = context.objects.kinds.in_group(group_of(target), target.kind)
         cached = self._caches[kind].get(key[0], target.name) if kind and kind in self._caches else None
-        # Orchestra can scale a workload to zero while its Services get no traffic, and annotates it ASLEEP.
         is_asleep = cached is not None and ASLEEP in cached.metadata.annotations
         return AutoscalerObserved(
             autoscaler, scale, now_ns, wall_ns, pods, loads, readings, sorted(overlapping_names), is_asleep
@@ -267,8 +255,8 @@ class AutoscalersReconciler(Actor):
     ) -> None:
         """Records new warnings, and writes the status if it has changed.
 
-        If only the metrics' values have changed, and only slightly, `is_worth_writing` is false. The status
-        is then written only if the spec was edited since the last reconcile.
+        If only the metrics' values have changed, and only slightly, the status is written only if the spec
+        was edited since the last reconcile.
         """
         for warning in report.warnings:
             if without_numbers(warning) not in state.warned:

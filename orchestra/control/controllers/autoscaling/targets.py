@@ -1,9 +1,7 @@
 """Reads and writes the scale subresource of the workload that a HorizontalPodAutoscaler scales.
 
 This *target* (spec.scaleTargetRef) is a built-in or custom object, or else an object of an aggregated API
-server, whose kind is a `RemoteKind`. A `Resource` is a built-in or custom kind in one API version.
-`resource.stored` is the `Kind` that all its versions share, by which the ObjectStore finds the objects.
-`resource.scalable` is whether the version has the scale subresource.
+server, whose kind is a `RemoteKind`.
 """
 
 from typing import Final
@@ -58,15 +56,14 @@ class ScaleTargets:
         reference = autoscaler.spec.scaleTargetRef
         if self._objects.kinds.in_group(group_of(reference), reference.kind) is None:
             # No version of the kind is known. Its CustomResourceDefinition may be very new, so wait until
-            # this server's cache of CRDs (`defined`) is up to date.
+            # this master's cache of CRDs is up to date.
             await self._objects.defined.catch_up()
         resource = self.resource(reference)
         # A user who may create autoscalers in one namespace must not be able to scale cluster-scoped objects.
         if not resource.namespaced:
             raise NotFound(f"a {reference.kind} is in no namespace, so an autoscaler cannot scale it")
         if isinstance(resource, RemoteKind):
-            # The remote server may be slow. `waiting()` tells this controller's worker pool that the current
-            # worker is blocked, so that it can start an extra one and other autoscalers are not delayed.
+            # The remote server may be slow, so let an extra worker serve the other autoscalers meanwhile.
             with AUTHOR.get().waiting():
                 return await self._apis.client.scale(resource, namespace, reference.name)
         return await self._objects.scale(resource.stored, namespace, reference.name, _crd_version(resource))
@@ -88,7 +85,6 @@ class ScaleTargets:
         # The precondition is the old number of replicas, so that a write of the target's status is no
         # conflict.
         wanted.metadata.ClearField("resourceVersion")
-        # `view` is the API version in which the write is made. None means the version in which it is stored.
         options = WriteOptions(manager=_MANAGER, view=_crd_version(resource))
         await self._objects.update_scale(resource.stored, wanted, scale.spec.replicas, write_options=options)
 

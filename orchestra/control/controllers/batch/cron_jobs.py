@@ -1,13 +1,7 @@
 """The CronJob controller, which starts Jobs on a schedule and deletes old ones.
 
-`plans/cron_jobs.py` decides which Job is due. This module performs the writes, records the events, and sets a
-timer for the next scheduled time. A *notice* is the type, reason and message of an Event that the plan wants
-recorded, such as a warning about missed start times.
-
-A Key is a CronJob's (namespace, name). DONE is the result of a reconcile that needs no requeue. `OwnWrites`
-is the controller's API client. It remembers the writes for each key, so that the next reconcile can wait
-until the informers show them. Its `mutate` applies a function to the newest version of an object, and writes
-the result. `unless_gone` awaits a write, and returns None if the object was deleted or recreated meanwhile.
+The plan decides which Job is due. This module performs the writes, records the events, and sets a timer for
+the next scheduled time.
 """
 
 from collections.abc import Sequence
@@ -37,7 +31,6 @@ class CronJobsReconciler:
     """Creates a Job at each time of a schedule, and deletes old ones."""
 
     def __init__(self, context: ControllerContext) -> None:
-        # `rng` is the source of the random jitter in the queue's retry delays.
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._clock = context.clock
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
@@ -49,12 +42,10 @@ class CronJobsReconciler:
         self._notices: dict[Key, cron_jobs.Notice] = {}
         # For each CronJob, the uids of the running Jobs for which UnexpectedJob was recorded.
         self._unexpected: dict[Key, set[str]] = {}
-        # `latest` is the new object, or the old one if it was deleted.
         self._crons.subscribe(lambda old, new: self.queue.add(key_of(latest(old, new))))
         self._jobs.subscribe(self._job_changed)
 
     def all_keys(self) -> list[Key]:
-        """Returns the keys of all CronJobs."""
         return [key_of(cron) for cron in self._crons.list()]
 
     def _job_changed(self, old: batch.Job | None, new: batch.Job | None) -> None:
@@ -71,7 +62,6 @@ class CronJobsReconciler:
             self._notices.pop(key, None)
             self._unexpected.pop(key, None)
             return DONE
-        # The index BY_CONTROLLER finds objects by the uid in their controller reference.
         owned = [
             job
             for job in self._jobs.by_index(BY_CONTROLLER, cron.metadata.uid)
@@ -85,7 +75,6 @@ class CronJobsReconciler:
         wait_ns = requeue_at_unix_time(plan.next_time, self._clock.wall_ns()).requeue_after_ns
         if wait_ns is not None:
             self.queue.add_after(key, wait_ns / NS_PER_SECOND)
-        # `plan.replace` has the running Jobs that the concurrency policy Replace deletes.
         for job in (*cron_jobs.jobs_beyond_history_limits(cron, owned), *plan.replace):
             await self._delete(cron, job)
         if plan.notice is not None and plan.notice != self._notices.get(key):
@@ -97,8 +86,6 @@ class CronJobsReconciler:
 
     def _report_unexpected(self, cron: batch.CronJob, owned: Sequence[batch.Job]) -> None:
         """Records one event for each running Job that was not started by the schedule."""
-        # A Job is running until it has the condition Complete or Failed. `is_active` tells whether it belongs
-        # in status.active, which a manually started Job does not.
         unexpected = [
             job
             for job in owned

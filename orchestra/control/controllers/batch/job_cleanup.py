@@ -1,8 +1,7 @@
 """The two controllers that clean up after Jobs.
 
-A Job's pods have a *tracking finalizer*, which keeps each pod in the store until the Job has counted its
-success or failure. `StrayPodsReconciler` removes that finalizer from *stray* pods, which no Job will ever
-count. `ExpiredJobsReconciler` is Kubernetes' TTL-after-finished controller: it deletes finished Jobs after
+`StrayPodsReconciler` removes the Job tracking finalizer from *stray* pods, which no Job will ever count.
+`ExpiredJobsReconciler` is Kubernetes' TTL-after-finished controller: it deletes finished Jobs after
 ttlSecondsAfterFinished.
 """
 
@@ -33,8 +32,8 @@ _CRON_STATUS_POLL_NS = 100_000_000
 def _still_counts_pods(job: batch.Job | None, uid: str) -> bool:
     """Whether `job` has this uid and may still count its pods.
 
-    A Job counts its pods until it finishes or its deletion begins; from then on, `may_run_pods` is false. A
-    Job whose spec.managedBy names an external controller is assumed to count them as long as it exists.
+    A Job counts its pods until it finishes or its deletion begins. A Job whose spec.managedBy names an
+    external controller is assumed to count them as long as it exists.
     """
     if job is None or job.metadata.uid != uid:
         return False
@@ -50,7 +49,6 @@ class StrayPodsReconciler:
         self._jobs = context.informers.of(JOB)
         self._pods = context.informers.of(POD)
         self.informers = (self._jobs, self._pods)
-        # The handler is called only for changes of a pod's metadata.
         self._pods.subscribe(self._pod_changed, parts=METADATA)
         self._jobs.subscribe(self._job_changed)
 
@@ -72,7 +70,6 @@ class StrayPodsReconciler:
 
     def _job_changed(self, old: batch.Job | None, new: batch.Job | None) -> None:
         if old is not None and not _still_counts_pods(new, old.metadata.uid):
-            # This index finds pods by the uid in their controlling owner reference.
             for pod in self._pods.by_index(BY_CONTROLLER, old.metadata.uid):
                 self._pod_changed(None, pod)
 
@@ -92,8 +89,6 @@ class StrayPodsReconciler:
             )
 
         if self._is_stray(pod):
-            # `mutate` applies `change` to the stored pod, and writes the pod if `change` returns True.
-            # `unless_gone` ignores the error for a pod that was deleted, or replaced by one with another uid.
             await unless_gone(self._objects.mutate(POD, *key, change, uid=pod.metadata.uid))
         return DONE
 

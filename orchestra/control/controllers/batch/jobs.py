@@ -1,14 +1,6 @@
 """The Job controller, which runs pods until a Job has succeeded or failed.
 
-`plans/jobs.py` decides each *step*: the new status, and the pods to create and delete. This module performs
-the step. A Job's pod has the *tracking finalizer*, which keeps it in the store, until the Job's status has
-counted its success or failure (see `plans/job_counts.py`). A step lists in `untrack` the pods that lose this
-finalizer. It deletes the active pods in `abort` because the Job has failed, and those in `stop` because they
-are not needed, for example when the Job is suspended or has succeeded.
-
-`OwnWrites.mutate` applies a function to the latest version of an object, and writes the result.
-`run_in_batches` makes writes concurrently, a limited number at a time, and stops after a batch with an error.
-`unless_gone` ignores the error of a write whose object has been deleted or replaced.
+The plan decides each step: the new status, and the pods to create and delete. This module performs the step.
 """
 
 from collections import defaultdict
@@ -87,19 +79,15 @@ class JobsReconciler:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._clock = context.clock
         self._rng = context.rng
-        # Writes to the store, and remembers for which Job each write was made.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
-        # `Dependents` queues a Job whenever the Job or one of its pods changes. It also adopts and releases
-        # pods. Only a Job that `may_run_pods` adopts any: one that has not finished and is not being deleted.
         self._dependents = Dependents(
             context, JOB, POD, self.queue, self._writes, _is_relevant_change, may_adopt=jobs.may_run_pods
         )
-        # The informers of Jobs (`owners`) and of pods (`cache`).
         self._jobs = self._dependents.owners
         self._pods = self._dependents.cache
         self._pods.add_index(_UNSETTLED_INDEX, _unsettled_pod_keys)
         self._recorder = context.recorder("job-controller")
-        # Creates and deletes pods. It needs no back-off, because `plan` applies the Job's own.
+        # It needs no back-off, because `plan` applies the Job's own.
         self._control = PodControl(
             context, self._dependents, self._writes, backoff=None, recorder=self._recorder
         )
@@ -112,7 +100,6 @@ class JobsReconciler:
 
     async def reconcile(self, key: Key) -> ReconcileResult:
         """Counts the pods that have ended, and creates or stops others."""
-        # Wait until both informers have seen this controller's earlier writes to the Job and its pods.
         await self._writes.wait_until_cached(key, *self.informers)
         job = self._jobs.get(*key)
         # With spec.managedBy, a Job can ask for another controller than the built-in one.
@@ -167,8 +154,6 @@ class JobsReconciler:
         key = key_of(job)
         uid = job.metadata.uid
         if key not in self._states or self._states[key].uid != uid:
-            # The index BY_CONTROLLER lists pods by the uid of their controlling owner. `ending_of` returns a
-            # pod's outcome, such as success or failure, or None if it has none yet.
             outcomes = (job_pods.ending_of(job, pod) for pod in self._pods.by_index(BY_CONTROLLER, uid))
             now = self._clock.wall_ns() // NS_PER_SECOND
             # Replay the outcomes, starting from a streak of no failures.
@@ -230,12 +215,9 @@ class JobsReconciler:
         """
         key = key_of(job)
         try:
-            # `mark_stopped` adds an annotation to an active pod, so that its deletion is not counted as a
-            # failure later.
             marked = await self._writes.mutate(key, pod, job_pods.mark_stopped)
             if not is_active(marked):
                 return
-            # With `unchanged`, the pod's resourceVersion is a precondition of the deletion.
             await self._writes.delete(key, marked, unchanged=True)
         except NotFound:
             return

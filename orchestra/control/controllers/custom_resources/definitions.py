@@ -1,16 +1,8 @@
 """The two controllers of CustomResourceDefinitions, which this module calls definitions.
 
 `DefinitionsReconciler` combines Kubernetes' naming and establishing controllers. `CleanupReconciler` is its
-CRD finalizer. Every master (API server) serves a custom kind once the definition is Established.
-`context.objects` is the store of API objects. Its `mutate` reads an object, applies a function to it, and
-writes it back unless the function returns False. Definitions are cluster-scoped, so their namespace argument
-is "".
-
-When a reconciler starts, the controller framework waits for its `informers` to sync, and queues `all_keys()`.
-
-A definition requests *names* in its `spec.names`: the plural, singular, short names, kind and list kind. A
-*name key* is a string such as `example.com/kind/Widget` that identifies one of these within an API group.
-Only one definition may hold each. The queue keys of both reconcilers are the definitions' `metadata.name`.
+CRD finalizer. Every master serves a custom kind once the definition is Established. The queue keys of both
+reconcilers are the definitions' `metadata.name`.
 """
 
 import asyncio
@@ -66,7 +58,6 @@ class DefinitionsReconciler:
     """Accepts the names that a definition requests and marks it Established, in one write."""
 
     def __init__(self, context: ControllerContext) -> None:
-        # `rng` is the random generator for the jitter of retries.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._clock = context.clock
@@ -182,14 +173,14 @@ class CleanupReconciler:
         definition = self._definitions.get("", key)
         if definition is None or not _needs_cleanup(definition):
             return DONE
-        # `defined` is this master's cache of the kinds that definitions define. Wait until it is up to date.
-        # A definition that was never established has no kind.
+        # Wait until this master's cache of defined kinds is up to date. A definition that was never
+        # established has no kind.
         await self._objects.defined.catch_up()
         kind = self._objects.defined.kind_of(definition)
         if kind is not None:
             if await self._has_objects(kind) and not await self._delete_objects(definition, kind):
-                # Each removal of an object queues the definition, and `cooldown_ns` is the minimum time until
-                # the next reconcile. The requeue is a fallback, in case the kind's informer misses a removal.
+                # Each removal of an object queues the definition. The requeue is a fallback, in case the
+                # kind's informer misses a removal.
                 return ReconcileResult(requeue_after_ns=_RECHECK_NS, cooldown_ns=_COOLDOWN_NS)
             now_ns = self._clock.monotonic_ns()
             empty_for_ns = now_ns - self._empty_since_ns.setdefault(key, now_ns)
@@ -203,14 +194,13 @@ class CleanupReconciler:
         return DONE
 
     async def _has_objects(self, kind: Kind) -> bool:
-        # `list_encoded` lists the objects without decoding them.
         return bool((await self._objects.list_encoded(kind, limit=1)).items)
 
     async def _delete_objects(self, definition: apiextensions.CustomResourceDefinition, kind: Kind) -> bool:
         """Deletes all objects of the kind, and returns whether they are gone."""
         try:
-            # The identity EXEMPT bypasses admission webhooks, as these deletes do in Kubernetes. A webhook's
-            # server is often uninstalled before the definitions, and its absence would block the deletes.
+            # These deletes bypass admission webhooks, as in Kubernetes. A webhook's server is often
+            # uninstalled before the definitions, and its absence would block the deletes.
             with writing_as(EXEMPT):
                 await self._objects.delete_collection(kind)
         except ApiError as error:
@@ -237,7 +227,6 @@ class CleanupReconciler:
         name = definition.metadata.name
         uid = definition.metadata.uid
         if change(copy_of(definition)):
-            # `unless_gone` ignores the error if the definition has been deleted or replaced.
             await unless_gone(
                 self._objects.mutate(
                     CUSTOM_RESOURCE_DEFINITION, "", name, change, subresource="status", uid=uid

@@ -1,8 +1,7 @@
 """Decides, without I/O, which names a CustomResourceDefinition gets and whether it is established.
 
-The controller in `definitions.py` writes the resulting status. Names are compared as *name keys*:
-`GROUP/resource/NAME` for a plural, a singular or a short name, and `GROUP/kind/NAME` for a kind or a list
-kind. Only one definition or built-in resource may hold each name key.
+Names are compared as *name keys*: `GROUP/resource/NAME` for a plural, a singular or a short name, and
+`GROUP/kind/NAME` for a kind or a list kind. Only one definition or built-in resource may hold each name key.
 
 Source: the controllers in k8s.io/apiextensions-apiserver/pkg/controller.
 """
@@ -121,7 +120,6 @@ def _established_condition(definition: CustomResourceDefinition) -> Condition:
     if bundle := definition.spec.conversion.webhook.clientConfig.caBundle:
         from orchestra.base.go_x509.pem import bundle_problem
 
-        # `bundle_problem` returns an error message if the bundle has no certificate, and otherwise "".
         if bundle_problem(bundle):
             return Condition(
                 ESTABLISHED, False, "InvalidCABundle", "The conversion webhook CABundle is invalid"

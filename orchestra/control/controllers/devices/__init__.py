@@ -1,6 +1,5 @@
 """The controllers of dynamic resource allocation. See docs/how-to/resource-claims.md.
 
-`loader.py` imports and starts them with the first ResourceClaim, or the first pod that refers to one.
 `claims.py` creates claims from templates, and frees the claims of finished pods; the pure `plan.py` decides
 for it. `taint_eviction.py` deletes the pods whose devices get a NoExecute taint. The scheduler, and not a
 controller, chooses the devices.

@@ -1,9 +1,9 @@
 """The ResourceClaim controller of dynamic resource allocation, like Kubernetes' controller of that name.
 
-For a pod, it creates a claim from each template that the pod names, and records the claim's name in the
-pod's status. It reserves allocated claims for a pod that has its node without the scheduler. For a claim, it
+For a pod, it creates a claim from each template that the pod names, and records the claim's name in the pod's
+status. It reserves allocated claims for a pod that has its node without the scheduler. For a claim, it
 removes the reservations of pods that are done, frees the devices with the last of them, and deletes a
-generated claim when its pod is done. `loader.py` starts it, and `plan.py` has its decisions.
+generated claim when its pod is done.
 """
 
 from collections.abc import Iterator

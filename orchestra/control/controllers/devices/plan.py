@@ -1,4 +1,4 @@
-"""The pure decisions of the ResourceClaim controller (`claims.py`).
+"""The pure decisions of the ResourceClaim controller.
 
 An "entry" is an item of a pod's spec.resourceClaims. A pod is "done" once it will never run again, so that
 its devices can go to other pods.

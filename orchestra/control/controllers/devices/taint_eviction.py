@@ -1,7 +1,7 @@
 """The device taint eviction controller: deletes the pods whose devices have a NoExecute taint.
 
 Such a taint comes from the device's ResourceSlice or from a DeviceTaintRule. The claim's request may tolerate
-it permanently, or for `tolerationSeconds`. `loader.py` starts the controller. Its keys identify claims.
+it permanently, or for `tolerationSeconds`. The controller's keys identify claims.
 """
 
 from collections.abc import Iterator
@@ -64,7 +64,6 @@ class TaintEvictionReconciler:
         self._rules.subscribe(self._rule_changed, replays=False)
 
     def all_keys(self) -> list[Key]:
-        """Returns the keys of all claims."""
         return list(self._claims.all_keys())
 
     def _claim_changed(self, old: resource.ResourceClaim | None, new: resource.ResourceClaim | None) -> None:

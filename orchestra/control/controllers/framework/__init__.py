@@ -4,11 +4,10 @@
 `runner` takes keys from a controller's work queue and retries failures. `writes` lets a controller wait until
 the caches show its own writes, like Kubernetes' controller expectations.
 
-The context also carries state that is only in the memory of the leader (the control plane server that runs
-the controllers):
+The context also carries state that is only in the leader's memory:
 
-- `liveness`: which node agents (the counterparts of kubelets) are connected to the leader.
-- `pod_loads`: the CPU and memory usage of pods, which the node agents report, for autoscalers.
+- `liveness`: which agents are connected to the leader.
+- `pod_loads`: the CPU and memory usage of pods, which the agents report, for autoscalers.
 - `selector_index`: which label selectors match which pods.
 - `pod_bursts`: detects periods in which very many pods change, such as a large rollout. Controllers then
   write the status of workloads less often.

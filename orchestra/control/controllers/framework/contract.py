@@ -1,8 +1,5 @@
 """The interface that every controller implements, and the dependencies that it is created with.
 
-A controller is a `Reconciler`. `runner.Controller` takes keys from the reconciler's work queue, calls
-`reconcile` for each, and requeues the key as the returned `ReconcileResult` asks.
-
 A *cooldown* is a time after a reconcile during which the same key is not reconciled again. Changes that
 arrive meanwhile are then handled by a single reconcile.
 """
@@ -106,19 +103,14 @@ class ControllerContext:
 
     objects: ObjectStore
     informers: Informers
-    # Tells which node agents (Orchestra's kubelets) are connected to the control plane.
     liveness: Liveness
     # Returns the event recorder for a component's name, such as `deployment-controller`.
     recorder: Callable[[str], Recorder]
     clock: Clock
     settings: ControllerSettings
-    # The CPU and memory usage of the pods that HorizontalPodAutoscalers scale.
     loads: PodLoads
-    # Finds the pods that a label selector matches.
     selections: PodSelectorIndex = field(init=False)
-    # Detects periods in which very many pods change, so that controllers can reconcile less often.
     bursts: PodBursts = field(init=False)
-    # Knows the nodes' sites, and how long to wait for a lost node whose site may be cut off.
     sites: Sites = field(init=False)
     long_leases: LongLeases = field(init=False)
 
@@ -137,7 +129,6 @@ class ControllerContext:
         object.__setattr__(
             self, "long_leases", LongLeases(self.informers.of(NODE), self.liveness, self.clock)
         )
-        # With `replays=False`, the handler is not called for the pods that are cached already.
         self.informers.of(POD).subscribe(self.bursts.pod_changed, replays=False)
 
     @property
@@ -154,11 +145,8 @@ class ControllerContext:
     def is_standby(self) -> bool:
         """Whether this master is not yet the leader, so that the store refuses its controllers' writes.
 
-        The leader is the master that was elected to run the controllers. A standby master already runs the
-        informers' handlers, but no workers.
+        A standby master already runs the informers' handlers, but no workers.
         """
-        # `guards` are preconditions that are added to each of the controllers' writes. Until this master's
-        # term as the leader begins, they are NO_TERM, a precondition that is always false.
         return self.objects.guarded_store.guards == NO_TERM
 
 
@@ -182,10 +170,9 @@ class Reconciler(Protocol[K]):
     def all_keys(self) -> Iterable[K]:
         """Returns the keys to reconcile when the controller starts.
 
-        A standby master (one that is not yet the leader) calls this while its pod cache is still empty, and
-        does not call it again on becoming the leader. Keys that are derived from pods are then missing. So
-        the controller's pod handler must queue them too, for every pod that enters the cache, even one that
-        has already finished.
+        A standby master calls this while its pod cache is still empty, and does not call it again on becoming
+        the leader. Keys that are derived from pods are then missing. So the controller's pod handler must
+        queue them too, for every pod that enters the cache, even one that has already finished.
         """
         ...
 

@@ -1,8 +1,7 @@
 """Runs informers that cache the custom resources of one API group, including their spec and status.
 
-The informers that the controllers share keep only the metadata of custom resources. So the controllers of the
-Gateway API, of Traefik's objects and of VolumeSnapshots, and the code that shows routes in Orchestra's web
-dashboard, run their own informers through `run_with_caches`.
+The informers that the controllers share keep only the metadata of custom resources. Code that needs more runs
+its own informers through `run_with_caches`.
 """
 
 import asyncio
@@ -43,18 +42,14 @@ async def run_with_caches(
         if kind.group == group and kind.kind in kinds:
             definition_changed.set()
 
-    # `objects.kinds` is the registry of all kinds. `follow` reports each that is added, replaced or removed.
     unfollow = objects.kinds.follow(kind_changed)
     try:
         while True:
             definition_changed.clear()
-            # `in_group` returns the kind of this name in the group, or None if not installed.
             defined: Iterable[Kind[Any]] = filter(
                 None, (objects.kinds.in_group(group, each) for each in kinds)
             )
             caches = {kind.kind: Informer(objects, kind, trim=_trim) for kind in defined}
-            # The supervisor restarts a task that crashes, after a delay with jitter from `rng`. It cancels
-            # all tasks at the end of the block.
             async with Supervisor(group, rng=objects.rng) as tasks:
                 for kind, cache in caches.items():
                     tasks.start(f"informer/{kind}", cache.run)
@@ -69,6 +64,4 @@ def _trim(obj: custom.CustomObject) -> custom.CustomObject:
     """Returns a smaller copy for the cache, without managedFields and kubectl's last-applied annotation."""
     trimmed = copy_of(obj)
     trimmed.metadata.annotations.pop(LAST_APPLIED, None)
-    # `compact` clears managedFields. It then copies the message, because protobuf does not free the memory of
-    # cleared fields while the message exists.
     return compact(trimmed)

@@ -1,13 +1,7 @@
 """The user name under which each controller writes, as admission webhooks and admission policies see it.
 
 Most controllers have the same user as their counterparts in Kubernetes, so that webhooks and policies that
-make exceptions for such users keep working. The code that runs the controllers calls `author_of`.
-
-An `Author` is a user name with its groups:
-- `controller_author(NAME)` is `system:serviceaccount:kube-system:NAME`.
-- CONTROLLER_MANAGER is `system:kube-controller-manager`.
-- API_SERVER is `system:apiserver`.
-- EXEMPT is also `system:apiserver`, but its writes bypass admission webhooks and admission policies.
+make exceptions for such users keep working.
 """
 
 from collections.abc import Mapping
@@ -15,7 +9,7 @@ from typing import Final
 
 from orchestra.store.objects.authors import API_SERVER, CONTROLLER_MANAGER, EXEMPT, Author, controller_author
 
-# By the controller's name in `manager.py`.
+# By the controller's name.
 _AUTHORS: Final[Mapping[str, Author]] = {
     # These controllers bypass admission webhooks and policies, because the recovery from a node's failure
     # depends on their writes. docs/how-to/webhooks.md lists them.
@@ -48,7 +42,6 @@ _AUTHORS: Final[Mapping[str, Author]] = {
     "daemonset": controller_author("daemon-set-controller"),
     "garbage-collector": controller_author("generic-garbage-collector"),
     "horizontal-pod-autoscaler": controller_author("horizontal-pod-autoscaler"),
-    # Removes the Job tracking finalizer from pods that no Job tracks any more.
     "job-stray-pods": controller_author("job-controller"),
     "load-balancer": controller_author("service-controller"),
     "persistentvolume": controller_author("persistent-volume-binder"),

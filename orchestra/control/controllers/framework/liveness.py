@@ -1,9 +1,7 @@
 """Tracks which nodes' agents are connected to the leader, and since when, in memory only.
 
-The leader is the master that runs the controllers. An agent is the daemon on each node, like the kubelet, and
-its "session" is its connection to the leader. The server of the sessions (`control.agents`) updates the
-states, and the node lifecycle controller subscribes to them. A node whose agent has not connected since the
-master started has no state.
+The hub updates the states, and the node lifecycle controller subscribes to them. A node whose agent has not
+connected since the master started has no state.
 
 An *instance* is the id of one agent process; a restarted agent has a new one. All times are monotonic.
 """
@@ -38,8 +36,7 @@ class NodeState:
     last_message_ns: int
     # The deadline for a new agent process to connect, if the disconnected one is known to be restarting.
     restarting_until_ns: int | None = None
-    # Set during a graceful node shutdown, while the agent is still connected. It has two deadlines: for
-    # evicting the system-critical pods, which go last, and for the machine to be down.
+    # Set during a graceful node shutdown, while the agent is still connected.
     shutdown: ShutdownDeadlines | None = None
     # Whether the agent announced that it or its machine is stopping, so that its absence is not a crash.
     is_leaving: bool = False
@@ -81,8 +78,8 @@ class Liveness:
     """The connection states of all nodes. Subscribers are called synchronously, so they must not block."""
 
     def __init__(self) -> None:
-        # When this master began to accept agents' connections. `control.agents` replaces the initial 0 with
-        # None, which means "not accepting yet", and later with the real time.
+        # When this master began to accept agents' connections. The hub replaces the initial 0 with None,
+        # which means "not accepting yet", and later with the real time.
         self.opened_ns: int | None = 0
         # The last time at which a node connected that had not been connected to this leader before. The
         # nodes that have yet to connect then get more time, because many connecting agents delay each other.
@@ -228,7 +225,7 @@ class Liveness:
         self.notify(state.node)
 
     def notify(self, node: str) -> None:
-        """Calls the subscribers for a node. `Sites` uses it when the time to wait for a node changes."""
+        """Calls the subscribers for a node. Call it when the time to wait for a node changes."""
         for callback in tuple(self._subscribers):
             try:
                 callback(node)

@@ -1,9 +1,9 @@
 """Detects bursts: periods in which very many pods change, such as a large rollout or the loss of many nodes.
 
-During a burst, some controllers postpone status writes (see `status_throttle.py`). While it is intense, they
-also reconcile each key less often (`cooldown_ns`). Otherwise a Deployment whose pods start one by one would
-cost, for every few pods, a pass over all its pods and three writes: the statuses of the ReplicaSet and the
-Deployment, and the Endpoints.
+During a burst, some controllers postpone status writes. While it is intense, they also reconcile each key
+less often (`cooldown_ns`). Otherwise a Deployment whose pods start one by one would cost, for every few pods,
+a pass over all its pods and three writes: the statuses of the ReplicaSet and the Deployment, and the
+Endpoints.
 
 There are two signs of a burst:
 

@@ -1,9 +1,8 @@
 """The latest CPU and memory usage ("load") of the pods that HorizontalPodAutoscalers scale.
 
 This takes the place of Kubernetes' metrics-server. An autoscaler *follows* the pods whose usage it needs. The
-node agents (like kubelets) connect to a gRPC server, in the package `control.agents`. That server asks each
-agent to measure the followed pods on its node, and stores the reports here. The data is only in the memory of
-the leader (the control plane server that runs the controllers).
+hub asks each agent to measure the followed pods on its node, and stores the reports here. The data is only in
+the leader's memory.
 
 A *key* identifies an autoscaler: it is the key in the autoscaling controller's work queue.
 """
@@ -54,7 +53,7 @@ class PodLoads:
         self._by_key: dict[Hashable, set[str]] = {}
         self._by_node: dict[str, set[str]] = {}
         self._handlers: list[Callable[[Hashable], None]] = []
-        # A callback that `control.agents` installs. It gets the name of a node whose followed pods changed.
+        # A callback that the hub installs. It gets the name of a node whose followed pods changed.
         self.on_followed: Callable[[str], None] = lambda node: None
 
     # -- for autoscalers -------------------------------------------------------------------------------

@@ -1,8 +1,8 @@
 """Reports the work queues of the running controllers, under the metric names of client-go's workqueue.
 
-A queue is measured from the first scrape that asks for it, so a cluster without monitoring pays nothing.
-Each queue is reported in one place: at the API port if Kubernetes runs its controller inside kube-apiserver,
-and otherwise at the port of kube-controller-manager (`master/leader/component_metrics`).
+A queue is measured from the first scrape that asks for it, so a cluster without monitoring pays nothing. Each
+queue is reported in one place: at the API port if Kubernetes runs its controller inside kube-apiserver, and
+otherwise at the port of kube-controller-manager.
 """
 
 from collections import Counter, defaultdict
@@ -12,7 +12,7 @@ from orchestra.aio.prometheus import Metrics
 from orchestra.aio.workqueue import QueueMeter
 from orchestra.control.controllers.framework.runner import RUNNING_QUEUES
 
-# By the controllers' names in `manager.py`.
+# By the controllers' names.
 _API_SERVER_CONTROLLERS: Final = (
     "api-service",
     "apiservice",

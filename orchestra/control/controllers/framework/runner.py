@@ -1,13 +1,7 @@
 """Runs a controller: worker tasks take keys from its queue, reconcile them, and retry failures.
 
-`manager.ControllerGroup` wraps each reconciler in a `Controller`. Only one elected master, the leader, runs
-the controllers. A standby master has no workers, but fills its queues in advance (see `pause` and `prepare`),
-so that `run` has little left to do when that master is elected.
-
-A *cooldown* is a time after a reconcile during which the same key is not reconciled again.
-
-`yield_if_due` lets other tasks run if this event loop iteration has used up its time budget.
-`iterate_time_sliced` calls it before each item.
+A standby master has no workers, but fills its queues in advance (see `pause` and `prepare`), so that `run`
+has little left to do when that master is elected.
 """
 
 import asyncio
@@ -36,8 +30,7 @@ CONFLICTS_BEFORE_WARNING = 10
 # The longest back-off after an admission webhook or policy has failed. It is short, because no event
 # announces that the webhook works again or was removed.
 ADMISSION_RETRY_MAX_MS = 10_000
-# The queues of the controllers whose workers run in this process, each with its controller's name. It
-# includes the controllers that are loaded on demand. `queue_metrics.py` reads it.
+# The queues of the controllers whose workers run in this process, each with its controller's name.
 RUNNING_QUEUES: Final[dict[WorkQueue[Any], str]] = {}
 
 
@@ -96,7 +89,6 @@ class Controller(Actor, Generic[K]):
         if not self._is_prepared:
             await self.prepare()
         self._is_prepared = False
-        # The user identity under which this controller's writes are made.
         author = author_of(self.name)
         RUNNING_QUEUES[self.mailbox] = self.name
         try:
@@ -139,7 +131,6 @@ class Controller(Actor, Generic[K]):
             result = await self._reconciler.reconcile(key)
         except (Conflict, PreconditionFailed, NotFound) as error:
             # Another writer changed the object first. The informer's cache will soon show that change.
-            # `retry` requeues the key with back-off, and returns the delay in seconds.
             wait = self.mailbox.retry(key)
             log_conflict = log.warning if self.mailbox.retries(key) == CONFLICTS_BEFORE_WARNING else log.debug
             log_conflict("conflict, retrying", controller=self.name, key=key, why=error, wait=wait)
@@ -152,7 +143,6 @@ class Controller(Actor, Generic[K]):
             # Some reconcilers keep an error in a variable until they raise it, which makes a reference cycle.
             error.__traceback__ = None
             return 0
-        # As in client-go, `forget` resets the key's back-off.
         self.mailbox.forget(key)
         if result.requeue_after_ns is not None:
             self.mailbox.add_after(key, result.requeue_after_ns / NS_PER_SECOND)
@@ -166,7 +156,6 @@ class Controller(Actor, Generic[K]):
         """
         self.errors += 1
         is_first_failure = self.mailbox.retries(key) == 0
-        # `is_from_review` says that an admission webhook or an admission policy has caused the error.
         is_admission_failure = isinstance(error, InternalError) and error.is_from_review
         wait = self.mailbox.retry(key, ADMISSION_RETRY_MAX_MS if is_admission_failure else None)
         if not is_first_failure:

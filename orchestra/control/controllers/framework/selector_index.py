@@ -1,7 +1,6 @@
 """An index from label selectors to the pods that they match, and from pods to their selectors.
 
-The controllers of Services' endpoints, PodDisruptionBudgets and HorizontalPodAutoscalers share one
-`PodSelectorIndex`, each through its own `ControllerSelectors`.
+Controllers share one `PodSelectorIndex`, each through its own `ControllerSelectors`.
 
 - A *group* is the pods of one namespace that have identical labels. Selectors are matched against groups, so
   another pod from the same template costs only one look-up.
@@ -79,7 +78,6 @@ class PodSelectorIndex:
 
     def add(self, key: _Key, selector: Selector, handler: Handler) -> _Selection:
         """Registers a selector in the namespace of `key`. `handler` is called when a matching pod changes."""
-        # `exact()` has the labels for which the selector requires one specific value.
         tags = _tags(key[0], tuple(selector.exact().items()))
         label_tags = tags[1:]
         # Any one of these labels would do, since a matching group has them all. Choose the tag with the
@@ -180,7 +178,6 @@ class ControllerSelectors:
             return
         if before is not None:
             self._shared.remove(self._selections.pop(key))
-        # `nothing` is true for the selector NOTHING.
         if not selector.nothing:
             self._selections[key] = self._shared.add(key, selector, self._handler)
 

@@ -1,8 +1,4 @@
-"""The tunable settings of the controllers. Each controller finds them in its `ControllerContext`.
-
-The controllers run on the leader, which is the elected one of the masters (the control-plane processes). An
-agent is the daemon on each node, like the kubelet. It keeps a connection to a master.
-"""
+"""The tunable settings of the controllers."""
 
 from dataclasses import dataclass
 
@@ -39,8 +35,8 @@ class ControllerSettings:
     many_lost_nodes: int = 16
     # Above this rate of EndpointSlice writes in the whole cluster, further changes of endpoints are batched.
     slice_writes_per_second: int = 100
-    # How many objects each controller reconciles at a time. The cluster's key-value store commits concurrent
-    # writes together, which is faster than one by one.
+    # How many objects each controller reconciles at a time. The store commits concurrent writes together,
+    # which is faster than one by one.
     workers: int = 8
     # Whether to maintain the built-in objects, such as the default roles, ServiceAccounts and StorageClass.
     # The command `orchestra master` always sets this to True.

@@ -7,11 +7,10 @@ both sides keep running. So the loss of a node's session does not show that the 
 - A *hold* keeps the pods of a lost node from being evicted. If no node of the site is connected, the site is
   *cut off*, and the hold lasts for `site_cut_timeout_ms`. If a neighbor is connected, it lasts only as long
   as the node may need to reconnect. There is no hold if a neighbor reports that the node does not answer.
-- A node with a *site lease* may renew its own lease for at-most-one pods (see `objects/pods/fencing.py`).
-  `self_renewal_ns` says how much longer the controllers must wait before they replace such pods.
+- A node with a *site lease* may renew its own lease for at-most-one pods. `self_renewal_ns` says how much
+  longer the controllers must wait before they replace such pods.
 
-The agents' hub passes heartbeats to `record_heartbeat`. The node lifecycle, attach/detach and volume copy
-controllers read the results. All times are monotonic.
+All times are monotonic.
 """
 
 from collections.abc import Collection, Iterable

@@ -1,10 +1,9 @@
 """Rate-limits a controller's writes that only report progress, while very many pods are changing.
 
 When hundreds of nodes are lost, thousands of workloads each lose a few pods. Writing every intermediate
-status of each workload would take several times as long as replacing the pods. A period with that many pod
-changes is a *burst*. During one, the controllers of ReplicaSets, EndpointSlices and Endpoints ask
-`StatusThrottle` before a write that can wait. A *key* identifies the object that a controller reconciles, as
-in its work queue.
+status of each workload would take several times as long as replacing the pods. During such a burst,
+controllers ask `StatusThrottle` before a write that can wait. A *key* identifies the object that a controller
+reconciles, as in its work queue.
 """
 
 import asyncio

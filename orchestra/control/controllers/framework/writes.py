@@ -1,8 +1,7 @@
 """Helpers with which controllers write objects.
 
 Controllers read from the informers' caches, which lag behind the store. `OwnWrites` lets the next reconcile
-of a work queue key wait until the caches show the writes of the previous reconcile. The functions cover
-common writes, such as removing a finalizer. A "revision" is a resourceVersion as a number.
+of a work queue key wait until the caches show the writes of the previous reconcile.
 """
 
 import asyncio
@@ -172,13 +171,11 @@ async def mark_job_pod_disrupted(objects: ObjectStore, pod: core.Pod, reason: st
     """
 
     def change(live: core.Pod) -> bool:
-        # Skip a pod that has succeeded or failed, or is terminating with a grace period of 0.
         if has_ended(live):
             return False
         mark_disrupted(live, reason, message, objects.clock.wall_ns())
         return True
 
-    # A Job's pod has this finalizer until it is counted in the Job's status as succeeded or failed.
     if has_tracking_finalizer(pod):
         metadata = pod.metadata
         await unless_gone(
@@ -205,7 +202,6 @@ async def run_in_batches(
     done: list[T] = []
     for start in range(0, len(pending), limit):
         if start:
-            # Lets other tasks run, if this iteration of the event loop has already taken too long.
             await yield_if_due()
         results = await asyncio.gather(
             *(write() for write in pending[start : start + limit]), return_exceptions=True

@@ -1,13 +1,11 @@
 """The garbage collector, which deletes or orphans the dependents of deleted owners.
 
-A *dependent* is an object with owner references. The collector watches the metadata of every kind except
-Events: built-in kinds, custom kinds, and *remote* kinds, which aggregated API servers store. It reconciles
-two sorts of objects: dependents whose owner may be gone, and owners whose deletion waits for their dependents
-(foreground or orphan deletion). `plans/garbage_collector.py` decides what to do with each.
+The collector watches the metadata of every kind except Events: built-in kinds, custom kinds, and *remote*
+kinds, which aggregated API servers store. It reconciles two sorts of objects: dependents whose owner may be
+gone, and owners whose deletion waits for their dependents (foreground or orphan deletion).
 
 Unlike Kubernetes, it builds no separate graph. It finds dependents through the informers' index by owner uid.
-The informers are also called *caches*. *The store* is the authoritative source of an object: the cluster's
-database (`self._objects`), or an aggregated API server. `self._apis` watches and caches the remote objects.
+Here, *the store* is the authoritative source of an object: the cluster's store, or an aggregated API server.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -76,8 +74,8 @@ class GarbageCollector:
         self._apis = apis
         apis.on_change = self._changed
         apis.on_kind_listed = self._remote_kind_listed
-        # When a remote kind is no longer watched, its objects leave the cache, and `on_unwatched` is called
-        # with each. An owner may have been waiting for that object's deletion.
+        # When a remote kind is no longer watched, its objects leave the cache. An owner may have been waiting
+        # for the deletion of one of them.
         apis.on_unwatched = self._queue_waiting_owners
         # This empty value is temporary: `subscribe_all` below already calls `_changed`, which reads it. Those
         # calls may fail to queue an object, which is harmless: the controller queues `all_keys()` at startup.
@@ -88,12 +86,10 @@ class GarbageCollector:
         # The dependents that name an owner of an unknown kind, as ordered sets by the owner's (group, kind).
         # They are queued again when that kind is defined.
         self._with_unknown_owner: dict[tuple[str, str], dict[ObjectKey, None]] = {}
-        # `subscribe_all` returns a live mapping, which changes as custom kinds are added and removed. With
-        # METADATA, the handler is not called for changes that affect only the spec or the status.
+        # This is a live mapping, which changes as custom kinds are added and removed.
         self._caches = context.informers.subscribe_all(
             lambda kind: kind is not EVENT, self._changed, METADATA
         )
-        # This listener is called whenever a custom kind is added, replaced or removed.
         context.informers.follow_kinds(self._kind_changed)
 
     @property
@@ -115,8 +111,7 @@ class GarbageCollector:
     def has_work_for(self, kind: Kind) -> bool:
         """Whether an object may still have to be deleted or orphaned because of an owner of this kind.
 
-        That is assumed while any cache has not synced. The controller that finalizes deleted
-        CustomResourceDefinitions calls this.
+        That is assumed while any cache has not synced.
         """
         is_synced = all(cache.synced.is_set() for cache in self._caches.values())
         return not is_synced or bool(self._dependents_of_kind(kind))
@@ -163,13 +158,10 @@ class GarbageCollector:
 
     def _kind_named(self, reference: meta.OwnerReference) -> Kind | RemoteKind | None:
         """Returns the kind that an owner reference names, or None if no such kind is known."""
-        # `serves` is true if the API version belongs to an aggregated server, even to an unavailable one.
         if self._apis.serves(reference.apiVersion):
             return self._apis.kind_named(*_group_and_kind(reference))
-        # The registry of the built-in and custom kinds.
         kinds = self._objects.kinds
         if (resource := kinds.named(reference.apiVersion, reference.kind)) is not None:
-            # A `resource` is a kind in one API version. `stored` is the `Kind` that all its versions share.
             return resource.stored
         # The reference may name a version of a custom kind that is no longer served.
         kind = kinds.in_group(*_group_and_kind(reference))
@@ -310,14 +302,11 @@ class GarbageCollector:
         if plan.remove_owners:
             await run_in_batches([partial(self._remove_owner, obj, uid) for uid in plan.remove_owners])
         elif plan.delete:
-            # `plan.delete` is the propagation policy for deleting the object.
             await self._delete(obj, plan.delete)
         return DONE
 
     async def _reconcile_owner(self, obj: ApiObject) -> None:
         plan = self._plan_owner(obj)
-        # `plan.finish` is the finalizer to remove from the owner, or "". `plan.orphan` has the dependents
-        # that lose their reference to it, and `plan.queue` has the dependents to reconcile.
         if plan.finish:
             # Before the finalizer is removed, all caches must catch up. Otherwise a dependent that they do
             # not show yet would later be deleted instead of orphaned. Wait first for `defined`, the cache of

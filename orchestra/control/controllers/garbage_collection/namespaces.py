@@ -1,11 +1,8 @@
 """The namespace controller: deletes the content of deleted namespaces, then the namespaces themselves.
 
-Each reconcile deletes the objects that `plans/namespaces.py` selects, and asks the aggregated API servers to
-delete theirs. It reports in the namespace's conditions what is left. Once nothing is left, it removes the
+Each reconcile deletes the objects that the plan selects, and asks the aggregated API servers to delete
+theirs. It reports in the namespace's conditions what is left. Once nothing is left, it removes the
 `kubernetes` finalizer, and the API server then removes the namespace.
-
-`objects.mutate` reads an object, lets a function change it, and writes it back. `unless_gone` ignores the
-error if the object no longer exists. Namespaces are cluster-scoped, so they are read with the namespace "".
 """
 
 from collections.abc import Mapping, Sequence
@@ -31,9 +28,9 @@ from orchestra.store.informer import Informer
 # namespace. This periodic check covers Events and the objects of aggregated servers, which are not watched
 # here.
 RECHECK_NS = 5_000_000_000
-# The cooldown is the least time between two reconciles of a namespace. It grows with the number of objects
-# that the last reconcile has deleted, and this factor makes it one second for a thousand objects. It has to
-# be long because each reconcile repeats the delete of every object that is still terminating.
+# A namespace's cooldown grows with the number of objects that the last reconcile has deleted, and this factor
+# makes it one second for a thousand objects. It has to be long because each reconcile repeats the delete of
+# every object that is still terminating.
 _COOLDOWN_FACTOR = 20
 
 
@@ -55,8 +52,8 @@ class NamespacesReconciler:
         self._namespaces.subscribe(self._namespace_changed)
         # This controller does not watch Events: they change often, and have no grace period to wait for.
         caches = context.informers.subscribe_all(lambda kind: kind is not EVENT, self._object_changed)
-        # The controller starts once the caches in `self.informers` are synced. Those of custom kinds are left
-        # out, because a CustomResourceDefinition may be deleted before the cache of its kind has synced.
+        # The caches of custom kinds are left out, because a CustomResourceDefinition may be deleted before
+        # the cache of its kind has synced.
         built_in = (cache for kind, cache in caches.items() if kind.is_built_in and kind.namespaced)
         self.informers: tuple[Informer, ...] = (self._namespaces, apis.api_services, *built_in)
         apis.api_services.subscribe(self._api_changed)
@@ -98,8 +95,7 @@ class NamespacesReconciler:
         """Takes the next step of the deletion. It lists without the caches, which may miss new objects."""
         if key in self._deleted_at_ns:
             # `kubectl delete -f` deletes a manifest's namespace first, and reports an error for each later
-            # object that is already gone. So wait until no object has been deleted for a second, but at most
-            # until 5 s after the namespace's deletion.
+            # object that is already gone. So wait for a pause in the deletions.
             begin_ns = namespaces.content_deletion_start_ns(self._deleted_at_ns[key], self._last_deletion_ns)
             if (wait_ns := begin_ns - self._clock.monotonic_ns()) > 0:
                 return ReconcileResult(requeue_after_ns=wait_ns)
@@ -107,15 +103,13 @@ class NamespacesReconciler:
         namespace = self._namespaces.get("", key)
         if namespace is None or not namespace.metadata.HasField("deletionTimestamp"):
             return DONE
-        # `defined` registers a kind for each CustomResourceDefinition. Wait until it is up to date, so that
-        # `kinds.stored` returns all built-in and custom kinds.
+        # Wait, so that `kinds.stored` returns all built-in and custom kinds.
         await self._objects.defined.catch_up()
         # Each count is 0 or 1, because the plan only needs to know whether a kind has any object.
         counts = {}
         for kind in [kind for kind in self._objects.kinds.stored() if kind.namespaced]:
             page = await self._objects.list(kind, key, limit=1)
             counts[kind] = len(page.items)
-        # The plan has the kinds to `delete` now, and whether to `finalize`, that is, to remove the finalizer.
         plan = namespaces.plan(NamespaceObserved(namespace, counts))
         # An aggregated server that runs in this namespace stops with the namespace's pods. So ask it first to
         # delete its objects, as a best effort. The other servers are asked only once the pods are gone.
@@ -125,8 +119,7 @@ class NamespacesReconciler:
             if POD in plan.delete
             else await self._apis.delete_namespace_content(key, from_servers_in_namespace=False)
         )
-        # `remote` has the objects that remain on the aggregated servers, the errors from discovering their
-        # kinds, and the errors from deleting objects. There is work left unless all three are empty.
+        # There is work left unless all three parts of `remote` are empty.
         has_remote_work = any(remote)
         deleted = 0
         for kind in plan.delete:

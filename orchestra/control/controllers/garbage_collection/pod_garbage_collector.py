@@ -1,8 +1,5 @@
 """The pod garbage collector, which removes abandoned pods and surplus finished pods.
 
-A pod is abandoned if its node does not exist, or if it has a deletionTimestamp but was never scheduled.
-`plans/pod_garbage_collector.py` has the rules.
-
 Deleting a Node does not stop its machine. So a leased pod stays for the duration of its lease, and any other
 pinned pod only gets a deletionTimestamp.
 """
@@ -85,7 +82,6 @@ class PodGarbageCollector:
         return is_deleting(pod)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        # `changed` updates the list of finished pods. It returns True if the list changed and is too long.
         if self._finished.changed(old, new):
             self.queue.add(FINISHED)
         if new is None:
@@ -116,7 +112,6 @@ class PodGarbageCollector:
         reason = garbage_reason(pod, await self._node_exists(pod.spec.nodeName))
         if reason is None:
             return DONE
-        # A recently created pod whose manifest sets nodeName is kept, because that node may be just joining.
         kept_until_ns = waits_for_node_until_ns(pod)
         if (left_ns := kept_until_ns - self._clock.wall_ns()) > 0:
             why = f"The pod is deleted after {UNKNOWN_NODE_SECONDS} s unless its node joins: {reason}"
@@ -171,6 +166,5 @@ class PodGarbageCollector:
         log.info("removing pod", pod=f"{namespace}/{name}", why=reason)
         if pod.spec.nodeName and not is_finished(pod):
             self._recorder.record(pod, "Warning", "DeletionByPodGC", f"The pod is deleted: {reason}")
-        # A Job's pod gets the condition DisruptionTarget first, which the Job's podFailurePolicy may match.
         await mark_job_pod_disrupted(self._objects, pod, "DeletionByPodGC", reason)
         await unless_gone(self._objects.delete(POD, namespace, name, options))

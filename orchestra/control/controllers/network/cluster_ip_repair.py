@@ -2,8 +2,8 @@
 
 An IPAddress object is the *record* that a cluster IP is allocated, and its parentRef names the Service that
 *holds* the address. Normally the write of a Service also writes its records. They become inconsistent when a
-user deletes an IPAddress. They also do during an upgrade from Orchestra 0.3.0, whose API servers write and
-delete Services without updating the records.
+user deletes an IPAddress. They also do during an upgrade from Orchestra 0.3.0, whose masters write and delete
+Services without updating the records.
 """
 
 from orchestra.aio.workqueue import WorkQueue
@@ -45,21 +45,17 @@ class ClusterIpsReconciler:
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._objects = context.objects
-        # Sends Kubernetes Events.
         self._recorder = context.recorder("ipallocator-repair-controller")
         self._services = context.informers.of(SERVICE)
         self._records = context.informers.of(IP_ADDRESS)
         self._cidrs = context.informers.of(SERVICE_CIDR)
         self._records.add_index(_BY_HOLDER, _holder)
-        # `latest` is the new object, or the old one after a deletion.
         self._services.subscribe(lambda old, new: self.queue.add(key_of(latest(old, new))))
         self._records.subscribe(self._record_changed)
         self._cidrs.subscribe(self._ranges_changed)
-        # `reconcile` is called only once these caches are synced.
         self.informers = (self._services, self._records, self._cidrs)
 
     def all_keys(self) -> list[Key]:
-        """Returns the keys of all existing Services."""
         return [key_of(service) for service in self._services.list()]
 
     def _record_changed(self, old: networking.IPAddress | None, new: networking.IPAddress | None) -> None:
@@ -76,18 +72,16 @@ class ClusterIpsReconciler:
         """Allocates the cluster IPs that the Service lacks, and frees the records that it does not use."""
         service = self._services.get(*key)
         records = self._records.by_index(_BY_HOLDER, "/".join(key))
-        # The Service's cluster IPs in canonical notation. A record's name is its address in that notation.
+        # A record's name is its address in canonical notation.
         ips_before = addresses_of(service)
         is_consistent = set(ips_before) == {record.metadata.name for record in records}
-        # `is_complete` means that the Service lacks none of the ipFamilies and cluster IPs that it needs.
         if is_consistent and (service is None or is_complete(service)):
             return DONE
         if self._cidrs.get(namespace="", name=KUBERNETES) is None:
             # The default ServiceCIDR, "kubernetes", does not exist yet. Its creation queues all Services.
             return DONE
         # The mismatch may not be real, since one informer can lag behind the other. So `repair_cluster_ips`
-        # reads the Service from the store, and only then adds missing cluster IPs and records. `unless_gone`
-        # returns None if the object no longer exists.
+        # reads the Service from the store, and only then adds missing cluster IPs and records.
         try:
             repaired = await unless_gone(self._objects.repair_cluster_ips(*key))
         except Forbidden as error:
@@ -97,8 +91,8 @@ class ClusterIpsReconciler:
             return ReconcileResult(requeue_after_ns=_ALLOCATION_RETRY_NS)
         ips_after = addresses_of(repaired)
         for record in records:
-            # A record that a user has created is never deleted. `delete_options` sets a uid precondition,
-            # which protects a newer record of the same name.
+            # A record that a user has created is never deleted. The uid precondition protects a newer record
+            # of the same name.
             if is_created_by_allocator(record) and record.metadata.name not in ips_after:
                 await unless_gone(
                     self._objects.delete(IP_ADDRESS, "", record.metadata.name, delete_options(record))

@@ -1,8 +1,8 @@
 """Lists masters and nodes as the endpoints of the Services with which monitoring stacks find components.
 
-`objects/components.py` explains these *metrics Services*. The leader starts this controller with the first of
-them (see `master/leader/component_metrics`). It writes EndpointSlices of its own, beside the empty one of the
-EndpointSlice controller. `endpoints_mirroring.py` copies them into the Service's Endpoints.
+`objects/components.py` explains these *metrics Services*. The controller writes EndpointSlices of its own,
+beside the empty one of the EndpointSlice controller. The mirroring controller copies them into the Service's
+Endpoints.
 """
 
 from collections.abc import Sequence
@@ -63,7 +63,6 @@ class ComponentEndpointsReconciler:
         self._slices.subscribe(self._slice_changed)
 
     def all_keys(self) -> list[Key]:
-        """Returns the keys of the metrics Services."""
         return list(self._components)
 
     def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:

@@ -1,8 +1,8 @@
 """Creates the Service kube-dns in kube-system whenever it is missing.
 
-Orchestra runs no DNS pods: each node's agent (its kubelet) answers the queries to this Service's cluster IP.
-A user who runs other DNS servers can give the Service a selector or change its labels, and this controller
-does not undo that.
+Orchestra runs no DNS pods: each node's agent answers the queries to this Service's cluster IP. A user who
+runs other DNS servers can give the Service a selector or change its labels, and this controller does not undo
+that.
 """
 
 from ipaddress import ip_address
@@ -31,7 +31,6 @@ class DnsServiceReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
-        # Makes this controller's writes, and can wait until an informer's cache shows them.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self.informers = (
             context.informers.of(SERVICE),
@@ -44,20 +43,15 @@ class DnsServiceReconciler:
             informer.subscribe(self._changed)
 
     def all_keys(self) -> list[Key]:
-        """Returns the (namespace, name) of the Service, which is this controller's only key."""
         return [DNS_SERVICE]
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        # The keys of the Service, the default ServiceCIDR (whose name is KUBERNETES) and the namespace
-        # kube-system. `latest` returns `new`, or `old` if the object was deleted.
+        # The keys of the Service, the default ServiceCIDR and the namespace kube-system.
         if key_of(latest(old, new)) in (DNS_SERVICE, ("", KUBERNETES), ("", DNS_SERVICE[0])):
             self.queue.add(DNS_SERVICE)
 
     async def reconcile(self, key: Key) -> ReconcileResult:
-        """Creates the Service, preferably at the tenth address. Deletes it if its address is out of range.
-
-        The result DONE means that the key is not reconciled again until a change queues it.
-        """
+        """Creates the Service, preferably at the tenth address. Deletes it if its address is out of range."""
         services, cidrs, namespaces, addresses = self.informers
         await self._writes.wait_until_cached(key, services)
         default_cidr = cidrs.get("", KUBERNETES)
@@ -66,7 +60,6 @@ class DnsServiceReconciler:
         if (service := services.get(*key)) is not None:
             networks = service_networks(cidrs.list())
             cluster_ips = map(ip_address, addresses_of(service))
-            # `is_served_by_nodes` is false if a user has added a selector or changed the Service's labels.
             if is_served_by_nodes(service) and not all(
                 any(ip in each for each in networks) for ip in cluster_ips
             ):
@@ -74,8 +67,6 @@ class DnsServiceReconciler:
                 # reconcile creates the Service again.
                 await self._writes.delete(key, service)
             return DONE
-        # Orchestra records the cluster's pod CIDRs in an annotation of the default ServiceCIDR. So `ranges`
-        # has both the Service ranges and the pod ranges.
         ranges = ranges_of(default_cidr)
         # On a dual-stack cluster, the agents answer DNS queries only in the IP family of the first pod range.
         # So prefer a Service range of that family.

@@ -1,21 +1,20 @@
 """The EndpointSlice controller: keeps the slices of each Service current with the Service's pods.
 
-`plans.endpoint_slices` computes the writes. A *full* plan reads all pods of a Service, and an *incremental*
-plan only those that have changed. The incremental one is used if nothing but pods has changed since the last
-plan, unless the Service uses topology aware routing or scale to zero (see below).
+A *full* plan reads all pods of a Service, and an *incremental* plan only those that have changed. The
+incremental one is used if nothing but pods has changed since the last plan, unless the Service uses topology
+aware routing or scale to zero (see below).
 
 Every written slice is sent to every node, so slice writes have a cluster-wide rate limit. While it is
 exceeded, the pod changes of each Service are delayed for a few seconds and written as a batch.
 
 Two features that Kubernetes lacks make the endpoints of ready pods count as not ready:
 
-- Scale to zero (`sleeping_workloads.py`). Shortly before the pods of an idle workload are stopped, their
-  endpoints are *withdrawn*, so that they get no new connections.
+- Scale to zero. Shortly before the pods of an idle workload are stopped, their endpoints are *withdrawn*, so
+  that they get no new connections.
 - When many nodes become unreachable at once, updating the statuses of all their pods takes long. The node
   lifecycle controller lists such nodes as *cut off*, and their pods count as not ready from then on.
 
-A slice is *managed* if its `managed-by` label names this controller. In event handlers, `latest(old, new)` is
-the object's new state, or its last state if it was deleted.
+A slice is *managed* if its `managed-by` label names this controller.
 """
 
 from collections.abc import Iterable, Sequence
@@ -112,11 +111,9 @@ async def write_slices(
     """Makes the writes of a plan, and returns the updated and the created slices."""
 
     async def delete(endpoint_slice: discovery.EndpointSlice) -> None:
-        # `unless_gone` ignores the error if the slice no longer exists or has been replaced.
         await unless_gone(writes.delete(key, endpoint_slice))
 
-    # Updates come first, because they remove the endpoints of stopping pods. `run_in_batches` runs a limited
-    # number of writes concurrently, and returns their results.
+    # Updates come first, because they remove the endpoints of stopping pods.
     updated = await run_in_batches([partial(writes.update, key, changed) for changed in plan.update])
     await run_in_batches([partial(delete, endpoint_slice) for endpoint_slice in plan.delete])
     return updated + await run_in_batches([partial(writes.create, key, new) for new in plan.create])
@@ -128,24 +125,20 @@ class EndpointSlicesReconciler:
     def __init__(
         self, context: ControllerContext, scale_to_zero_index: ScaleToZeroIndex, cut_off_nodes: CutOffNodes
     ) -> None:
-        # `rng` is the source of the random jitter in the queue's retry delays.
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._now_ns = context.clock.monotonic_ns
-        # Makes this controller's writes, and can wait until the informers' caches show them.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._services = context.informers.of(SERVICE)
         self._pods = context.informers.of(POD)
         self._slices = context.informers.of(ENDPOINT_SLICE)
         self._slices.add_index(BY_SERVICE, service_of)
-        # Holds each Service's selector, and calls `_pod_changed` when a pod that it matches changes. The
-        # matching is done by `context.selections`, an index that all controllers share.
         self._selectors = ControllerSelectors(context.selections, self._pod_changed)
         self._pending: dict[Key, _PendingChanges] = {}
         self._rate_limiter = TokenBucketLimiter(
             context.settings.slice_writes_per_second, _BURST_SECONDS, _DELAY_NS_MAX
         )
-        # A second rate limit, which applies only while very many pods in the cluster are changing
-        # (`bursts.is_active`). It adds up to 30 seconds to a write that is not urgent (see `can_wait`).
+        # A second rate limit, which applies only during a burst of pod changes. It adds up to 30 seconds to a
+        # write that is not urgent (see `can_wait`).
         self._burst_throttle = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
         self._scale_to_zero_index = scale_to_zero_index
         scale_to_zero_index.on_slices_outdated = self._queue_full_plan
@@ -154,8 +147,7 @@ class EndpointSlicesReconciler:
         # The zone of each node that has one, by node name.
         self._zones: dict[str, str] = {}
         self._recorder = context.recorder("endpoint-slice-controller")
-        # Tracks the allocatable CPU of each zone, and records Events about a Service's topology hints. It is
-        # created when the first Service asks for topology aware routing.
+        # Created when the first Service asks for topology aware routing.
         self._zone_capacities: ZoneCapacities | None = None
         nodes = self._nodes = context.informers.of(NODE)
         nodes.subscribe(self._node_changed)
@@ -192,7 +184,6 @@ class EndpointSlicesReconciler:
 
     def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
         key = key_of(latest(old, new))
-        # Slices are maintained only for a Service that has a selector and is not of the type ExternalName.
         selecting = new if new is not None and needs_managed_slices(new) else None
         self._selectors.set(key, NOTHING if selecting is None else selector_from_map(selecting.spec.selector))
         if self._zone_capacities is not None and (
@@ -286,20 +277,16 @@ class EndpointSlicesReconciler:
             has_only_pod_changes and not may_scale_to_zero and not has_topology_aware_routing(service)
         )
         observed = self._observe(service, slices, changed if is_incremental else None, may_scale_to_zero)
-        # The plan is computed in steps, between which other tasks of the event loop can run.
         plan = await run_time_sliced(endpoint_slices.plan_in_steps(observed))
         if count := len(plan.create) + len(plan.update) + len(plan.delete):
             pending.written_ns = self._now_ns()
-            # `spend` takes one token for each write, and returns how long the next write has to wait.
             pending.rate_limit_delay_ns = self._rate_limiter.spend(pending.written_ns, count)
         written = await write_slices(self._writes, key, plan)
         if self._zone_capacities is not None:
-            # `hint_problems` has the reasons why endpoints got no topology hints.
             self._zone_capacities.report(service, plan.hint_problems)
         for endpoint_slice in plan.delete:
             del versions[endpoint_slice.metadata.name]
         pending.versions = versions | _resource_versions(service, written)
-        # The cooldown is a pause before this Service's next reconcile. It grows with the number of endpoints.
         return ReconcileResult(cooldown_ns=cooldown_ns_for(sum(len(each.endpoints) for each in slices)))
 
     def _observe(

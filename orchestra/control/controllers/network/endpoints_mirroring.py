@@ -33,8 +33,8 @@ from orchestra.objects.kinds import ENDPOINT_SLICE, ENDPOINTS, SERVICE
 from orchestra.pb import core, discovery
 from orchestra.store.informer import latest
 
-# A cooldown is the pause before a Service is reconciled again. This controller pauses this many times as long
-# as the EndpointSlice controller, because each write of an Endpoints object contains all of its addresses.
+# This controller's cooldown is this many times that of the EndpointSlice controller, because each write of an
+# Endpoints object contains all of its addresses.
 _COOLDOWN_FACTOR = 20
 _COOLDOWN_AFTER_WRITE_NS_MIN = 50_000_000
 # After an idle period, the rate limiter allows this many seconds' worth of writes at once.
@@ -54,7 +54,6 @@ class MirroringReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
-        # Makes this controller's writes, and can wait until the informers' caches show them.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._recorder = context.recorder("endpoint-slice-mirroring-controller")
         self._now_ns = context.clock.monotonic_ns
@@ -65,16 +64,14 @@ class MirroringReconciler:
         # The Services that found the token bucket empty. Each has taken a token in advance, and is requeued
         # for the time when that token becomes available. It then writes without taking another.
         self._prepaid: set[Key] = set()
-        # A second, stricter rate limit. It applies only during a burst of pod changes, which `context.bursts`
-        # detects, as when hundreds of nodes are lost. It puts postponed keys back into the queue.
+        # A second, stricter rate limit. It applies only during a burst of pod changes, as when hundreds of
+        # nodes are lost.
         self._burst_throttle = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
         self._services = context.informers.of(SERVICE)
         self._endpoints = context.informers.of(ENDPOINTS)
         self._slices = context.informers.of(ENDPOINT_SLICE)
-        # This indexes the slices by `NAMESPACE/NAME` of their Service.
         self._slices.add_index(BY_SERVICE, service_of)
         self._slices.subscribe(self._slice_changed)
-        # `latest` returns an object's new state, or its last state if it was deleted.
         for informer in (self._services, self._endpoints):
             informer.subscribe(lambda old, new: self.queue.add(key_of(latest(old, new))))
         self.informers = (self._services, self._endpoints, self._slices)
@@ -112,7 +109,7 @@ class MirroringReconciler:
         if service is None:
             self._burst_throttle.forget(key)
             # The Endpoints are deleted with their Service only if this controller has filled them, as their
-            # managed-by label shows. `unless_gone` ignores the error if they no longer exist.
+            # managed-by label shows.
             if (
                 endpoints is not None
                 and endpoints.metadata.labels.get(endpoints_mirroring.FILLED_BY_LABEL)
@@ -121,23 +118,19 @@ class MirroringReconciler:
                 await unless_gone(self._writes.delete(key, endpoints))
             return DONE
         managed = list(filter(_fills_endpoints, slices))
-        # `needs_managed_slices` is true for a Service that has a selector and is not an ExternalName.
         if not managed or not needs_managed_slices(service) or service.metadata.HasField("deletionTimestamp"):
             return DONE
         if not is_prepaid:
             if not self._burst_throttle.may_write(key):
                 # The throttle queues the key again.
                 return DONE
-            # The bucket's balance may be negative. `spend` returns the nanoseconds until it is 0 again, and
-            # with `tokens=0` takes nothing.
+            # With `tokens=0`, this only checks whether the bucket's balance is negative.
             is_over_limit = self._rate_limiter.spend(self._now_ns(), tokens=0) > 0
             if is_over_limit:
                 self._prepaid.add(key)
                 wait_ns = self._rate_limiter.spend(self._now_ns())
                 return ReconcileResult(requeue_after_ns=wait_ns, cooldown_ns=wait_ns)
-        # The Endpoints are built in steps, between which other tasks of the event loop can run.
         wanted = await run_time_sliced(endpoints_mirroring.build_endpoints(service, managed, endpoints))
-        # `cooldown_ns_for` is the EndpointSlice controller's cooldown, which grows with the endpoint count.
         cooldown_ns = _COOLDOWN_FACTOR * cooldown_ns_for(sum(len(each.endpoints) for each in managed))
         if wanted == endpoints:
             return ReconcileResult(cooldown_ns=cooldown_ns)
@@ -155,7 +148,6 @@ class MirroringReconciler:
     ) -> None:
         """Turns the existing mirrored `slices` into those that the Endpoints need, which may be none."""
         wanted = []
-        # `is_mirrored` requires a Service without a selector, and Endpoints without the skip-mirror label.
         if endpoints is not None and endpoints_mirroring.is_mirrored(service, endpoints):
             wanted = endpoints_mirroring.build_mirrored_slices(endpoints)
             if endpoints_mirroring.is_too_large(endpoints):
@@ -163,5 +155,4 @@ class MirroringReconciler:
                 limits = f"{subsets} subsets of {endpoints_mirroring.ADDRESSES_MAX} addresses"
                 message = f"Only {limits} get connections: write EndpointSlices for more"
                 self._recorder.record(endpoints, "Warning", "TooManyAddressesToMirror", message)
-        # `plan` returns the slices to create, to update and to delete, and `write_slices` makes these writes.
         await write_slices(self._writes, key, endpoints_mirroring.plan(wanted, slices))

@@ -1,4 +1,4 @@
-"""Maintains the built-in IngressClass `orchestra`, whose Ingresses Orchestra's own HTTP proxy serves.
+"""Maintains the built-in IngressClass `orchestra`, whose Ingresses the built-in proxy serves.
 
 This class is marked as the default, unless another IngressClass is the default. A user can also disable the
 built-in class with the annotation `orchestra.dev/disabled: "true"`, which removes that mark too.
@@ -25,16 +25,13 @@ class IngressClassReconciler:
     """Creates the class if it is missing. It never overwrites a user's `is-default-class: "false"`."""
 
     def __init__(self, context: ControllerContext) -> None:
-        # `rng` provides the jitter of retries.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._classes = context.informers.of(INGRESS_CLASS)
         self._classes.subscribe(lambda old, new: self.queue.add(classes.OWN_CLASS))
-        # `reconcile` is called only once these caches are synced.
         self.informers = (self._classes,)
 
     def all_keys(self) -> list[str]:
-        """Returns the work queue keys to reconcile at startup. The only one is the name of the class."""
         return [classes.OWN_CLASS]
 
     async def reconcile(self, key: str) -> ReconcileResult:
@@ -47,7 +44,6 @@ class IngressClassReconciler:
         has_other_default = any(
             classes.is_default(each) for each in self._classes.list() if each is not existing
         )
-        # `is_served` is False if the class has the annotation `orchestra.dev/disabled: "true"`.
         if not has_other_default and classes.is_served(wanted):
             wanted.metadata.annotations.setdefault(classes.DEFAULT_ANNOTATION, "true")
         elif classes.is_default(wanted):

@@ -1,8 +1,6 @@
 """Maintains the Service `kubernetes` in the namespace `default`, through which pods reach the API.
 
-Its Endpoints list the running masters (control plane servers), as with kube-apiserver's endpoint reconciler.
-`KUBERNETES_SERVICE_KEY` is the namespace and the name of this Service. `KUBERNETES` is the name of both this
-Service and the default ServiceCIDR.
+Its Endpoints list the running masters, as with kube-apiserver's endpoint reconciler.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -56,10 +54,7 @@ class KubernetesServiceReconciler:
     """Writes the Service and its Endpoints. Another controller mirrors the Endpoints to an EndpointSlice."""
 
     def __init__(self, context: ControllerContext, masters: ApiEndpoints) -> None:
-        # The random generator adds jitter to the delays of retries.
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
-        # Writes objects. Its `wait_until_cached(key, ...)` waits until the informers show the earlier writes
-        # that were made with `key`, so that a reconcile does not act on stale objects.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._masters = masters
         # The masters and the objects that were last found to agree. Most polls find the same ones again.
@@ -74,12 +69,11 @@ class KubernetesServiceReconciler:
             informer.subscribe(self._changed)
 
     def all_keys(self) -> list[Key]:
-        """Returns the keys to reconcile when the controller starts: only that of the Service `kubernetes`."""
         return [KUBERNETES_SERVICE_KEY]
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         # The keys below are those of the Service and its Endpoints, of the default ServiceCIDR, and of the
-        # namespace `default`. `latest` returns the new object, or the old one after a deletion.
+        # namespace `default`.
         if key_of(latest(old, new)) in (KUBERNETES_SERVICE_KEY, ("", KUBERNETES), ("", _NAMESPACE)):
             self.queue.add(KUBERNETES_SERVICE_KEY)
 

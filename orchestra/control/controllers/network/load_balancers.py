@@ -1,9 +1,9 @@
 """The load balancer controller: assigns IP addresses to Services of type LoadBalancer.
 
 Unlike Kubernetes, Orchestra needs no cloud provider for this. The addresses come from a *pool*, which is set
-by the control plane's flag `--load-balancer-pool` and stored in an annotation of the default ServiceCIDR. An
-address is allocated exactly as long as a Service has it in its status, so no address can leak. A Service
-*needs* a pool address if it has the type LoadBalancer and no loadBalancerClass.
+by the masters' flag `--load-balancer-pool` and stored in an annotation of the default ServiceCIDR. An address
+is allocated exactly as long as a Service has it in its status, so no address can leak. A Service *needs* a
+pool address if it has the type LoadBalancer and no loadBalancerClass.
 
 When the pool changes, its previous ranges are stored as the *former pool*, in the annotation FORMER_POOL,
 until all Services have been moved out of them. A Service with a *foreign* address, which is outside both
@@ -82,7 +82,6 @@ class LoadBalancersReconciler:
         self._nodes = context.informers.of(NODE)
         self._ip_addresses = context.informers.of(IP_ADDRESS)
         self._cidrs = context.informers.of(SERVICE_CIDR)
-        # The controller's workers start once these caches are synced.
         self.informers = (self._services, self._nodes, self._ip_addresses, self._cidrs)
         # The ranges of the pool and of the former pool, each as its first and its last address.
         self._spans: list[Span] = []
@@ -109,7 +108,6 @@ class LoadBalancersReconciler:
 
     def _pool_changed(self, old: networking.ServiceCIDR | None, new: networking.ServiceCIDR | None) -> None:
         if new is not None and new.metadata.name == KUBERNETES:
-            # `ranges_of` reads the cluster's address settings, including the pool, from this ServiceCIDR.
             self._spans = parse_pool(ranges_of(new).pool)
             self._former_spans = parse_pool(new.metadata.annotations.get(FORMER_POOL, ""))
             for key in self.all_keys():
@@ -190,7 +188,6 @@ class LoadBalancersReconciler:
             is_requested=self._is_requested,
             last_assigned=self._last_assigned,
         )
-        # `plan` chooses an address for each IP family of the Service. `why` is the reason if one gets none.
         addresses, why = plan(service, pool)
         self._set_pending_reason(service, why)
         current = ingress_addresses(service)
@@ -230,7 +227,6 @@ class LoadBalancersReconciler:
             for address in new:
                 self._last_assigned[address.version] = address
                 self._recorder.record(service, "Normal", "IPAllocated", f"Assigned the address {address}")
-            # Wait until the informer's cache shows this write.
             await self._services.wait_revision(int(written.metadata.resourceVersion))
         except ApiError:
             # Another Service may have been refused these addresses while they were reserved.

@@ -3,12 +3,8 @@
 With Orchestra's scale to zero (docs/how-to/scale-to-zero.md), an annotated workload *sleeps*, that is, has
 zero replicas, once its Services have been idle for a while. The nodes then hold each new connection, and the
 workload *wakes*: it gets its replicas back. Just before it sleeps, its endpoints are *withdrawn*: they are
-marked as not ready while the pods still run, so that no connection reaches a pod that is about to stop.
-`waking_replicas(workload)` returns the replica count to restore on waking, or 0 if the workload is awake.
-
-The scale-to-zero controller (`controllers.scale_to_zero`) decides about each workload. The EndpointSlice
-controller and the APIService availability controller read this index too. A `Key` is a Service's namespace
-and name.
+marked as not ready while the pods still run, so that no connection reaches a pod that is about to stop. A
+`Key` is a Service's namespace and name.
 """
 
 import asyncio
@@ -55,7 +51,6 @@ class ScaleToZeroEntry:
 
 def idle_ns_of(kind: Kind, workload: ScalableObject) -> int:
     """Returns the idle time after which a workload should sleep, or 0 if it should never sleep."""
-    # SLEEP_AFTER is the annotation that turns scale to zero on. Its value is a duration, such as "10m".
     text = workload.metadata.annotations.get(SLEEP_AFTER)
     # A Deployment copies its annotations to its ReplicaSets, which must not sleep on their own.
     if text is None or (kind in (REPLICA_SET, REPLICATION_CONTROLLER) and controller_of(workload.metadata)):
@@ -67,7 +62,6 @@ def idle_ns_of(kind: Kind, workload: ScalableObject) -> int:
 
 
 def _selects(service: core.Service, labels: Mapping[str, str]) -> bool:
-    # `needs_managed_slices` is true for a Service that has a selector and is not of the type ExternalName.
     return needs_managed_slices(service) and all(labels.get(k) == v for k, v in service.spec.selector.items())
 
 

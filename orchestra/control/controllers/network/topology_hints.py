@@ -1,7 +1,6 @@
 """Tracks the CPU capacity of each zone for topology aware routing, and records events about hints.
 
-The EndpointSlice controller imports this module when the first Service asks for such routing.
-`plans/topology_hints.py` computes the EndpointSlices' zone hints from these capacities.
+It is imported when the first Service asks for such routing.
 """
 
 from collections.abc import Callable, Mapping

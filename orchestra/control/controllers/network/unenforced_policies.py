@@ -1,9 +1,8 @@
 """Records warnings about NetworkPolicies that are not enforced for a running pod.
 
-A node agent (Orchestra's kubelet) that cannot enforce policies reports that in PoliciesEnforced, a Node
-condition of Orchestra's own. `why_no_policies(node)` returns the agent's reason, or "" if the node enforces
-policies. This controller finds the pods that a policy selects and that already run on such a node, and
-records a Warning event on both the pod and the policy.
+An agent that cannot enforce policies reports that in PoliciesEnforced, a Node condition of Orchestra's own.
+This controller finds the pods that a policy selects and that already run on such a node, and records a
+Warning event on both the pod and the policy.
 """
 
 import asyncio
@@ -40,7 +39,6 @@ class UnenforcedPoliciesReconciler:
         self._pods = context.informers.of(POD)
         self._nodes = context.informers.of(NODE)
         self.informers = (self._policies, self._pods, self._nodes)
-        # Finds the NetworkPolicies that select a pod.
         self._policy_index = PolicySelections()
         # The ready nodes that cannot enforce policies, each with the reason.
         self._unenforcing_nodes: dict[str, str] = {}
@@ -52,11 +50,9 @@ class UnenforcedPoliciesReconciler:
         self._pods.subscribe(self._pod_changed)
 
     def all_keys(self) -> list[str]:
-        """Returns the keys to reconcile at startup."""
         return list(self._unenforcing_nodes) if len(self._policies) > 0 else []
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
-        # `latest` returns `new`, or `old` if the node was deleted.
         name = latest(old, new).metadata.name
         why = why_no_policies(new) if new is not None and is_ready(new) else ""
         if not why:

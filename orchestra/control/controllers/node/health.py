@@ -1,9 +1,8 @@
-"""Tracks which nodes are lost, for the node lifecycle and taint eviction controllers.
+"""Tracks which nodes are lost.
 
-"The master" here is the leading control plane server, which runs the controllers. Each node's agent (its
-daemon, like the kubelet) keeps a connection to it. A node is *lost* when its agent is not connected, except
-during an announced restart or shutdown, and during the *startup grace*: the time that an agent has to connect
-after the master has started or the Node was created.
+A node is *lost* when its agent is not connected, except during an announced restart or shutdown, and during
+the *startup grace*: the time that an agent has to connect after the master has started or the Node was
+created.
 
 A *disruption* is a period in which most nodes (partial) or all nodes (full) are lost. The master or the
 network is then the likely cause, so eviction slows down to one node per `disrupted_eviction_interval_ms`.
@@ -35,7 +34,7 @@ class NodeHealth:
     """The health of all nodes, derived from their agents' connections.
 
     It subscribes to nothing: its owner must call `node_added`, `node_removed` and `agent_changed`. The state
-    is in memory only. All times are monotonic. In `nodes.get("", name)`, "" is the empty namespace.
+    is in memory only. All times are monotonic.
     """
 
     def __init__(self, context: ControllerContext, nodes: Informer, recorder: Recorder) -> None:
@@ -45,7 +44,6 @@ class NodeHealth:
         self._nodes = nodes
         self._recorder = recorder
         self._clock = context.clock
-        # The state of each agent's connection to this master.
         self._liveness = context.liveness
         self._sites = context.sites
         self._grace_ns = context.settings.startup_grace_ms * NS_PER_MS
@@ -99,7 +97,6 @@ class NodeHealth:
             return (AgentState.AWAITED if now_ns < until_ns else AgentState.LOST), until_ns
         if connection.shutdown is not None:
             return AgentState.SHUTTING_DOWN, connection.shutdown.critical_at_ns
-        # The time of the disconnection, or the deadline of an announced restart. It is None while connected.
         lost_at_ns = connection.suspect_since_ns()
         if lost_at_ns is None:
             return AgentState.CONNECTED, None
@@ -117,7 +114,6 @@ class NodeHealth:
 
     def update_disruption(self, now_ns: int) -> list[str]:
         """Recomputes `disruption`. Returns the lost nodes if their plans may have changed."""
-        # `pop_overdue` returns the nodes whose deadline for connecting has passed.
         for name in self._lost.pop_overdue(now_ns):
             if self._nodes.get("", name) is not None:
                 self._track(name, now_ns)

@@ -40,18 +40,15 @@ class NodeLifecycleReconciler:
         self.queue: WorkQueue[str] = WorkQueue(retry_limit_ms=1000, rng=context.rng)
         self._context = context
         self._objects = context.objects
-        # Tracks whether each node's agent is connected.
         self._liveness = context.liveness
         self._recorder = context.recorder("node-controller")
         self._clock = context.clock
         self._settings = context.settings
-        # Remembers this controller's writes, so that a reconcile can wait until the caches show them.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._nodes = context.informers.of(NODE)
         self._pods = context.informers.of(POD)
         self._policies = FailoverPolicies(context)
         self.informers = (self._nodes, self._pods, *self._policies.informers)
-        # Derives from the agents' connections which nodes are lost, and whether there is a disruption.
         self._health = NodeHealth(context, self._nodes, self._recorder)
         # The monotonic time at which each NoExecute taint was first seen, by node name and by (key, value).
         self._taints_seen_ns: dict[str, dict[tuple[str, str], int]] = {}
@@ -74,7 +71,6 @@ class NodeLifecycleReconciler:
         return self._health.disruption
 
     def all_keys(self) -> list[str]:
-        """Returns the names of all nodes."""
         return list(self._nodes.names())
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
@@ -134,7 +130,6 @@ class NodeLifecycleReconciler:
             )
         if observed.agent is AgentState.RESTARTING:
             await self._restore_readiness(key)
-        # The plan's `condition` (Ready) and `taints` are None if they stay as they are.
         if plan.condition is not None:
             await self._write_condition(key, observed.node, plan.condition)
         if plan.taints is not None:
@@ -156,33 +151,24 @@ class NodeLifecycleReconciler:
                 if name not in self.cut_off:
                     # Planning a lost node adds it to `cut_off`.
                     self._plan(name)
-                    # Let other tasks run if this loop has kept the event loop busy for too long.
                     await yield_if_due()
 
     def _plan(self, key: str) -> tuple[NodeObserved, NodePlan] | None:
         """Updates the disruption state and `cut_off`, and plans a node. Returns None for a deleted node."""
         now_ns = self._clock.monotonic_ns()
-        # The result is the lost nodes if the disruption state has changed, and is empty otherwise.
         for name in self._health.update_disruption(now_ns):
             self.queue.add(name)
         node = self._nodes.get(namespace="", name=key)
         if node is None:
             return None
-        # The meaning of `at_ns` depends on the state:
-        # - lost: when the node was lost;
-        # - agent restarting, or not seen since the control plane started: its deadline for connecting;
-        # - machine shutting down: the deadline for evicting the pods with a system-critical priority;
-        # - connected: None.
         state, at_ns = self._health.agent_state(key, now_ns)
         lost = self._health.lost_count
-        # A disruption may postpone the evictions from a lost node until this time.
         not_before_ns = self._health.evict_not_before_ns(key)
         if state is not AgentState.LOST or self._health.disruption is Disruption.FULL:
             self.cut_off.discard(key)
         elif lost >= self._settings.many_lost_nodes or key in self.cut_off:
             self.cut_off.add(key, at_ns or 0)
-            # Losses are noticed one by one, so a disruption may be just beginning. Once a fifth of all nodes
-            # are lost (a "wave"), evictions wait until no node has been lost for 1 s, but at most 10 s.
+            # Losses are noticed one by one, so a disruption may be just beginning.
             until_ns = lifecycle.wave_ends_ns(len(self._nodes), lost, at_ns or 0, self.cut_off.last_loss_ns)
             not_before_ns = max(not_before_ns, until_ns)
         hold = self._context.sites.hold(node, at_ns or 0) if state is AgentState.LOST else None
@@ -261,8 +247,6 @@ class NodeLifecycleReconciler:
             live.status.conditions.append(condition)
             return True
 
-        # `mutate` applies `change` to the latest version of the node, and writes it unless that returns
-        # False. `unless_gone` returns None if the node has been deleted or replaced.
         if await unless_gone(self._writes.mutate(key, node, change, subresource="status")) is None:
             return
         if before is None or before.status != condition.status:
@@ -275,7 +259,6 @@ class NodeLifecycleReconciler:
             self._recorder.record(node, "Warning", SITE_CUT_OFF, f"The site of node {key} is cut off")
 
     async def _write_taints(self, key: str, node: core.Node, taints: tuple[core.Taint, ...]) -> None:
-        # The keys of this controller's taints: not ready, unreachable, unschedulable and pressure.
         managed = lifecycle.MANAGED_TAINTS
 
         def change(live: core.Node) -> bool:

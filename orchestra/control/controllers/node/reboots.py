@@ -1,13 +1,11 @@
 """The reboot controller: drains a node, has it rebooted, and waits until the cluster has recovered.
 
-This is an Orchestra feature (docs/how-to/maintenance.md). A user requests a reboot, or a node reports that it
-needs one and is rebooted automatically during a maintenance window. The progress is a `Reboot` record in an
-annotation of the Node. The pure function `plan` decides the next steps, and this module carries them out.
+A user requests a reboot, or a node reports that it needs one and is rebooted automatically during a
+maintenance window. The progress is a `Reboot` record in an annotation of the Node. See
+docs/how-to/maintenance.md.
 
-A node's agent is its daemon, like the kubelet. The masters are the control plane servers, and the one that
-leads runs the controllers. A master may run on a machine that is rebooted. The cluster has recovered when the
-number of running masters, and the number of ready pods of each drained workload, are back at what they were
-before the drain.
+A master may run on a machine that is rebooted. The cluster has recovered when the number of running masters,
+and the number of ready pods of each drained workload, are back at what they were before the drain.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -64,7 +62,6 @@ class RebootsReconciler:
     """Carries out the steps that `plan` returns.
 
     Args:
-        context: the controllers' shared dependencies.
         master_liveness: returns how many masters are running, and the addresses of those that are not.
         send_reboot: commands a node's agent to reboot the machine, if that agent is connected.
         is_in_window: returns whether automatic reboots are allowed at a time, in seconds since the epoch.
@@ -81,7 +78,6 @@ class RebootsReconciler:
         self._objects = context.objects
         self._clock = context.clock
         self._recorder = context.recorder("reboot-controller")
-        # Remembers this controller's writes, so that a reconcile can wait until the informers show them.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._master_liveness = master_liveness
         self._send_reboot = send_reboot
@@ -98,12 +94,10 @@ class RebootsReconciler:
         )
         for informer in (self._daemon_sets, *self._owners):
             informer.add_index(_BY_UID, lambda obj: (obj.metadata.uid,))
-        # With `replays=False`, the handler is called only for future changes, not for the cached nodes.
         self._nodes.subscribe(self._node_changed, replays=False)
         self.informers = (self._nodes, self._pods, self._volumes, self._daemon_sets, *self._owners)
 
     def all_keys(self) -> list[Key]:
-        """Returns the single key that stands for all nodes."""
         return [_ALL]
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
@@ -125,8 +119,6 @@ class RebootsReconciler:
         steps = plan(self._observe(running_master_count, masters_down))
         for step in steps:
             await self._carry_out(step)
-        # Reconcile again after the polling interval. An event may cause that earlier, but not within the
-        # cooldown.
         return ReconcileResult(_ACTIVE_POLL_NS if steps else _IDLE_POLL_NS, _COOLDOWN_NS)
 
     def _observe(self, running_master_count: int, masters_down: Sequence[str]) -> RebootObserved:
@@ -171,8 +163,6 @@ class RebootsReconciler:
 
     async def _evict(self, pod: core.Pod) -> str:
         """Evicts a pod. Returns the reason if a disruption budget refuses, and otherwise ""."""
-        # `delete_options` limits the eviction to the pod with this uid. `unless_gone` returns None instead of
-        # raising if that pod no longer exists.
         try:
             evicted = await unless_gone(
                 self._objects.evict(*key_of(pod), delete_options(pod), _EVICTION_CAUSE)

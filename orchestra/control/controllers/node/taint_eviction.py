@@ -61,7 +61,6 @@ class EvictionsReconciler:
         plan: Callable[[str], tuple[NodeObserved, NodePlan] | None],
     ) -> None:
         self.queue: WorkQueue[str] = WorkQueue(retry_limit_ms=1000, rng=context.rng)
-        # The controller's workers start once these informers are synced.
         self.informers = (context.informers.of(NODE), context.informers.of(POD))
         self._objects = context.objects
         self._clock = context.clock
@@ -69,7 +68,6 @@ class EvictionsReconciler:
         self._health = health
         self._cut_off = cut_off
         self._plan = plan
-        # Makes the writes, and remembers them by node until the informers' caches show them.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
 
     def all_keys(self) -> list[str]:
@@ -112,8 +110,6 @@ class EvictionsReconciler:
                 *(each.pod for each in plan.evict if each.pod.metadata.uid in kept_uids),
             )
             await run_in_batches([partial(self.make_unready, self._writes, observed, pod) for pod in staying])
-        # The node is reconciled again at the earlier of two times: after a fixed delay if pods were kept for
-        # a webhook, and at `plan.requeue_at_ns`, if that is set. DONE means "do not requeue".
         return earliest_requeue(
             ReconcileResult(_WEBHOOK_POD_RECHECK_NS) if kept_uids else DONE,
             requeue_at(plan.requeue_at_ns, self._clock.monotonic_ns()),
@@ -122,10 +118,7 @@ class EvictionsReconciler:
     async def make_unready(
         self, writes: OwnWrites[str], observed: NodeObserved, pod: core.Pod, *, is_replaceable: bool = False
     ) -> None:
-        """Sets the Ready condition of a lost node's pod to False, so that it leaves its Services.
-
-        `writes` makes the write. The node lifecycle controller also calls this, and passes its own instance.
-        """
+        """Sets the Ready condition of a lost node's pod to False, so that it leaves its Services."""
         if observed.agent is not AgentState.LOST:
             return
         node = pod.spec.nodeName
@@ -155,17 +148,13 @@ class EvictionsReconciler:
                 mark_replaceable(live.status, reason, self._clock.wall_ns())
             return True
 
-        # `mutate` applies `change` to the pod, and writes it if that returns True. `unless_gone` returns None
-        # instead of raising if the pod has been deleted or replaced.
         await unless_gone(writes.mutate(node, pod, change, subresource="status"))
 
     async def _evict(self, observed: NodeObserved, eviction: Eviction) -> bool:
         """Deletes a pod. Returns False if it was already gone."""
         pod = eviction.pod
         node = observed.node.metadata.name
-        # `force` is set if no agent is there to confirm the pod's termination.
         grace_s = 0 if eviction.force else eviction.grace_s
-        # A Job's pod gets the condition DisruptionTarget, on which the Job's pod failure policy may match.
         await mark_job_pod_disrupted(
             self._objects, pod, "DeletionByTaintManager", f"evicted from node {node}"
         )

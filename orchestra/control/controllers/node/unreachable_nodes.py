@@ -1,17 +1,16 @@
 """The set of lost nodes whose pods are removed from all Services before the pods' statuses are updated.
 
-A node is *lost* when its node agent (Orchestra's kubelet) has disconnected. Normally, its pods are then
-marked as not ready one by one, and the EndpointSlices follow. When many nodes are lost together, updating
-thousands of pod statuses would take many seconds, and delay the creation of replacement pods. So the node
-lifecycle controller *cuts off* these nodes by adding them to this set, and the EndpointSlice controller
-treats their pods as not ready, whatever the pods' statuses are.
+Normally, a lost node's pods are marked as not ready one by one, and the EndpointSlices follow. When many
+nodes are lost together, updating thousands of pod statuses would take many seconds, and delay the creation of
+replacement pods. So the node lifecycle controller *cuts off* these nodes by adding them to this set, and the
+EndpointSlice controller treats their pods as not ready, whatever the pods' statuses are.
 """
 
 from collections.abc import Callable
 
 
 class CutOffNodes:
-    """The names of the nodes that are cut off, held only in the memory of the controllers' process."""
+    """The names of the nodes that are cut off, held only in the leader's memory."""
 
     def __init__(self) -> None:
         # The EndpointSlice controller sets this. It is called with each node that is added or discarded.

@@ -2,7 +2,7 @@
 
 If such a webhook fails closed and all its pods are deleted, no replacement can ever be created. So, unlike in
 Kubernetes, the taint eviction controller does not evict them from a lost (unreachable) node, unless another
-pod of the webhook is ready. `api.requests.extension_checks` also uses this module, to find such webhooks.
+pod of the webhook is ready.
 """
 
 from collections.abc import Container, Mapping, Sequence
@@ -29,7 +29,6 @@ async def self_admitted_pods(objects: ObjectStore, hook: Hook) -> Sequence[core.
     """
     pod_resource = Resource(POD)
     reference = hook.spec.clientConfig.service
-    # `matches_form` checks only that a rule's API groups, versions and scope include those of pods.
     is_for_pods = any(
         rule.matches_form(pod_resource) and rule.matches_operation("CREATE", POD.plural, subresource="")
         for rule in hook.rules
@@ -38,7 +37,6 @@ async def self_admitted_pods(objects: ObjectStore, hook: Hook) -> Sequence[core.
         return None
     with suppress(NotFound):
         namespace = await objects.get(NAMESPACE, "", reference.namespace)
-        # `hook.selectors` has the webhook's namespaceSelector (`namespaces`) and objectSelector (`objects`).
         if not hook.selectors.namespaces.matches(namespace.metadata.labels):
             return None
         service = await objects.get(SERVICE, reference.namespace, reference.name)
@@ -66,9 +64,7 @@ async def irreplaceable_pod_uids(
     """
     namespaces = {pod.metadata.namespace for pod in pods}
     uids = set[str]()
-    # The cluster's current MutatingWebhookConfigurations and ValidatingWebhookConfigurations.
     configurations = await objects.review_dispatcher.configurations.refresh()
-    # `memoized` builds a WebhookIndex from them, or reuses the last one if they have not changed.
     all_webhooks = configurations.memoized(WebhookIndex).all
     for hook in all_webhooks:
         if hook.spec.clientConfig.service.namespace in namespaces and not hook.spec.matchConditions:

@@ -1,7 +1,5 @@
 """The tracking finalizer, which keeps a Job's pod in the store until the Job has counted it.
 
-The Job controller adds and removes the finalizer.
-
 Source: Kubernetes' pkg/controller/job/tracking_utils.go.
 """
 

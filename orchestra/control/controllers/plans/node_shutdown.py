@@ -2,7 +2,7 @@
 
 Ordinary pods are evicted first, and critical pods (with at least the priority of system-cluster-critical)
 last. Evicting means a graceful delete here, so that each pod leaves its Services before it stops, and is
-replaced on another node. The node lifecycle controller performs the deletions.
+replaced on another node.
 
 Source: Kubernetes' documentation "Node Shutdowns", and pkg/kubelet/nodeshutdown.
 """
@@ -36,7 +36,6 @@ def pods_to_evict(
     Critical pods are due once no ordinary pods are left, or at `critical_at_ns`. The mirror pods of static
     pods are skipped, because the node's agent stops static pods itself.
     """
-    # `mirrored_hash` returns a pod's annotation kubernetes.io/config.mirror, which only mirror pods have.
     unfinished = [pod for pod in pods if not is_finished(pod) and not mirrored_hash(pod)]
     ordinary = [pod for pod in unfinished if not is_critical(pod)]
     due = ordinary

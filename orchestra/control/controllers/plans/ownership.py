@@ -1,9 +1,5 @@
 """Owner references: which object controls another, and which objects a workload adopts or releases.
 
-An *orphan* is an object without a controller reference. A workload, such as a ReplicaSet, *adopts* the
-orphans that its selector matches, and *releases* its own objects once the selector no longer matches them.
-Workload controllers call these functions and write the changes to the API. Nothing here does I/O.
-
 Source: Kubernetes' pkg/controller/controller_ref_manager.go.
 """
 

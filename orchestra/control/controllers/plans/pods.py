@@ -1,8 +1,4 @@
-"""Pure helpers about pods for the workload and Job controllers.
-
-They answer whether a pod is active, ready or available, and in which order surplus pods are deleted.
-Each controller has a pure function that decides what to change, and returns its pod changes as `PodActions`.
-"""
+"""Pure helpers about pods for the workload and Job controllers."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -24,10 +20,8 @@ _PHASE_ORDER: Mapping[str, int] = {"Pending": 0, "Unknown": 1, "Running": 2}
 
 @dataclass(frozen=True, slots=True)
 class PodActions:
-    """The changes to make to the pods of one workload. `workloads.pod_control.PodControl` performs them."""
+    """The changes to make to the pods of one workload."""
 
-    # The pods that gain (`adopt`) or lose (`release`) their ownerReference to the workload, and all pods that
-    # it controls after that (`owned`).
     ownership: OwnershipPlan[core.Pod] = field(
         default_factory=lambda: OwnershipPlan(adopt=(), release=(), owned=())
     )
@@ -70,7 +64,6 @@ def is_relevant_pod_change(old: core.Pod | None, new: core.Pod | None) -> bool:
         or is_finished(old) != is_finished(new)
         or old.metadata.ownerReferences != new.metadata.ownerReferences
         or replaceable_condition(old.status) != replaceable_condition(new.status)
-        # `labels_of` returns the labels as a sorted tuple.
         or labels_of(old) != labels_of(new)
     )
 

@@ -20,15 +20,10 @@ class PolicyStatusReconciler:
     """Type-checks policies. The keys of its work queue are the policies' names."""
 
     def __init__(self, context: ControllerContext) -> None:
-        # `rng` is the source of the random jitter in the queue's retry delays.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
-        # The registry of all kinds that the API serves.
         self._kinds = context.objects.kinds
-        # This makes the writes and remembers their revisions, so that a reconcile can wait until the cache
-        # shows the earlier writes for its key.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._policies = context.informers.of(VALIDATING_ADMISSION_POLICY)
-        # The controller's workers start once these informers are synced.
         self.informers = (self._policies,)
         self._policies.subscribe(self._changed)
 
@@ -37,11 +32,9 @@ class PolicyStatusReconciler:
         old: admissionregistration.ValidatingAdmissionPolicy | None,
         new: admissionregistration.ValidatingAdmissionPolicy | None,
     ) -> None:
-        # `latest` returns `new`, or `old` after a deletion.
         self.queue.add(latest(old, new).metadata.name)
 
     def all_keys(self) -> list[str]:
-        """Returns the names of all policies."""
         return [each.metadata.name for each in self._policies.list()]
 
     async def reconcile(self, key: str) -> ReconcileResult:
@@ -53,8 +46,8 @@ class PolicyStatusReconciler:
         await import_in_thread("orchestra.objects.expressions.type_checking")
         from orchestra.objects.expressions.type_checking import forms_to_check, type_check
 
-        # `forms_to_check` looks up the API resources that the policy's rules name, and that of its paramKind.
-        # The expressions are checked against the schemas of these resources.
+        # The expressions are checked against the schemas of the resources that the policy's rules and
+        # paramKind name.
         matched_resources, param_resource = forms_to_check(policy.spec, self._kinds)
         status = copy.deepcopy(policy.status)
         status.observedGeneration = policy.metadata.generation

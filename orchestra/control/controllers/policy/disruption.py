@@ -1,10 +1,7 @@
 """The disruption controller: maintains the status of PodDisruptionBudgets, as in Kubernetes.
 
 The status depends on the pods that a budget selects and, for some budgets, on the desired replicas of the
-workloads that own these pods. `orchestra.objects.policies.budgets` computes it.
-
-A `Key` is a budget's namespace and name. `budgets.depends_on_replicas` tells whether a budget depends on
-those desired replicas: it does if it sets maxUnavailable, or minAvailable as a percentage.
+workloads that own these pods.
 """
 
 from typing import Any, cast
@@ -50,25 +47,20 @@ class BudgetsReconciler:
         self._owners: dict[Kind, Informer[Any]] = {
             kind: context.informers.of(kind) for kind in KINDS if kind.scalable
         }
-        # Tracks the pods that each budget selects, and queues the budget when one of them changes.
-        # `context.selections` is the index of label selectors that all controllers share.
         self._selectors = ControllerSelectors(context.selections, lambda key, old, new: self.queue.add(key))
         self._budgets.subscribe(self._budget_changed)
         for owners in self._owners.values():
             owners.subscribe(self._owner_changed)
         # Custom objects can own pods too, so subscribe to all custom kinds, including those defined later.
         context.informers.subscribe_all(lambda kind: not kind.is_built_in, self._owner_changed)
-        # The controller's workers start once these informers are synced.
         self.informers: tuple[Informer, ...] = (self._budgets, self._pods, *self._owners.values())
 
     def all_keys(self) -> list[Key]:
-        """Returns the keys of all budgets."""
         return [key_of(budget) for budget in self._budgets.list()]
 
     def _budget_changed(
         self, old: policy.PodDisruptionBudget | None, new: policy.PodDisruptionBudget | None
     ) -> None:
-        # `latest` returns `new`, or `old` after a deletion. NOTHING is the selector that matches no pod.
         key = key_of(latest(old, new))
         self._selectors.set(key, NOTHING if new is None else budgets.selector_of(new))
         self.queue.add(key)
@@ -87,11 +79,8 @@ class BudgetsReconciler:
         # An eviction writes the budget's status and deletes the pod in one transaction. Wait until the pod
         # cache has caught up with the budget, or an evicted pod could still be counted as healthy.
         await self._pods.wait_revision(int(budget.metadata.resourceVersion))
-        # The iteration pauses now and then, so that other tasks can run.
         selected = [pod async for pod in iterate_time_sliced(self._selectors.pods(key))]
         now_ns = self._clock.wall_ns()
-        # The desired replicas of each custom object that owns a selected pod, by the object's uid.
-        # `unless_gone` turns NotFound into None.
         custom_owner_replicas = await custom_replicas(
             selected if budgets.depends_on_replicas(budget) else (),
             self._objects.kinds,
@@ -108,12 +97,10 @@ class BudgetsReconciler:
             updated = copy_of(budget)
             updated.status.CopyFrom(status)
             await self._objects.update(updated, subresource="status")
-            # The problem, if there is one, is why the expected number of pods could not be determined.
             if problem := budgets.problem_of(status):
                 self._recorder.record(budget, "Warning", "CalculateExpectedPodCountFailed", problem)
         # A pod in status.disruptedPods counts as unhealthy until its entry expires, so reconcile again at the
-        # first such expiry. `cooldown_ns` is the minimum delay before this budget's next reconcile. It is
-        # longer for a budget with many pods, so that their changes are handled in batches.
+        # first such expiry.
         expiries = (
             ns_of(since) + budgets.DISRUPTED_POD_TIMEOUT_NS for since in status.disruptedPods.values()
         )

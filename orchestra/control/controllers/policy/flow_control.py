@@ -1,8 +1,7 @@
 """The controller of API Priority and Fairness objects.
 
 It maintains the default FlowSchemas and PriorityLevelConfigurations (*schemas* and *levels*), and the
-Dangling condition of each schema, which reports whether the schema's level exists. The pure functions in
-`plans.flow_control` decide what to write.
+Dangling condition of each schema, which reports whether the schema's level exists.
 """
 
 import contextlib
@@ -38,8 +37,6 @@ class FlowControlReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
-        # All writes go through this, so that `wait_until_cached` can wait until the informers have seen them.
-        # The first argument of its methods is the queue key that is being reconciled.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._clock = context.clock
         self.informers = (
@@ -50,7 +47,6 @@ class FlowControlReconciler:
             informer.subscribe(lambda old, new: self.queue.add(_ALL))
 
     def all_keys(self) -> list[str]:
-        """Returns the queue keys to reconcile when the controller starts."""
         return [_ALL]
 
     async def reconcile(self, key: str) -> ReconcileResult:
@@ -60,7 +56,6 @@ class FlowControlReconciler:
             await self._writes.wait_until_cached(_ALL, *self.informers)
             names = sorted({*defaults, *(each.metadata.name for each in cache.list())})
             await run_in_batches(partial(self._reconcile_object, cache, defaults, name) for name in names)
-        # The cooldown is the minimum time until the next reconcile. It grows with the number of objects.
         return ReconcileResult(cooldown_ns=cooldown_ns_for(len(schemas) + len(levels)))
 
     async def _reconcile_object(
@@ -75,12 +70,9 @@ class FlowControlReconciler:
                 if default is not None:
                     await self._writes.create(_ALL, copy.deepcopy(default))
                 return
-            # `corrected` is None if the stored object needs no correction.
             corrected = None if default is None else corrected_default(stored, default)
-            # Delete an object that is left over from an Orchestra release with other defaults. It still has
-            # the annotation of a default object, `apf.kubernetes.io/autoupdate-spec: "true"`.
+            # Delete an object that is left over from an Orchestra release with other defaults.
             if default is None and is_outdated_default(stored):
-                # `unchanged` makes the object's resourceVersion a precondition.
                 await self._writes.delete(_ALL, stored, unchanged=True)
             elif corrected is not None:
                 await self._writes.update(_ALL, corrected)

@@ -2,9 +2,6 @@
 
 It counts a namespace's objects once when a quota appears or its spec changes. Afterwards it applies only the
 changes that the informers report, so a reconcile need not read all objects again.
-
-`iterate_time_sliced` iterates over a list, and `run_time_sliced` runs a generator and returns its result.
-Both let other tasks run in between. `latest(old, new)` is `new`, or `old` if the object was deleted.
 """
 
 from dataclasses import dataclass, field
@@ -33,8 +30,6 @@ class _KindUsage:
     """The usage of one quota by the objects of one kind."""
 
     informer: Informer
-    # The running sum of the usage. Its `count(old, new)` replaces an object's old usage by the new one, and
-    # its `size` is the number of counted objects.
     tally: quotas.UsageTally
     # The names of the objects that the initial count has not reached yet, as an ordered set.
     uncounted: dict[str, None]
@@ -58,12 +53,10 @@ class QuotasReconciler:
         self._quotas = context.informers.of(RESOURCE_QUOTA)
         self._usages: dict[Key, dict[Kind, _KindUsage]] = {}
         self._quotas.subscribe(self._quota_changed)
-        # The reconciles start once these are synced.
         self.informers = (self._quotas,)
         context.informers.follow_kinds(self._kind_changed)
 
     def all_keys(self) -> list[Key]:
-        """Returns the keys of all quotas."""
         return [key_of(quota) for quota in self._quotas.list()]
 
     def _quota_changed(self, old: core.ResourceQuota | None, new: core.ResourceQuota | None) -> None:
@@ -75,8 +68,6 @@ class QuotasReconciler:
     def _kind_changed(self, kind: Kind) -> None:
         """Queues the quotas that count a kind which has been added to the API, or removed from it."""
         for quota in self._quotas.list():
-            # `kinds_counted` returns the kinds that the quota limits. It considers all built-in kinds, but a
-            # custom kind only if that is in `known_kinds`.
             if kind in quotas.kinds_counted(quota, known_kinds=[kind]):
                 self.queue.add(key_of(quota))
 
@@ -85,7 +76,6 @@ class QuotasReconciler:
         informer = self._context.informers.of(kind)
         if informer not in self._subscribed:
             self._subscribed.add(informer)
-            # The handler is not called for the objects that are already cached.
             informer.subscribe(self._changed, replays=False)
         return informer
 
@@ -118,7 +108,6 @@ class QuotasReconciler:
         # For each kind, this list has the next time at which that happens, or None.
         expiries_ns = []
         object_count = 0
-        # `stored` returns all kinds that the store holds, both built-in and custom.
         for kind in quotas.kinds_counted(quota, self._context.objects.kinds.stored()):
             informer = self._informer(kind)
             await informer.wait_revision(int(quota.metadata.resourceVersion))
@@ -133,7 +122,6 @@ class QuotasReconciler:
                 usage.tally.count(None, informer.get(key[0], name))
             async for name in iterate_time_sliced(list(usage.changes)):
                 usage.tally.count(*usage.changes.pop(name))
-            # `used_at` is a generator whose result is the total usage at that time, by resource name.
             used |= await run_time_sliced(usage.tally.used_at(now_ns))
             expiries_ns.append(usage.tally.next_ns())
             object_count += usage.tally.size
@@ -141,6 +129,4 @@ class QuotasReconciler:
         if updated.status != quota.status:
             await self._context.objects.update(updated, subresource="status")
         next_ns = min(filter(None, expiries_ns), default=None)
-        # Requeues the quota for `next_ns`, if any. The cooldown is a pause before the next reconcile, even if
-        # objects change. It grows with `object_count`: 50 ms for a thousand objects.
         return requeue_at(next_ns, now_ns, cooldown_ns=cooldown_ns_for(object_count))

@@ -1,7 +1,7 @@
 """Computes the status of a Service with published ports from the nodes' reports. It is pure.
 
-`reconciler.py` calls it. Only ready nodes count. A node is *pending* for a Service until it has reported on
-the Service's current ports.
+Only ready nodes count. A node is *pending* for a Service until it has reported on the Service's current
+ports.
 """
 
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""The controller that writes the status of Services with published ports. `loader.py` creates it.
+"""The controller that writes the status of Services with published ports.
 
 The agents' reports are kept only in memory. Each agent repeats its report to a new leader.
 """
@@ -68,7 +68,6 @@ class PublishedPortsReconciler:
         reports.deliver_to(self._record_report)
 
     def all_keys(self) -> list[Key]:
-        """Returns the Services with published ports."""
         return list(self._ids)
 
     def _record_report(self, node: str, report: agent.PublishedPortsReport) -> None:

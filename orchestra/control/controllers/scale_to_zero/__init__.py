@@ -5,10 +5,6 @@ See docs/how-to/scale-to-zero.md.
 A workload opts in with the annotation `orchestra.dev/sleep-after`.
 
 Start with `plans`, which decides the next step of each workload. `controller` carries out these steps, and
-`idle_surveys` asks the nodes how long Services have been idle. These three modules are imported only when the
-cluster has a workload that opts in. Through `service_use`, the nodes and the API server tell the controller
-that a client is connecting to a Service.
-
-The index of the workloads that opt in is in `../network/sleeping_workloads.py`, because the EndpointSlice
-controller needs it too.
+`idle_surveys` asks the nodes how long Services have been idle. Through `service_use`, the nodes and the API
+server tell the controller that a client is connecting to a Service.
 """

@@ -1,16 +1,11 @@
 """The scale-to-zero controller: scales idle workloads to zero replicas, and back up for a connection.
 
 Kubernetes has no such feature. A workload opts in with the annotation SLEEP_AFTER, whose value is an idle
-time such as "10m". It *sleeps* while it is scaled to zero, with its former number of replicas saved in the
-annotation ASLEEP. It *wakes* when that number is restored.
+time such as "10m". While it sleeps, its former number of replicas is saved in the annotation ASLEEP. A
+workload is *settled* while all its replicas are available and no rollout is in progress.
 
-Before a workload sleeps, a *survey* asks all nodes how long the workload's Services have been idle. If they
-have been idle for long enough, its endpoints are *withdrawn*: marked as not ready. The agent (the kubelet) on
-each node then makes new connections to those Services wait until a pod is ready again. A workload is
-*settled* while all its replicas are available and no rollout is in progress.
-
-This module collects the state of a workload, lets `plans.plan` decide, and carries out the decision. The
-controller manager imports it and calls `run` when the first workload opts in.
+This module collects the state of a workload, lets `plans.plan` decide, and carries out the decision. `plans`
+describes the steps of going to sleep.
 """
 
 from collections.abc import Callable, Sequence
@@ -99,18 +94,14 @@ class ScaleToZeroReconciler:
     def __init__(
         self, context: ControllerContext, scale_to_zero_index: ScaleToZeroIndex, service_use: ServiceUse
     ) -> None:
-        # The index has an entry for each workload that has opted in. The entry lists the Services whose
-        # selectors match the workload's pod template. `selected_by(service)` is the reverse lookup.
         self._scale_to_zero_index = scale_to_zero_index
         # The index adds a workload's uid to this queue when the workload or the set of its Services changes,
         # and when a node or the API server reports a client's connection to the workload.
         self.queue = scale_to_zero_index.queue
-        # Knows which requests the API server is currently proxying to a workload's pods or to a Service.
         self._service_use = service_use
         self._objects = context.objects
         self._clock = context.clock
         self._recorder = context.recorder("sleep-controller")
-        # Remembers this controller's writes, so that a reconcile can wait until the informers show them.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._tracked: dict[str, _TrackedWorkload] = {}
         # The nodes that are ready or whose agent is restarting. All of them must answer a survey.
@@ -118,7 +109,6 @@ class ScaleToZeroReconciler:
         # The serving nodes whose agents are from Orchestra 0.3 or 0.4, which cannot make connections wait.
         # While there is one, no workload sleeps.
         self._old_nodes: set[str] = set()
-        # Finds the Services that select a pod.
         self._service_index = ServiceSelectorIndex()
         self.surveys = IdleSurveys(service_use, self._serving_nodes, self.queue.add)
         informers = context.informers
@@ -142,17 +132,14 @@ class ScaleToZeroReconciler:
             *(cache.subscribe(self._webhooks_changed) for cache in self._webhook_configurations),
             informers.of(NODE).subscribe(self._node_changed),
             informers.of(SERVICE).subscribe(self._service_index.service_changed),
-            # With `replays=False`, the handler is not called for the pods that are cached already.
             self._pods.subscribe(self._pod_changed, replays=False),
             self._slices.subscribe(self._slice_changed),
         ]
 
     def all_keys(self) -> list[str]:
-        """Returns the uids of all workloads that may sleep."""
         return list(self._scale_to_zero_index.by_uid)
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
-        # `latest` returns the new object, or the old one if it was deleted.
         name = latest(old, new).metadata.name
         had_old_nodes = bool(self._old_nodes)
         self._serving_nodes.discard(name)
@@ -184,7 +171,6 @@ class ScaleToZeroReconciler:
         self, old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None
     ) -> None:
         changed = latest(old, new)
-        # `service_of` returns the slice's Service as `NAMESPACE/NAME`, in a tuple that may be empty.
         for service in service_of(changed):
             for entry in self._scale_to_zero_index.selected_by(
                 (changed.metadata.namespace, service.partition("/")[2])
@@ -222,11 +208,8 @@ class ScaleToZeroReconciler:
         plan = plans.plan(observed, tracked.state, now_ns)
         tracked.state = plan.state
         if not observed.is_asleep:
-            # `has_pending_use` marks a reported connection or request that has not been handled yet. For a
-            # sleeping workload it stays set, so that a delayed or failed wake is retried.
+            # For a sleeping workload this stays set, so that a delayed or failed wake is retried.
             entry.has_pending_use = False
-        # `idle_surveys` counts the consecutive surveys that have found the workload idle. The endpoints are
-        # withdrawn from the first one on.
         was_found_idle = plan.state.idle_surveys > 0
         self._scale_to_zero_index.set_endpoints_withdrawn(entry, was_found_idle)
         if plan.obstacle and plan.obstacle != tracked.obstacle:
@@ -249,8 +232,8 @@ class ScaleToZeroReconciler:
             tracked.state = SleepState(now_ns, retry_at_ns=now_ns + _RETRY_AFTER_REFUSAL_NS)
             # Reconcile again at once, to restore the endpoints.
             return ReconcileResult(requeue_after_ns=0)
-        # The cooldown is a pause in which changes of many pods accumulate, so that they cost one reconcile.
-        # It applies only while pods start. Otherwise it would delay a wake or the restoring of endpoints.
+        # The cooldown applies only while pods start. Otherwise it would delay a wake or the restoring of
+        # endpoints.
         is_starting = not observed.is_asleep and not observed.is_settled
         cooldown_ns = cooldown_ns_for(len(pods)) if is_starting else 0
         return requeue_at(plan.replan_at_ns, self._clock.monotonic_ns(), cooldown_ns=cooldown_ns)
@@ -258,7 +241,6 @@ class ScaleToZeroReconciler:
     def _pods_of(self, entry: ScaleToZeroEntry) -> list[core.Pod]:
         """Returns the workload's pods that count as its replicas."""
         uid = entry.workload.metadata.uid
-        # The index BY_CONTROLLER finds objects by the uid of their controlling owner.
         owners = [uid, *(each.metadata.uid for each in self._replica_sets.by_index(BY_CONTROLLER, uid))]
         return [
             pod
@@ -303,24 +285,18 @@ class ScaleToZeroReconciler:
         ]
         is_settled = _is_settled(entry, pods)
         return SleepObserved(
-            # The idle time after which the workload should sleep, or 0 if it never should.
             idle_ns=idle_ns_of(entry.kind, workload),
             # Only a sleeping workload has a number of replicas to wake with.
             is_asleep=bool(waking_replicas(workload)),
-            # A workload is reachable if it has a Service with a cluster IP. `entry.services` maps the name of
-            # each Service to whether it has one.
             is_reachable=any(entry.services.values()),
-            # These Services select some of its pods but not its template, and so could not wake it. During a
-            # rollout they do not count, because a Service may still select the pods of an earlier template.
+            # Partial Services do not count during a rollout, because a Service may still select the pods of
+            # an earlier template.
             partial_services=sorted(selecting - entry.services.keys()) if is_settled else (),
             webhooks=self._blocking_webhooks(entry),
             old_nodes=tuple(self._old_nodes),
             is_settled=is_settled,
-            # A request is open while the API server proxies it to one of the workload's pods or Services.
             is_used=entry.has_pending_use or any(map(self._service_use.has_open_request, (uid, *services))),
             has_pods=bool(pods),
-            # Whether its pods still count as ready endpoints. This becomes False only when the EndpointSlices
-            # show the withdrawal, some time after `are_endpoints_withdrawn` is set.
             is_listed=not entry.are_endpoints_withdrawn or _has_ready_endpoint(slices, pods),
             survey_result=self.surveys.take_result(uid),
         )

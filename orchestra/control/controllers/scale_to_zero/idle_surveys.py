@@ -1,4 +1,4 @@
-"""Asks all node agents (Orchestra's kubelets) how long Services have been idle, for scale to zero.
+"""Asks all agents how long Services have been idle, for scale to zero.
 
 Only a node knows the connections that pass through it, so the scale-to-zero controller needs an answer from
 every node before it scales a workload down. A *survey* is one such round of queries and reports. It covers
@@ -45,10 +45,8 @@ class _Survey:
 class IdleSurveys:
     """Queues the workloads' requests, and runs one survey at a time.
 
-    `service_use` is the link to the node agents. It has a send queue (*outbox*) for each connected agent, and
-    passes their answers to `_handle_report`. `serving_nodes` are the nodes that are ready or whose agent is
-    restarting. All of them must answer, and the caller keeps the set current. `on_result` is called with a
-    workload's uid when its result is ready.
+    `serving_nodes` are the nodes that are ready or whose agent is restarting. All of them must answer, and
+    the caller keeps the set current. `on_result` is called with a workload's uid when its result is ready.
     """
 
     def __init__(
@@ -112,14 +110,13 @@ class IdleSurveys:
         survey = self._survey = _Survey(self._survey.id + 1, set(outboxes))
         message = agent.MasterMessage(idle_query=agent.IdleQuery(id=survey.id, services=services))
         unsent = dict(outboxes)
-        # The control plane sends changes of Services and endpoints to the agents. In a large cluster, it
-        # delays them by up to this long, to limit their rate.
+        # In a large cluster, the leader delays changes of Services and endpoints by up to this long.
         update_delay_seconds = self._service_use.delay_ms() / 1000
         with suppress(TimeoutError):
             async with asyncio.timeout(SURVEY_TIMEOUT_SECONDS + update_delay_seconds):
                 # `applied()` completes when the agent has applied all earlier changes, which may mark
                 # endpoints as not ready. If the agent were asked sooner, a connection could still reach a pod
-                # after the answer. `iterate_time_sliced` lets other tasks run during a long loop.
+                # after the answer.
                 waits = {
                     node: outbox.applied() async for node, outbox in iterate_time_sliced(outboxes.items())
                 }

@@ -1,8 +1,8 @@
 """Decides when to scale an idle workload to zero and back, a feature that Kubernetes lacks.
 
-`controller.py` calls these pure functions. A workload *sleeps* while it is scaled to zero replicas. It
-*wakes*, which restores its replicas, when a connection to one of its Services arrives. A *survey* asks all
-nodes how long the workload's Services have been idle. Going to sleep has four steps:
+A workload *sleeps* while it is scaled to zero replicas. It *wakes*, which restores its replicas, when a
+connection to one of its Services arrives. A *survey* asks all nodes how long the workload's Services have
+been idle. Going to sleep has four steps:
 
 1. A survey finds that the Services have been idle long enough.
 2. The workload's endpoints are *withdrawn*: they are marked as not ready while the pods keep running. The
@@ -10,8 +10,7 @@ nodes how long the workload's Services have been idle. Going to sleep has four s
 3. A second survey confirms that no connection has arrived in between.
 4. The workload is scaled to zero.
 
-Any use of a Service restarts this sequence. The controller runs on the leader, the one master (control plane
-server) that is elected to run the controllers. All times are monotonic.
+Any use of a Service restarts this sequence. All times are monotonic.
 """
 
 from collections.abc import Mapping, Sequence
@@ -88,8 +87,7 @@ class SleepObserved:
     # The admission webhooks that this workload's pods serve, and that the API server would call when the
     # workload is scaled up. While it sleeps nothing would answer those calls, so it could not wake.
     webhooks: Sequence[str] = ()
-    # The ready nodes whose agent (Orchestra's kubelet and kube-proxy) is of a version that cannot hold
-    # connections.
+    # The ready nodes whose agent is of a version that cannot hold connections.
     old_nodes: Sequence[str] = ()
     # Whether all its replicas are ready, and no rollout is in progress.
     is_settled: bool = True

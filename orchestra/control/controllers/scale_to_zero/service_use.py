@@ -1,14 +1,11 @@
-"""Passes reports about the use of Services to the scale-to-zero controller, on the leading master.
+"""Passes reports about the use of Services to the scale-to-zero controller.
 
-Orchestra can scale an idle workload to zero replicas. A use of its Service *wakes* it (scales it up again),
-and keeps a running workload from being scaled down. The node agent (Orchestra's kubelet and kube-proxy)
-reports a use when a client connects to the Service of a workload with zero replicas. That client waits until
-a pod is ready. The API server reports a use when it proxies a request or a stream.
+A use of a Service wakes its workload, or keeps it from being scaled down. An agent reports a use when a
+client connects to the Service of a workload with zero replicas. That client waits until a pod is ready. The
+API server reports a use when it proxies a request or a stream.
 
-The leading master is the one that runs the controllers. Its *hub* (`orchestra.control.agents.hub`) serves the
-sessions (gRPC streams) of the nodes' agents, and sends them *updates*: the changes of objects such as
-Services and their endpoints. Controllers must not import the hub, so the hub and the controller share one
-`ServiceUse` and each set their callbacks on it.
+Controllers must not import the hub, so the hub and the controller share one `ServiceUse` and each set their
+callbacks on it.
 """
 
 import asyncio
@@ -23,10 +20,7 @@ from orchestra.pb import core
 
 
 class SurveyOutbox(Protocol):
-    """The queue of messages to one agent.
-
-    In a "survey", the controller asks all agents how long Services have been idle.
-    """
+    """The queue of messages to one agent."""
 
     def send(self, message: agent.MasterMessage) -> None:
         """Queues a message."""
@@ -44,7 +38,6 @@ class ServiceUse:
     """
 
     def __init__(self, scale_to_zero_index: ScaleToZeroIndex | None = None) -> None:
-        # The index of the workloads that use scale to zero, and of their Services.
         self._scale_to_zero_index = scale_to_zero_index
         # The hub sets this event when this master stops being the leader.
         self.closed = asyncio.Event()
@@ -72,8 +65,6 @@ class ServiceUse:
 
     def using_pod(self, pod: core.Pod) -> AbstractContextManager[None]:
         """Keeps a pod's workload awake while the block runs."""
-        # `entry.workload` is the workload that controls the pod, directly or through a ReplicaSet. There is
-        # an entry only if that workload uses scale to zero.
         entry = None if self._scale_to_zero_index is None else self._scale_to_zero_index.owner_of_pod(pod)
         return nullcontext() if entry is None else self.using(entry.workload.metadata.uid)
 

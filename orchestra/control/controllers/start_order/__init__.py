@@ -1,8 +1,8 @@
 """Start order: holds a pod until its dependencies run, and the pods that it replaces are gone.
 
-A pod asks for that with the scheduling gate and the annotations of `objects/pods/start_order.py`. `loader.py`
-notices the first such pod, and only then imports the controller in `reconciler.py`. The decisions are pure:
-`dependencies.py` checks one workload, and `plan.py` decides about all waiting pods of a namespace.
+A pod asks for that with the scheduling gate and the annotations of `objects/pods/start_order.py`. The
+decisions are pure: `dependencies.py` checks one workload, and `plan.py` decides about all waiting pods of a
+namespace.
 
 See docs/concepts/scheduling.md.
 """

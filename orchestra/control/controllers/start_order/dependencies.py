@@ -1,4 +1,4 @@
-"""Checks whether a workload meets the condition that a waiting pod asks of it. `plan.py` calls this.
+"""Checks whether a workload meets the condition that a waiting pod asks of it.
 
 The conditions are those of Compose's `depends_on`, and every replica has to meet them. Only the pods of the
 workload's current template count, so that a dependent does not start against a version that is about to be

@@ -1,4 +1,4 @@
-"""Decides which pods of a namespace may pass the start order gate. `reconciler.py` carries the result out.
+"""Decides which pods of a namespace may pass the start order gate.
 
 A pod is *released* when its gate is removed. Its *peers* are the pods of its namespace with the same
 SERVICE_LABEL. The function `plan` is pure.

@@ -1,7 +1,7 @@
 """The start order controller: removes the gate from pods that may start, and tells the others why they wait.
 
-`loader.py` creates it. A key is a namespace, so all decisions about the pods of one namespace are made one
-after another. The reason for waiting is the message of the pod's condition PodScheduled, and an Event.
+A key is a namespace, so all decisions about the pods of one namespace are made one after another. The reason
+for waiting is the message of the pod's condition PodScheduled, and an Event.
 
 An *exclusive* pod must never run together with the pods that it replaces. Three things ensure that:
 
@@ -85,7 +85,6 @@ class StartOrderReconciler:
         )
 
     def all_keys(self) -> list[str]:
-        """Returns the namespaces that have gated pods."""
         return list(self._gated)
 
     def _object_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:

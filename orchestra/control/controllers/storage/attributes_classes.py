@@ -1,8 +1,7 @@
 """The VolumeAttributesClass protection controller, as in Kubernetes.
 
 It removes the protection finalizer of a deleted class once no PersistentVolumeClaim and no PersistentVolume
-refers to the class. The controller framework waits until the reconciler's `informers` are synced, queues
-`all_keys`, and calls `reconcile` for each queued key.
+refers to the class.
 """
 
 from orchestra.aio.workqueue import WorkQueue
@@ -24,9 +23,7 @@ class AttributesClassesReconciler:
     """Finishes the deletion of unused VolumeAttributesClasses. A key in the work queue is a class's name."""
 
     def __init__(self, context: ControllerContext) -> None:
-        # `context.objects` is the store of API objects. `rng` is a random generator, for the retries' jitter.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
-        # Writes to the store, and lets the next reconcile wait until the informer's cache shows that write.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._classes = context.informers.of(VOLUME_ATTRIBUTES_CLASS)
         self._claim_and_volume_informers = (
@@ -39,11 +36,9 @@ class AttributesClassesReconciler:
             informer.subscribe(self._claim_or_volume_changed)
 
     def all_keys(self) -> list[str]:
-        """Returns the names of all classes."""
         return [each.metadata.name for each in self._classes.list()]
 
     def _class_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        # `latest` returns `new`, or `old` after a deletion.
         self.queue.add(latest(old, new).metadata.name)
 
     def _claim_or_volume_changed(
@@ -68,7 +63,6 @@ class AttributesClassesReconciler:
             if any(key in attributes_classes_of(each) for each in informer.list()):
                 return DONE
         if ATTRIBUTES_PROTECTION in attributes_class.metadata.finalizers:
-            # `unless_gone` ignores NotFound and a failed precondition.
             await unless_gone(
                 self._writes.update(key, without_finalizer(attributes_class, ATTRIBUTES_PROTECTION))
             )

@@ -2,12 +2,7 @@
 
 It also maintains the protection finalizers of both kinds. Unlike in Kubernetes, it provisions the volumes of
 Orchestra's own StorageClasses itself; these are directories on a node. `plans.claims` and `plans.volumes`
-decide each step, and this module collects their inputs and makes the writes. A `BinderStep` has at most one
-write (`verb` and `obj`) and one Kubernetes Event to record.
-
-`VolumeCaches` has the informers of pods, claims, volumes and StorageClasses. Its `volumes_for` returns the
-volumes whose claimRef names a claim, and `claims_for` the claims whose volumeName names a volume. The special
-argument `UNBOUND` selects the volumes with an empty claimRef, or the claims with an empty volumeName.
+decide each step, and this module collects their inputs and makes the writes.
 """
 
 from collections.abc import Iterable
@@ -56,12 +51,9 @@ class BinderReconciler:
         self._objects = context.objects
         self._clock = context.clock
         self._recorder = context.recorder("persistentvolume-controller")
-        # Makes the writes and remembers their resourceVersions, so that a reconcile can wait until the caches
-        # show the earlier writes for its key.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._caches = caches = VolumeCaches(context.informers)
         self._nodes = context.informers.of(NODE)
-        # The controller's workers start once these informers are synced.
         self.informers = (*caches.informers, self._nodes)
         caches.volumes.add_index(_BY_SOURCE, lambda volume: [source_of(volume)] if source_of(volume) else [])
         caches.pods.subscribe(self._pod_changed)
@@ -71,7 +63,6 @@ class BinderReconciler:
         self._nodes.subscribe(self._node_changed)
 
     def all_keys(self) -> list[Key]:
-        """Returns the keys of all claims and all volumes."""
         return [*map(key_of, self._caches.claims.list()), *map(key_of, self._caches.volumes.list())]
 
     def _enqueue(self, objects: Iterable[ApiObject]) -> None:
@@ -95,7 +86,6 @@ class BinderReconciler:
     def _claim_changed(
         self, old: storage.PersistentVolumeClaim | None, new: storage.PersistentVolumeClaim | None
     ) -> None:
-        # `latest` returns `new`, or `old` after a deletion. `claim_key` returns "namespace/name".
         claim = latest(old, new)
         self._enqueue([claim, *self._caches.volumes_for(claim_key(claim))])
 
@@ -150,7 +140,6 @@ class BinderReconciler:
             if step.verb == "create":
                 await self._writes.create(key, step.obj)
             elif step.verb == "delete":
-                # `unchanged` makes the object's resourceVersion a precondition.
                 await self._writes.delete(key, step.obj, unchanged=True)
             else:
                 await self._writes.update(
@@ -168,7 +157,6 @@ class BinderReconciler:
             # the claim was deleted.
             for informer in (caches.pods, caches.volumes):
                 await informer.wait_revision(int(claim.metadata.resourceVersion))
-        # `volume_of` returns the cached volume only if it and the claim refer to each other.
         named = caches.volume_of(claim)
         if name and named is None:
             named = await self._read_from_store(PERSISTENT_VOLUME, "", name)
@@ -179,12 +167,11 @@ class BinderReconciler:
         node = users[0].spec.nodeName if users else claim.metadata.annotations.get(volumes.SELECTED_NODE, "")
         observed = ClaimObserved(
             named_volume=named,
-            # The volumes whose claimRef already names this claim.
             reserved=caches.volumes_for(claim_key(claim)),
             free=() if name else caches.volumes_for(UNBOUND),
             storage_class=caches.class_of(claim),
-            # The StorageClass to assign if the claim has none. Unlike in Kubernetes, an existing claim is
-            # assigned the default class only once a pod refers to the claim.
+            # Unlike in Kubernetes, an existing claim is assigned the default class only once a pod refers to
+            # the claim.
             default_class=default_class(caches.classes.list()) if pods else "",
             node=self._nodes.get("", node),
             users=[pod.metadata.name for pod in users],
@@ -193,7 +180,6 @@ class BinderReconciler:
         return plan_claim(claim, observed)
 
     async def _plan_volume(self, volume: storage.PersistentVolume) -> BinderStep:
-        # `holders` names the nodes that have the volume's directory or a copy of it.
         nodes = [node for node in volumes.holders(volume) if self._nodes.get("", node) is not None]
         claim = await self._claim_of(volume.spec.claimRef)
         copies = self._caches.volumes.by_index(_BY_SOURCE, volume.metadata.name)

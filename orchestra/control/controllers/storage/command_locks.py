@@ -1,8 +1,8 @@
 """Runs one copy command at a time on each volume's folder, for the controllers that copy volumes.
 
-A node locks a volume's home folder while a command runs, and fails a second command after a few seconds.
-`manager.py` gives one `CommandLocks` to both controllers that send commands. So a move or a replication waits
-while the volume is copied into a VolumeSnapshot or a clone, and the other way round.
+A node locks a volume's home folder while a command runs, and fails a second command after a few seconds. Both
+controllers that send commands share one `CommandLocks`. So a move or a replication waits while the volume is
+copied into a VolumeSnapshot or a clone, and the other way round.
 """
 
 import asyncio

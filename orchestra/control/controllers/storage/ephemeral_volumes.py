@@ -29,11 +29,8 @@ class EphemeralVolumesReconciler:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._recorder = context.recorder("ephemeral_volume")
-        # The informers of pods, claims and volumes, with lookups between them such as `pods_using` a claim.
         self._caches = caches = VolumeCaches(context.informers)
-        # The controller's workers start only once these caches are synced.
         self.informers = (caches.pods, caches.claims)
-        # With NO_PART, no update of a pod calls the handler. Only its creation and its deletion do.
         caches.pods.subscribe(self._pod_changed, parts=NO_PART)
         caches.claims.subscribe(self._claim_changed)
 
@@ -57,8 +54,7 @@ class EphemeralVolumesReconciler:
     def _volumes_without_claim(self, pod: core.Pod) -> list[core.Volume]:
         """Returns the ephemeral volumes whose claims are missing.
 
-        A pod that has finished or is being deleted (not `is_active`) needs no claims. Nor does the mirror pod
-        of a static pod; `mirrored_hash` returns "" for every other pod.
+        A pod that has finished or is being deleted needs no claims. Nor does the mirror pod of a static pod.
         """
         return [
             volume

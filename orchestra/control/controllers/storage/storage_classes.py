@@ -32,17 +32,13 @@ class StorageClassesReconciler:
     """Creates each built-in StorageClass that is missing. Its keys are the names of the classes."""
 
     def __init__(self, context: ControllerContext) -> None:
-        # The random generator adds jitter to the delays of retries.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
-        # The store of API objects.
         self._objects = context.objects
         self._classes = context.informers.of(STORAGE_CLASS)
         self._classes.subscribe(self._changed)
-        # `reconcile` is not called until these informers have synced.
         self.informers = (self._classes,)
 
     def all_keys(self) -> list[str]:
-        """Returns the keys to reconcile when the controller starts: the names of the built-in classes."""
         return list(BUILT_IN)
 
     def _changed(self, old: storage.StorageClass | None, new: storage.StorageClass | None) -> None:
@@ -61,7 +57,6 @@ class StorageClassesReconciler:
             allowVolumeExpansion=True,
         )
         if key == volumes.LOCAL_CLASS and not default_class(self._classes.list()):
-            # This is the annotation storageclass.kubernetes.io/is-default-class.
             storage_class.metadata.annotations[volumes.DEFAULT_CLASS] = "true"
         with contextlib.suppress(AlreadyExists):
             await self._objects.create(storage_class)

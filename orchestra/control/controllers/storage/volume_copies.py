@@ -1,14 +1,7 @@
 """The volume copy controller: moves, snapshots, restores, replicates and fails over volumes.
 
-Orchestra's own volumes are directories on one node. The node agents (its kubelets) copy them between nodes
-(docs/how-to/volume-copies.md). The annotation `COPIES` of the PersistentVolume holds its *record*: the
-snapshots, the replica, and the *task* in progress, such as a move. `plans.copies.planner` returns the next
-step for a `VolumeObserved`, the current state of one volume. This module carries the step out: it writes the
-record, deletes pods, or has agents run copy commands.
-
-A *job* here is a task, or the periodic replication to the replica, and never a Kubernetes Job. A `RunJob`
-step runs a job's copy commands. Its `job` is the key under which the failures (`ConsecutiveFailures`) are
-counted. Each task has its own key, and the replication has the key `replicas.JOB`.
+`plans.copies` decides the next step of a volume, and defines the terms. This module carries the step out: it
+writes the record, deletes pods, or has agents run copy commands.
 
 For a replicated volume, the controller also maintains two *status annotations*: how current the replica is,
 and why the volume cannot fail over.
@@ -71,7 +64,7 @@ def _step_precondition(volume: storage.PersistentVolume | None) -> object:
     """Returns the parts of a volume that a planned step depends on. If they change, the step is abandoned.
 
     It is None for a volume that is gone, or whose data is to be erased because a user has deleted the volume
-    or its claim. The annotation HOLD keeps new pods from using a volume, for example during a move.
+    or its claim.
     """
     if volume is None or volumes.is_marked_for_erasure(volume):
         return None
@@ -97,11 +90,9 @@ class VolumeCopiesReconciler:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._context = context
         self._run_commands = run_commands
-        # Remembers the revision of each write, so that a reconcile can wait until the caches show it.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._recorder = context.recorder("volume-copies")
         self._observer = VolumeObserver(context, why_unplaced)
-        # The state of each volume that is kept only in memory, such as failures, by the volume's name.
         self._memories = self._observer.memories
         self.informers = (*self._observer.caches.informers, self._observer.nodes)
         self._pods, _claims, self._volumes, classes, nodes = self.informers
@@ -109,11 +100,9 @@ class VolumeCopiesReconciler:
         self._pods.subscribe(self._pod_changed)
         classes.subscribe(self._class_changed)
         nodes.subscribe(self._node_changed)
-        # `liveness` reports when the agent of a node connects or disconnects.
         context.liveness.subscribe(lambda node: self._notify(*self._memories))
 
     def all_keys(self) -> list[str]:
-        """Returns the names of all volumes."""
         return [volume.metadata.name for volume in self._volumes.list()]
 
     def _notify(self, *names: str) -> None:
@@ -127,7 +116,6 @@ class VolumeCopiesReconciler:
     def _volume_changed(
         self, old: storage.PersistentVolume | None, new: storage.PersistentVolume | None
     ) -> None:
-        # `latest` returns the new object, or the old one after a deletion.
         self._notify(latest(old, new).metadata.name)
         if old is not None and COPIES in latest(old, new).metadata.annotations:
             # The plans of the volumes that share pods with this one depend on its record.
@@ -166,8 +154,8 @@ class VolumeCopiesReconciler:
                 live.metadata.annotations.pop(name, None)
                 if value:
                     live.metadata.annotations[name] = value
-            # Increments a version annotation. The volume's node also saves this PersistentVolume on its disk.
-            # After the cluster is restored from a backup, the versions show which of the two is newer.
+            # The volume's node also saves this PersistentVolume on its disk. After the cluster is restored
+            # from a backup, the version annotation that is incremented here shows which of the two is newer.
             advance(live)
 
         if any(stored.get(name, "") != value for name, value in wanted.items()):
@@ -187,8 +175,7 @@ class VolumeCopiesReconciler:
         await self._writes.wait_until_cached(key, self._volumes, self._pods)
         name = key.removesuffix(_STATUS_KEY_SUFFIX)
         observed = self._observer.observe(self._volumes.get("", name))
-        # `task_to_join` finds a move of another volume that shares a pod with this one, in which case this
-        # volume has to move too.
+        # If a volume that shares a pod with this one is being moved, this one has to move too.
         if observed is None or not (
             observed.is_replicated
             or COPIES in observed.volume.metadata.annotations
@@ -208,7 +195,6 @@ class VolumeCopiesReconciler:
         if isinstance(step, DeletePods | RunJob):
             # A step of either type lists the pods that must be deleted first.
             for pod in step.pods:
-                # `unless_gone` returns None if the pod has already been deleted or replaced.
                 if await unless_gone(self._writes.delete(key, pod)):
                     message = f"Deleted to move, restore or convert volume {key}"
                     self._recorder.record(pod, "Normal", "VolumeHeld", message)
@@ -219,7 +205,6 @@ class VolumeCopiesReconciler:
             memory = self._memories[key]
             await self._run(observed, step, memory, results)
             if len(results) == len(step.commands):
-                # `on_success` turns the last command's result into the write that records it.
                 await self._write(observed, step.on_success(results[-1]))
                 memory.failures.pop(step.job, None)
                 if step.job == replicas.JOB:
@@ -274,8 +259,6 @@ class VolumeCopiesReconciler:
             )
             if is_replication and (PAUSE_TOO_SHORT in error.message or OTHER_WRITERS in error.message):
                 memory.next_pause_ns = now_ns + replicas.rest_ns((now_ns - observed.now_ns) / NS_PER_SECOND)
-            # An agent's error contains the text NO_ROOM if its node lacks the disk space for the copy. The
-            # planner avoids `full_nodes` when it chooses a node for the replica.
             if is_replication and NO_ROOM in error.message:
                 replica_node = run.nodes[-1]
                 memory.full_nodes.add(replica_node)
@@ -286,7 +269,6 @@ class VolumeCopiesReconciler:
     async def _write(self, observed: VolumeObserved, write: Write) -> None:
         """Stores a changed record, and records its events. Raises: Conflict if the volume has changed."""
         name = observed.volume.metadata.name
-        # The volume's record before the write. `write.copies` is the new record.
         before = observed.copies()
         if write.copies == before and not write.changes_mirror:
             return

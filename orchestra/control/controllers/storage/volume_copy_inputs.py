@@ -1,14 +1,8 @@
-"""Collects the input from which the volume copy controller (`volume_copies`) decides what to do.
-
-Orchestra's built-in provisioner stores each volume on one node. The controller moves volumes to other nodes,
-takes snapshots, and *replicates* volumes: it periodically copies them to a second node, for failover. The
-functions in `plans.copies` make its decisions. A *task* is one operation on a volume, such as a move.
-`read_copies` parses an annotation of the volume with the current task (`task`) and the one before (`ended`).
+"""Collects the input from which the volume copy controller decides what to do.
 
 The input for one volume is a `VolumeObserved`. It comes from the informers' caches, from what the controller
-remembers, and from `context.liveness`, which tracks the connection of each node's agent (its kubelet). It
-includes the volume's *colocation group*: the pods and the other volumes that must be on the same node. For
-example, a pod that mounts two volumes ties both to one node, together with all other pods that mount either.
+remembers, and from `context.liveness`. It includes the volume's colocation group. For example, a pod that
+mounts two volumes ties both to one node, together with all other pods that mount either.
 """
 
 import asyncio
@@ -48,7 +42,7 @@ WhyUnplaced = Callable[[Sequence[core.Pod], core.Node, Sequence[core.Pod]], str]
 
 @dataclass(slots=True)
 class VolumeMemory:
-    """What the controller remembers about a volume. It is lost when the control plane's leader changes."""
+    """What the controller remembers about a volume. It is lost when the leader changes."""
 
     # The key is "task/<the task's id>" for the failures of a task, or for example "replica" for those of the
     # periodic replication.
@@ -115,8 +109,8 @@ class VolumeObserver:
         state = self._context.liveness.state(node)
         if state is not None:
             return state.suspect_since_ns()
-        # The agent has never connected to this control plane server. Count from the later of two times: when
-        # this controller started, and when the server began to accept agents (`opened_ns`, None until then).
+        # The agent has never connected to this master. Count from the later of two times: when this
+        # controller started, and when the master began to accept agents (`opened_ns`, None until then).
         opened_ns = self._context.liveness.opened_ns
         return self._context.clock.monotonic_ns() if opened_ns is None else max(self._began_ns, opened_ns)
 
@@ -128,8 +122,8 @@ class VolumeObserver:
     def observe(self, volume: storage.PersistentVolume | None) -> VolumeObserved | None:
         """Returns the input for a volume, or None if the controller has nothing to do with it.
 
-        It handles only the volumes that Orchestra has provisioned on a node. For all others, `node_of`
-        returns "". It also skips a volume whose data is to be erased after its deletion or that of its claim.
+        It handles only the volumes that Orchestra has provisioned on a node. It also skips a volume whose
+        data is to be erased after its deletion or that of its claim.
         """
         if volume is None or not volumes.node_of(volume) or volumes.is_marked_for_erasure(volume):
             return None
@@ -153,8 +147,6 @@ class VolumeObserver:
             {} if storage_class is None else storage_class.parameters,
             now_ns=clock.monotonic_ns(),
             wall_seconds=clock.wall_ns() // NS_PER_SECOND,
-            # Orchestra's node agent kills the pods with the annotation orchestra.dev/at-most-one=true once it
-            # has been disconnected for this long. After that, they can safely be replaced on another node.
             lease_ns=self._context.lease_ns,
             self_renewal_ns=self._context.sites.self_renewal_ns,
             failures=memory.failures,
@@ -165,8 +157,6 @@ class VolumeObserver:
             pod_ended_ns=memory.pod_ended_ns,
             full_nodes=memory.full_nodes,
             is_leaving=self._is_leaving,
-            # True if the whole control plane was shut down gracefully, and the volume's node has not
-            # connected since the restart. The node was then probably switched off on purpose, too.
             is_absent_after_planned_stop=liveness.after_planned_stop and liveness.state(node) is None,
             is_in_topology=lambda node: (
                 storage_class is None or is_in_topology(storage_class, node.metadata.labels)

@@ -1,13 +1,10 @@
 """Delays the replacement of pods that end soon after their creation, so that a workload does not loop.
 
-The ReplicaSet, ReplicationController and StatefulSet controllers each have a `PodBackoff`. It watches their
-pods and keeps a `BackoffState` for each workload (the *owner*), in memory only. The rules are in
-`plans/backoff.py`. A pod is *active* until it *ends*, that is, until it finishes or its deletion begins. It
-ends *early* if it is less than 10 s old then, unless its node became not ready after the pod was created.
-The *cause* is a text that says why it ended. A replacement that has to wait is *held*.
-
-The *leader* is the master (control plane server) that runs the controllers. A *standby* master is not the
-leader yet, but already runs the informers' handlers.
+A `PodBackoff` watches a controller's pods, and keeps a `BackoffState` for each workload (the *owner*), in
+memory only. The rules are in `plans/backoff.py`. A pod is *active* until it *ends*, that is, until it
+finishes or its deletion begins. It ends *early* if it is less than 10 s old then, unless its node became not
+ready after the pod was created. The *cause* is a text that says why it ended. A replacement that has to wait
+is *held*.
 """
 
 from collections.abc import Callable, Iterator
@@ -34,8 +31,6 @@ class PodBackoff:
     Unlike in Kubernetes, a workload that backs off gets a status condition with the reason BackOff. A new
     leader restores the state from that condition. A change of the owner's pod template resets its state.
     `desired_replicas` returns how many pods an owner should have.
-
-    `dependents.owners` is the informer of the workloads, and `dependents.cache` is that of their pods.
     """
 
     def __init__(
@@ -69,7 +64,6 @@ class PodBackoff:
                 return NO_BACKOFF
             age_ns = self._clock.wall_ns() - ns_of(condition.lastTransitionTime)
             state = backoff.restored_state(age_ns, backoff.cause_from_message(condition.message), now_ns)
-        # `state_at` applies the passage of time: a wait ends, and later the whole back-off is reset.
         state = backoff.state_at(state, now_ns) if self._desired_replicas(owner) else NO_BACKOFF
         if state is NO_BACKOFF and condition is None:
             self._states.pop(uid, None)
@@ -101,7 +95,6 @@ class PodBackoff:
         try:
             yield
         except ApiError as error:
-            # `not_done` means that the request certainly had no effect.
             if error.not_done or not isinstance(error, DeadlineExceeded | Unavailable):
                 self._deleting.discard(metadata.uid)
             raise
@@ -143,6 +136,5 @@ class PodBackoff:
             before, self._desired_replicas(owner), cause, self._clock.monotonic_ns()
         )
         self._states[owner.metadata.uid] = after
-        # Each new back-off delay (1 s, 2 s, 4 s and so on) increments `round`.
         if after.round > before.round:
             self._recorder.record(owner, "Warning", backoff.REASON, backoff.message_of(after.cause))

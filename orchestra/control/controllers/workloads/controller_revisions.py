@@ -1,12 +1,7 @@
 """Maintains the ControllerRevisions of StatefulSets and DaemonSets.
 
-A ControllerRevision stores one version of a workload's pod template, for rolling updates and `rollout undo`.
-Both controllers call `ensure` at the start of a reconcile, and `truncate` at its end. The decisions are made
-in `plans/controller_revisions.py`.
-
-The "owner" is the workload, and a `Key` is its namespace and name. `Dependents` finds and adopts an owner's
-revisions. `OwnWrites` creates, updates and deletes objects, and records each write under the owner's key, so
-that the owner's next reconcile can wait until the informers have seen it.
+A controller calls `ensure` at the start of a reconcile, and `truncate` at its end. The "owner" is the
+workload.
 """
 
 from collections.abc import Container, Sequence
@@ -41,7 +36,6 @@ class RevisionHistory:
     ) -> None:
         self._writes = writes
         self._dependents = Dependents(context, kind, CONTROLLER_REVISION, queue, writes)
-        # The informer of ControllerRevisions.
         self.cache = self._dependents.cache
 
     async def ensure(self, owner: apps.StatefulSet | apps.DaemonSet) -> list[apps.ControllerRevision]:
@@ -53,7 +47,6 @@ class RevisionHistory:
         Raises: Conflict or AlreadyExists when the cache is out of date.
         """
         key = key_of(owner)
-        # This decides which revisions the owner adopts, which it releases, and which it then owns.
         ownership = plan_ownership(owner, self._dependents.owned_or_adoptable(owner))
         await self._dependents.adopt_and_release(owner, ownership)
         history = oldest_first(ownership.owned)
@@ -62,8 +55,7 @@ class RevisionHistory:
         match = await compute_in_thread_if(
             is_large, partial(match_template, template, history), queue_name="encoding"
         )
-        # The callback tells whether a name is taken in the owner's namespace. `newest` has no uid if it has
-        # yet to be created.
+        # `newest` has no uid if it has yet to be created.
         newest = revision_for_template(
             owner, history, lambda name: self.cache.get(key[0], name) is not None, match
         )
@@ -84,6 +76,4 @@ class RevisionHistory:
         A StatefulSet identifies them by name, and a DaemonSet by the hash of their template.
         """
         for revision in revisions_to_delete(history, in_use, owner.spec.revisionHistoryLimit):
-            # With `unchanged`, the delete has the revision's resourceVersion as a precondition. `unless_gone`
-            # ignores the error if the revision is gone, or if a precondition fails.
             await unless_gone(self._writes.delete(key_of(owner), revision, unchanged=True))

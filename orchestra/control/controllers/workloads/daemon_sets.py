@@ -5,9 +5,7 @@ The informer handlers mark the nodes on which something has changed, and a recon
 plans. So its cost does not grow with the size of the cluster.
 
 The "owner" is the DaemonSet object, and a `revision` is the hash of its pod template. A rollout is replaced
-when the owner's spec changes. `rollout.daemon` holds the `owner` and `revision` that it was created for. A
-pod is "active" if it is neither finished nor being deleted. `node_of` returns the name of the node that a pod
-is bound to, or that its node affinity pins it to.
+when the owner's spec changes.
 """
 
 from orchestra.aio.time_slicing import iterate_time_sliced
@@ -59,15 +57,12 @@ class DaemonSetReconciler:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._clock = context.clock
         self._recorder = context.recorder("daemonset-controller")
-        # Remembers this controller's writes, so that a reconcile can wait until the informers show them.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
-        # Owns the informers of DaemonSets and pods. It queues a DaemonSet when it or one of its pods changes.
         self._dependents = Dependents(
             context, DAEMON_SET, POD, self.queue, self._writes, is_relevant_pod_change
         )
-        # Manages the ControllerRevisions.
         self._history = RevisionHistory(context, DAEMON_SET, self.queue, self._writes)
-        # Creates and deletes pods. It gets no `backoff`, because each rollout keeps a back-off per node.
+        # It gets no `backoff`, because each rollout keeps a back-off per node.
         self._control = PodControl(
             context, self._dependents, self._writes, backoff=None, recorder=self._recorder
         )
@@ -83,7 +78,6 @@ class DaemonSetReconciler:
         self.informers = (self._owners, self._pods, self._nodes, self._history.cache)
 
     def all_keys(self) -> list[Key]:
-        """Returns the keys of all DaemonSets."""
         return [key_of(owner) for owner in self._owners.list()]
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
@@ -96,7 +90,7 @@ class DaemonSetReconciler:
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
         """Updates the index of pods by node, and marks the plan of the pod's node as stale."""
         # Fast path: while no DaemonSet has pods, an update matters only if it may have given the pod an owner
-        # reference. `changed_parts` is a bit mask of the parts of the pod that this update may have changed.
+        # reference.
         if old is not None and not self._pod_keys_by_node and not self._pods.changed_parts & METADATA:
             return
         after = _owner_and_node(new)
@@ -138,7 +132,6 @@ class DaemonSetReconciler:
         if node is None or not daemon.is_current(pod) or not daemon.may_start_on(node):
             return
         name = node.metadata.name
-        # A text that says why the pod has ended.
         cause = backoff.cause_of(pod, node)
         wall_ns = self._clock.wall_ns()
         now_ns = self._clock.monotonic_ns()
@@ -162,27 +155,20 @@ class DaemonSetReconciler:
         if owner is None or owner.metadata.HasField("deletionTimestamp"):
             self._rollouts.pop(key, None)
             return DONE
-        # Decides which active pods without a controller the DaemonSet adopts.
         orphans = plan_ownership(owner, self._dependents.orphans_for(owner), is_active)
         if orphans.adopt:
             await self._dependents.adopt_and_release(owner, orphans)
             return ReconcileResult(requeue_after_ns=0)
-        # All ControllerRevisions, oldest first. The last one has the current template.
         history = await self._history.ensure(owner)
         rollout = self._rollout_for(owner, hash_of(history[-1]))
-        # `iterate_time_sliced` lets other tasks run during a long loop.
         async for name in iterate_time_sliced(rollout.stale_nodes(self._clock.monotonic_ns())):
             keys = self._pod_keys_by_node.get(owner.metadata.uid, {}).get(name, ())
             pods = [pod for each in keys if (pod := self._pods.get(*each)) is not None]
             node = self._nodes.get(namespace="", name=name)
             rollout.plan(name, node, pods, self._clock.monotonic_ns(), self._clock.wall_ns())
         await self._apply_and_report(owner, rollout)
-        # Deletes the ControllerRevisions beyond revisionHistoryLimit, except those whose template hashes pods
-        # still use (`rollout.revisions`).
         await self._history.truncate(owner, history, rollout.revisions)
-        # The next time at which a plan changes without any event, as when a back-off ends; or None.
         due_ns = rollout.next_change_ns()
-        # The cooldown, a pause before the next reconcile, grows with the number of nodes (`len(rollout)`).
         return requeue_at(due_ns, self._clock.monotonic_ns(), cooldown_ns=cooldown_ns_for(len(rollout)))
 
     def _rollout_for(self, owner: apps.DaemonSet, revision: str) -> DaemonRollout:
@@ -201,7 +187,6 @@ class DaemonSetReconciler:
     async def _apply_and_report(self, owner: apps.DaemonSet, rollout: DaemonRollout) -> None:
         """Performs the rollout's next actions and writes the status. Raises the first error after that."""
         actions = rollout.actions()
-        # `remove` has the finished pods to delete.
         for pod in actions.remove:
             where = f"{pod.metadata.namespace}/{pod.metadata.name} on node {node_of(pod)}"
             if pod.status.phase == "Failed":

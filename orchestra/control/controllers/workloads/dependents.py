@@ -1,11 +1,7 @@
 """Connects workloads with their dependents, such as ReplicaSets with pods, or Deployments with ReplicaSets.
 
 A *dependent* is an object whose controller reference names a workload, its *owner*. An *orphan* has no
-controller reference, and is adopted by a workload whose selector matches it. Every workload controller and
-the Job controller have a `Dependents` for each kind of object that they own.
-
-A Key is a workload's (namespace, name). The informer index BY_CONTROLLER finds dependents by their owner's
-uid. `unless_gone` awaits a write, and ignores its failure if the object has been deleted or replaced.
+controller reference, and is adopted by a workload whose selector matches it.
 """
 
 from collections.abc import Callable, Iterable
@@ -72,7 +68,6 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
         self._queue = queue
         self._writes = writes
         self._is_relevant_change = is_relevant_change
-        # With `of_metadata`, the index is recomputed only when an object's metadata changes.
         self.cache.add_index(_ORPHANS, _orphan_namespace, of_metadata=True)
         self.owners.add_index(
             _ADOPTING, lambda owner: (owner.metadata.namespace,) if may_adopt(owner) else ()
@@ -139,9 +134,6 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
     async def adopt_and_release(self, owner: WorkloadObject, ownership: OwnershipPlan[ObjectT]) -> None:
         """Writes the owner references that adopt and release objects, as planned.
 
-        `ownership.adopt` has the orphans that the owner's selector matches, and `ownership.release` has the
-        owner's dependents that the selector no longer matches.
-
         Raises: Conflict if the owner is being deleted, or if another controller has adopted an object first.
         """
         key = key_of(owner)
@@ -151,8 +143,6 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
             if live.metadata.uid != owner.metadata.uid or live.metadata.HasField("deletionTimestamp"):
                 raise Conflict(f'{self.owners.kind.resource} "{key[1]}" has changed since it was read')
         for obj in ownership.adopt:
-            # `mutate` applies the function to the newest version of the object, and writes the result.
-            # `add_controller` changes nothing if the object has a controller by now, or is being deleted.
             written = await self._writes.mutate(key, obj, lambda live: add_controller(live.metadata, owner))
             controller = controller_of(written.metadata)
             if controller is None or controller.uid != owner.metadata.uid:

@@ -1,8 +1,7 @@
 """The Deployment controller, which rolls out a pod template by creating and scaling ReplicaSets.
 
 Each reconcile asks `plans/deployments.py` for the next safe step and performs it. The resulting changes of
-the ReplicaSets trigger the next reconcile. The *new* ReplicaSet is the one with the Deployment's current
-template. `is_rolling` is whether a Deployment's strategy is RollingUpdate, even if no rollout is under way.
+the ReplicaSets trigger the next reconcile.
 """
 
 from collections.abc import Callable
@@ -40,20 +39,13 @@ log = get_logger("controllers.deployment")
 
 
 class DeploymentReconciler:
-    """Reconciles Deployments."""
-
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._recorder = context.recorder("deployment-controller")
         self._clock = context.clock
-        # This controller writes through `_writes`, so that a reconcile can wait until the caches show the
-        # earlier writes for its Deployment.
-        # `mutate` calls a function that edits the latest version of an object, and saves if it returns True.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
-        # Finds, adopts and releases the Deployments' ReplicaSets.
         self._dependents = Dependents(context, DEPLOYMENT, REPLICA_SET, self.queue, self._writes)
-        # The informers of Deployments, ReplicaSets and pods.
         self._deployments = self._dependents.owners
         self._sets = self._dependents.cache
         self._pods = context.informers.of(POD)
@@ -61,7 +53,6 @@ class DeploymentReconciler:
         self.informers = (self._deployments, self._sets, self._pods)
 
     def all_keys(self) -> list[Key]:
-        """Returns the keys of all Deployments."""
         return [key_of(deployment) for deployment in self._deployments.list()]
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
@@ -97,14 +88,12 @@ class DeploymentReconciler:
             await self._apply_change(key, change)
         for replica_set in plan.delete:
             # The plan found it without pods, so delete it only if it still has the same resourceVersion.
-            # `unless_gone` ignores the error if it has changed or no longer exists.
             await unless_gone(self._writes.delete(key, replica_set, unchanged=True))
         for event in plan.events:
             self._recorder.record(deployment, event.type, event.reason, event.message)
         if plan.revision is not None:
             # Kubernetes writes the revision annotation through deployments/status, so admission webhooks for
-            # plain `deployments` are not called. For the same effect, label this write as one to "status" in
-            # the context variable AUTHOR, from which admission reads the writer and the subresource.
+            # plain `deployments` are not called. For the same effect, label this write as one to "status".
             with writing_as(replace(AUTHOR.get(), subresource="status")):
                 await self._writes.mutate(key, deployment, _set_revision(plan.revision))
         if plan.status is not None:
@@ -116,7 +105,6 @@ class DeploymentReconciler:
         pods: list[core.Pod] = []
         if not deployment_scaling.is_rolling(deployment):
             for replica_set in sets:
-                # This index has the pods by the uid of their controlling owner.
                 pods += self._pods.by_index(BY_CONTROLLER, replica_set.metadata.uid)
         return DeploymentObserved(deployment, sets, pods)
 

@@ -1,9 +1,4 @@
-"""Creates, deletes and adopts the pods of a workload, and records an Event for each creation and deletion.
-
-The ReplicaSet, StatefulSet, DaemonSet and Job controllers compute `PodActions` with a pure function, and pass
-them to `PodControl.apply`. `Dependents` finds and adopts the pods of each workload (its "owner"). `OwnWrites`
-tracks the controller's writes, so that the next reconcile can wait until its cache has them.
-"""
+"""Creates, deletes and adopts the pods of a workload, and records an Event for each creation and deletion."""
 
 import asyncio
 from collections.abc import Sequence
@@ -73,9 +68,6 @@ class PodControl:
     async def apply(self, owner: WorkloadObject, actions: PodActions) -> PodChanges:
         """Performs the actions, and returns what was done.
 
-        `actions.ownership` lists the pods to adopt and to release. `actions.delete` lists unfinished pods to
-        delete gracefully, and `actions.remove` lists finished pods to delete at once.
-
         An error of a create or a delete is returned in the result, so that the caller can write the status
         before it raises the error.
 
@@ -99,14 +91,11 @@ class PodControl:
         size = 1
         # For N identical pods, `pods` has the same Python object N times.
         templates = {id(pod): pod for pod in pods}
-        # `series(pod)` returns a factory, whose `create()` creates one pod from that template in the cluster.
         factories = {pod_id: self._objects.series(pod) for pod_id, pod in templates.items()}
 
         async def create(pod: core.Pod) -> core.Pod:
-            # Let other tasks run if this iteration of the event loop has used up its time.
             await yield_if_due()
             created = await factories[id(pod)].create()
-            # The next reconcile waits until the cache has this pod.
             self._writes.expect(key, created)
             return created
 
@@ -139,7 +128,7 @@ class PodControl:
                 owner, "Warning", "FailedDelete", failure_message("delete", owner, pod, error)
             )
             raise
-        # `unless_gone` has returned None if the pod no longer existed.
+        # The pod no longer existed.
         if deleted is None:
             return
         last_state, is_gone_from_store = deleted
@@ -163,8 +152,8 @@ class PodControl:
     async def _reset_ready(self, owner: WorkloadObject, pod: core.Pod) -> None:
         """Resets the time of a pod's Ready condition to the present, if it is in the future.
 
-        That happens when the control plane server that wrote the condition had a clock that was ahead. The
-        pod would then take longer than minReadySeconds to become available.
+        That happens when the master that wrote the condition had a clock that was ahead. The pod would then
+        take longer than minReadySeconds to become available.
         """
         now_ns = self._clock.wall_ns()
 

@@ -1,11 +1,7 @@
 """Counts the active and the ready pods of a ReplicaSet from informer indexes, without reading the pods.
 
 To save memory, the informer keeps many pods as bytes, and decodes them when they are read. With these counts,
-the ReplicaSet controller can replace one pod of a large ReplicaSet without decoding all the others. A pod is
-*active* if it has not finished, and has no deletionTimestamp.
-
-The informer's index BY_CONTROLLER lists pods by the uid in their controller ownerReference, which
-`controller_uids` returns.
+the ReplicaSet controller can replace one pod of a large ReplicaSet without decoding all the others.
 """
 
 from typing import Final
@@ -28,7 +24,6 @@ _SILENT = "silent/"
 
 
 def _owner_and_labels_keys(pod: core.Pod) -> list[str]:
-    # `labels_of` returns the labels as sorted pairs, so equal labels give equal keys.
     return [f"{uid}{labels_of(pod)}" for uid in controller_uids(pod)]
 
 
@@ -47,7 +42,6 @@ class PodCounter:
 
     def __init__(self, pods: Informer[core.Pod]) -> None:
         self._pods = pods
-        # With `of_metadata`, the informer may assume that a pod's keys depend only on its metadata.
         pods.add_index(_BY_OWNER_AND_LABELS, _owner_and_labels_keys, of_metadata=True)
         pods.add_index(_NOT_SERVING, _not_serving_keys)
 

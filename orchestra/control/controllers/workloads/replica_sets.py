@@ -1,13 +1,8 @@
 """The ReplicaSet and ReplicationController controllers, which share one reconciler.
 
-A reconcile reads the pods of the *owner* (the ReplicaSet or ReplicationController), lets
-`plans/replica_sets.py` decide which pods to create and delete, performs that, and writes the status. As in
-Kubernetes, a pod is *active* unless it has finished or is being deleted, and an *orphan* has no controller.
-Long loops over pods yield to the event loop after every `PODS_PER_STEP` pods.
-
-If pods keep ending soon after their creation, `PodBackoff` delays their replacements. `held` is the number of
-replacements that are being delayed. While very many pods change in the cluster (a *burst*), `StatusThrottle`
-postpones status writes that only report progress.
+A reconcile reads the pods of the *owner* (the ReplicaSet or ReplicationController), lets the plan decide
+which pods to create and delete, performs that, and writes the status. Long loops over pods yield to the event
+loop after every `PODS_PER_STEP` pods.
 """
 
 from collections import Counter
@@ -68,23 +63,19 @@ class ReplicasReconciler:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._kind = kind
         self._clock = context.clock
-        # Makes the writes, and remembers them until the informers' caches show them.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
-        # Finds, adopts and releases the owners' pods. It has the informers of the owners and of the pods.
         self._dependents = Dependents(context, kind, POD, self.queue, self._writes, is_relevant_pod_change)
         self._owners = self._dependents.owners
         self._pods = self._dependents.cache
         recorder = context.recorder(_COMPONENTS[kind])
         self._backoff = PodBackoff(context, self._dependents, replica_sets.wanted_replicas, recorder)
-        # Performs a plan's actions on pods, and returns what it has actually done as `PodChanges`.
         self._control = PodControl(context, self._dependents, self._writes, self._backoff, recorder)
         self._pod_counter = PodCounter(self._pods)
         self._throttle = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
-        # The informers that this reconciler reads. `PodBackoff` reads that of the Nodes.
+        # `PodBackoff` reads the informer of Nodes.
         self.informers = (self._owners, self._pods, context.informers.of(NODE))
 
     def all_keys(self) -> list[Key]:
-        """Returns the keys of all objects of the kind."""
         return [key_of(owner) for owner in self._owners.list()]
 
     async def reconcile(self, key: Key) -> ReconcileResult:
@@ -97,7 +88,6 @@ class ReplicasReconciler:
         state = self._backoff.state_of(owner)
         observed = await self._observe(owner, state.held)
         now_ns = self._clock.wall_ns()
-        # `plan_in_steps` is a generator. `run_time_sliced` runs it, and lets other tasks run between steps.
         plan = await run_time_sliced(replica_sets.plan_in_steps(observed, now_ns))
         # Other tasks may have run during the planning. If they have changed the number of delayed
         # replacements, the plan's number is outdated and must not overwrite it.
@@ -105,14 +95,13 @@ class ReplicasReconciler:
             self._backoff.set_held(owner, plan.held)
         changes = await self._control.apply(owner, plan.actions)
         failure = None
-        # `round` counts how often the back-off has begun to delay this owner's replacements.
         has_backed_off = state.round > 0
         if changes.error is not None and not is_namespace_terminating(changes.error):
             reason = "FailedCreate" if plan.actions.create else "FailedDelete"
             failure = ReplicaFailure(reason, str(changes.error))
         elif has_backed_off and not plan.complete:
-            # `plan.complete` means that all desired pods exist and are ready. Until then, the owner has the
-            # condition ReplicaFailure with the reason "BackOff". `state.cause` says why its latest pod ended.
+            # Until all desired pods exist and are ready, the owner has the condition ReplicaFailure with the
+            # reason "BackOff".
             failure = ReplicaFailure(backoff.REASON, backoff.message_of(state.cause))
         await self._write_status(owner, plan, changes, failure, now_ns)
         if changes.error is not None:
@@ -120,8 +109,6 @@ class ReplicasReconciler:
         if plan.is_at_limit:
             # One reconcile may create or delete only so many pods, so more may be needed.
             return ReconcileResult(requeue_after_ns=0)
-        # The minimum time until this owner's next reconcile. It grows with the number of pods, so that one
-        # reconcile handles many changes.
         cooldown_ns = cooldown_ns_for(max(plan.counts.replicas, len(observed.pods)))
         if not (plan.actions.create or plan.actions.delete):
             cooldown_ns = max(
@@ -135,12 +122,8 @@ class ReplicasReconciler:
 
     async def _observe(self, owner: ReplicaSetLike, held: int) -> ReplicasObserved:
         """Collects the input of the plan. If possible, active pods are only counted and not read."""
-        # None if the owner has no pods, more than `inactive_max` inactive ones, or pods whose labels differ.
         counted = self._pod_counter.count(owner.metadata.uid, inactive_max=replica_sets.PODS_PER_STEP)
         if counted is not None:
-            # The informer's indexes have counted the active pods, which are *uniform*: all have the same
-            # labels. The counts suffice if no pod has to be deleted, released or adopted, and none has to
-            # wait for minReadySeconds.
             uniform_counts, inactive = counted
             if replica_sets.needs_only_counts(owner, uniform_counts) and not self._dependents.orphans_for(
                 owner
@@ -158,7 +141,6 @@ class ReplicasReconciler:
     async def _pods_of(self, owner: ReplicaSetLike) -> list[core.Pod]:
         """Returns the pods that an owner controls. While decoding many, it yields to the event loop."""
         uid = owner.metadata.uid
-        # BY_CONTROLLER is the informer's index by the uid in an object's controlling ownerReference.
         if self._pods.count_by_index(BY_CONTROLLER, uid) <= replica_sets.PODS_PER_STEP:
             return self._pods.by_index(BY_CONTROLLER, uid)
         return [pod async for pod in self._pods.iterate_by_index(BY_CONTROLLER, uid)]

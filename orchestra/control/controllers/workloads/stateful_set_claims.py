@@ -1,11 +1,10 @@
-"""Manages the PersistentVolumeClaims ("claims") of StatefulSets' pods, for the StatefulSet controller.
+"""Manages the PersistentVolumeClaims ("claims") of StatefulSets' pods.
 
 It creates a pod's claims from the volumeClaimTemplates, and gives each claim the owner references that the
-persistentVolumeClaimRetentionPolicy asks for. The decisions are made in `plans/stateful_set_claims.py`.
+persistentVolumeClaimRetentionPolicy asks for.
 
-`VolumeClaim` is an alias of PersistentVolumeClaim. A claim is named TEMPLATE-STATEFULSET-ORDINAL. For the
-template `data` and the pod `db-2`, `claim_name` returns `data-db-2`, which `split_ordinal` splits into
-`data-db` and 2. A claim's *stem* is its namespace and its name without the ordinal: `default/data-db`.
+A claim is named TEMPLATE-STATEFULSET-ORDINAL, such as `data-db-2`. Its *stem* is its namespace and its name
+without the ordinal: `default/data-db`.
 """
 
 from collections.abc import Collection, Iterable
@@ -50,7 +49,6 @@ class StatefulSetClaims:
         self, context: ControllerContext, queue: WorkQueue[Key], writes: OwnWrites[Key], recorder: Recorder
     ) -> None:
         self._queue = queue
-        # Performs writes and remembers them, so that the next reconcile can wait until the caches show them.
         self._writes = writes
         self._recorder = recorder
         self._sets = context.informers.of(STATEFUL_SET)
@@ -154,7 +152,6 @@ class StatefulSetClaims:
         del changed.metadata.ownerReferences[:]
         changed.metadata.ownerReferences.extend(owners)
         try:
-            # The result is None if the claim is gone.
             if await unless_gone(self._writes.update(key_of(owner), changed)) is None:
                 return
         except ApiError as error:

@@ -1,10 +1,7 @@
 """The StatefulSet controller, which runs pods with stable names and PersistentVolumeClaims ("claims").
 
-`plans/stateful_sets.py` decides which pods to create and delete, and returns that as `PodActions`. Its
-`create` has the new pods, `delete` the active pods to delete gracefully, `remove` the Failed or Succeeded
-pods to delete, and `ownership.owned` all pods that belong to the set. This module performs those actions,
-creates the claims and ControllerRevisions that the pods need, and writes the status. `OwnWrites` tracks the
-controller's writes, so that it can wait until its caches show them.
+It performs the plan's actions on pods, creates the claims and ControllerRevisions that the pods need, and
+writes the status.
 
 Unlike in Kubernetes, if a set's pods keep ending soon after their creation, `PodBackoff` delays their
 replacements.
@@ -56,8 +53,6 @@ class StatefulSetReconciler:
         self._clock = context.clock
         self._settings = context.settings
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
-        # This has the informers of StatefulSets (`owners`) and of pods (`cache`). It finds a set's pods, and
-        # queues the set when it or one of them changes.
         self._dependents = Dependents(
             context, STATEFUL_SET, POD, self.queue, self._writes, is_relevant_pod_change
         )
@@ -65,19 +60,15 @@ class StatefulSetReconciler:
         self._pods = self._dependents.cache
         self._recorder = recorder = context.recorder("statefulset-controller")
         self._backoff = PodBackoff(context, self._dependents, wanted_replicas, recorder)
-        # This creates and deletes the pods.
         self._control = PodControl(context, self._dependents, self._writes, self._backoff, recorder)
         self._history = RevisionHistory(context, STATEFUL_SET, self.queue, self._writes)
         self._claims = StatefulSetClaims(context, self.queue, self._writes, recorder)
-        # `parts` selects the parts of a pod whose changes call the handler. With NO_PART, only the addition
-        # or removal of a pod does.
         self._pods.subscribe(self._pod_changed, parts=NO_PART)
         # `PodBackoff` reads this cache, to report why a pod has ended.
         nodes = context.informers.of(NODE)
         self.informers = (self._sets, self._pods, self._history.cache, nodes, *self._claims.informers)
 
     def all_keys(self) -> list[Key]:
-        """Returns the keys of all StatefulSets."""
         return [key_of(owner) for owner in self._sets.list()]
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
@@ -93,7 +84,6 @@ class StatefulSetReconciler:
         owner = self._sets.get(*key)
         if owner is None or owner.metadata.HasField("deletionTimestamp"):
             return DONE
-        # The set's ControllerRevisions, after making sure that the newest has the current template.
         history = await self._history.ensure(owner)
         delayed_replacement_count = self._backoff.state_of(owner).held
         observed = StatefulSetObserved(
@@ -101,13 +91,9 @@ class StatefulSetReconciler:
         )
         plan = stateful_sets.plan(observed, self._clock.wall_ns())
         actions, name_conflict = self._without_blocked_pods(owner, plan.actions)
-        # With `whenScaled: Delete`, this makes each pod that a scale-down removes the owner of its claims, so
-        # that they are deleted with it. It skips the ordinals in `plan.waiting`: with OrderedReady, those
-        # pods have to wait for another pod, which is unavailable.
         await self._claims.apply_retention_policy(owner, actions, plan.waiting)
         changes = await self._apply(owner, actions)
         # The status counts the pods as they are after these changes, which the cache does not show yet.
-        # `deleted` has uids, and `terminating` has the new state of those deleted pods that have yet to stop.
         pods = [pod for pod in actions.ownership.owned if pod.metadata.uid not in changes.deleted]
         pods += [*changes.terminating, *changes.created]
         failure = self._failure(owner, actions, changes.error) or name_conflict
@@ -116,10 +102,7 @@ class StatefulSetReconciler:
             await self._writes.write_status(key, owner, status)
         if changes.error is not None:
             raise changes.error
-        # This deletes the revisions beyond the history limit, except for those in use.
         await self._history.truncate(owner, history, {status.currentRevision, *map(revision_of, pods)})
-        # `plan.requeue_at_ns` is when the next ready pod becomes available. The cooldown is a pause before
-        # the set's next reconcile, which grows with the number of its pods.
         availability_requeue = requeue_at(
             plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_ns_for(len(pods))
         )
@@ -150,8 +133,7 @@ class StatefulSetReconciler:
 
     async def _apply(self, owner: apps.StatefulSet, actions: PodActions) -> PodChanges:
         """Creates the claims of new pods, then performs the actions. A pod whose claims failed is skipped."""
-        # If a claim was deleted before its pod was scheduled, it is created again. An active pod is neither
-        # finished nor being deleted.
+        # If a claim was deleted before its pod was scheduled, it is created again.
         unscheduled = [pod for pod in actions.ownership.owned if not pod.spec.nodeName and is_active(pod)]
         claim_error = None
         create = []
@@ -184,7 +166,6 @@ class StatefulSetReconciler:
             is_delete = actions.delete and not actions.create
             return ReplicaFailure("FailedDelete" if is_delete else "FailedCreate", str(error))
         state = self._backoff.state_of(owner)
-        # `round` is 0 until a replacement has been delayed. `cause` says why the last pod ended.
         if state.round and sum(map(is_ready, actions.ownership.owned)) < owner.spec.replicas:
             return ReplicaFailure(backoff.REASON, backoff.message_of(state.cause))
         return None

@@ -1,8 +1,7 @@
 """Issues TLS certificates for the Ingresses and Gateways that request them, as ordinary TLS Secrets.
 
-It runs with the other controllers on the leading control plane server; see docs/how-to/https.md. Start
-reading at `issuer`, the reconciler that keeps a certificate in each Secret. It signs one with the cluster's
-own CA (`ca_secrets`), or orders one from an ACME server (`acme_orders`).
+See docs/how-to/https.md. Start reading at `issuer`, the reconciler that keeps a certificate in each Secret.
+It signs one with the cluster's own CA (`ca_secrets`), or orders one from an ACME server (`acme_orders`).
 
 - `desired_certificates` reads which certificates an Ingress or a Gateway requests.
 - `requesters` indexes the Ingresses and Gateways by the Secrets that they request.

@@ -1,8 +1,7 @@
 """Starts the ACME client (`acme_process`) as a child process, and calls its methods.
 
-`acme_orders.py` uses it on the leading master (the control plane server that runs the controllers) to order
-TLS certificates from an ACME server such as Let's Encrypt. The client is a separate process because the ACME
-library makes blocking calls, and because the library's memory is freed when that process exits.
+The client is a separate process because the ACME library makes blocking calls, and because the library's
+memory is freed when that process exits.
 
 Each call is one line of JSON on the child's standard input, and its answer is one line on the child's
 standard output.

@@ -1,14 +1,7 @@
 """Orders TLS certificates from an ACME server (the "authority"), such as Let's Encrypt.
 
-It runs on the leader, the control plane server ("master") that runs the controllers. `issuer.py` calls
-`AcmeOrders.attempt` when `plan.py` has decided that a Secret needs an order. The Secret's `WantedCertificate`
-has the hosts, the URL of the ACME directory (`issuer`), and the certificate that the Secret has now
-(`current`). A `SecretKey` is the Secret's namespace and name.
-
 Every step is first recorded in a `RecordStore`, so a new leader can resume the order and stay within the
-authority's rate limits. `plan.record_*` and `plan.end_waits` store nothing: they return changes, which
-`records.write` stores. A change to None deletes a record. A record's field `keep` is when it expires. All
-times in records, like `records.now()`, are Unix times in seconds.
+authority's rate limits. All times in records, like `records.now()`, are Unix times in seconds.
 
 A "wait" is the record of a back-off after a failure. It applies to one host, to one order, or under
 AUTHORITY_WAIT_KEY to all orders. Its field `until` is its end, and `failures` counts consecutive failures. In
@@ -185,7 +178,6 @@ class AcmeOrders:
             "sign_in",
             key=account.decode(),
             email=settings.email,
-            # The credentials for ACME's External Account Binding, which some authorities require.
             binding_id=settings.eab_id,
             binding_key=settings.eab_key,
         )
@@ -220,7 +212,6 @@ class AcmeOrders:
         order_key = wanted.order_key
         names = without_covered_hosts(hosts)
         if records.get(order_key, EMPTY_RECORD).names != hosts:
-            # `wrap` encrypts the new private key with the account's public key.
             encrypted_key = base64.b64encode(wrap(new_key(), public_key_of(account))).decode()
             await records.write(plan.record_order_start(wanted, hosts, encrypted_key, records, records.now()))
         else:
@@ -235,8 +226,8 @@ class AcmeOrders:
                 url = await call("order", hosts=names, replaces=replaced.id if replaced else "")
                 await records.write({order_key: replace(records[order_key], text=url)})
             await self._validate(call, wanted, records[order_key].text, names)
-            # "finish" finalizes the order, which makes the authority issue the certificate. Before that,
-            # `check_guards` raises if this master is no longer the leader.
+            # "finish" finalizes the order, which makes the authority issue the certificate. A master that no
+            # longer leads must not get that far.
             await self._objects.check_guards()
             chain = (await call("finish", key=private_key.decode(), hosts=names)).encode()
         except AcmeError as error:
@@ -300,13 +291,11 @@ class AcmeOrders:
     ) -> None:
         """Records a failed attempt: a back-off for each host that has failed, or else one for the order."""
         records = self.records
-        # `error.hosts` has the error message of each host that has caused the failure.
         blamed = [host for host in hosts if host in error.hosts]
         failures = await asyncio.gather(*(self._host_failure(wanted, host, error) for host in blamed))
         failed_hosts = dict(zip(blamed, failures, strict=True))
         for why, _ in failures:
             log.warning("no certificate", why=why)
-        # `is_over` means that the order has ended without a certificate, and cannot be resumed.
         if error.is_over:
             was_validated = not isinstance(error, RecordNotPublished)
             await records.write(

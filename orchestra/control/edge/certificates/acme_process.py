@@ -1,9 +1,9 @@
 """A short-lived child process that talks to an ACME server (RFC 8555) with certbot's library.
 
-`acme_client.py` starts it from the leader (the control plane server that runs the controllers). It is a
-separate process because the library blocks, and its memory would otherwise stay in the leader. Each line of
-input is JSON: the name of a method of `AcmeSession`, and its arguments. Each line of output has the method's
-`result`, or the fields of an `acme_client.AcmeError`. Names that start with "dns." go to `dns01/calls.py`.
+It is a separate process because the library blocks, and its memory would otherwise stay in the leader. Each
+line of input is JSON: the name of a method of `AcmeSession`, and its arguments. Each line of output has the
+method's `result`, or the fields of an `acme_client.AcmeError`. Names that start with "dns." go to
+`dns01/calls.py`.
 
 The ACME server is also called the authority. In error messages such as "it refuses its own nonces", "it" is
 the ACME server.
@@ -425,7 +425,6 @@ def _run_call(session: AcmeSession, method: str, arguments: dict[str, Any]) -> d
         return {"result": getattr(session, method)(**arguments)}
     except Exception as error:  # noqa: BLE001 - a wrong answer makes the library raise almost anything
         status = session.net.session.last_response.status_code or 0
-        # Whether the order has ended without a certificate, and cannot be resumed.
         is_over = isinstance(error, OrderFailed)
         message = str(error) if is_over else _error_text(error)
         if status >= 300 and not isinstance(error, OrderFailed | messages.Error):

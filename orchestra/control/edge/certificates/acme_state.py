@@ -1,12 +1,8 @@
 """Persists the certificate controller's state for the next leader.
 
-That controller obtains TLS certificates from an ACME server such as Let's Encrypt. It runs on the leader, the
-one master (control plane server) that currently runs the controllers.
-
 The state is a set of `StateRecord`s: the usage of the ACME rate limits, the back-offs after failures, the
 unfinished orders, and for each host name the one namespace that may get certificates for it. The records are
-plain keys in the cluster's key-value store and not API objects, so deleting objects does not reset a rate
-limit.
+plain keys in the store and not API objects, so deleting objects does not reset a rate limit.
 """
 
 import asyncio
@@ -51,7 +47,6 @@ class RecordStore(Mapping[str, StateRecord]):
     """
 
     def __init__(self, objects: ObjectStore, scope: str) -> None:
-        # The cluster's key-value store, wrapped so that writes fail once this master is no longer the leader.
         self._store = objects.guarded_store
         self._clock = objects.clock
         self._prefix = f"{_PREFIX}{scope}/".encode()
@@ -67,7 +62,6 @@ class RecordStore(Mapping[str, StateRecord]):
     def __getitem__(self, key: str) -> StateRecord:
         record = self._records[key]
         now = self.now()
-        # `since` is the Unix time at which the record was written.
         if record.since > now + _CLOCK_SKEW_SECONDS:
             # Shift the record's timestamps as if it had been written just now. A back-off in it would
             # otherwise be longer by as much as the clock was set back.

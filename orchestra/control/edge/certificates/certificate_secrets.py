@@ -1,7 +1,7 @@
 """Builds and parses the TLS Secrets into which Orchestra issues certificates for Ingresses and Gateways.
 
 Two annotations distinguish these Secrets from those that a user or cert-manager has filled, which Orchestra
-never overwrites. `issuer.py` and `acme_orders.py` call these functions, which do no I/O.
+never overwrites.
 """
 
 import base64
@@ -29,10 +29,7 @@ def _base64(data: bytes) -> str:
 
 
 def describe_certificate(checked: CheckedCertificate, issuer: str) -> CurrentCertificate:
-    """Returns what is needed to decide when to renew a certificate: its hosts, issuer, validity and ID.
-
-    `checked` is the validated content of a TLS Secret, and its `names` are the certificate's DNS names.
-    """
+    """Returns what is needed to decide when to renew a certificate: its hosts, issuer, validity and ID."""
     leaf = x509.load_pem_x509_certificate(checked.certificate.pem)
     serial = leaf.serial_number.to_bytes(leaf.serial_number.bit_length() // 8 + 1, signed=True)
     authority_key_ids = (

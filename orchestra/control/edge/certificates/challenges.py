@@ -1,11 +1,7 @@
-"""Makes the nodes' HTTP proxies answer an ACME server's HTTP-01 challenges (RFC 8555, §8.3).
+"""Makes the nodes' proxies answer an ACME server's HTTP-01 challenges (RFC 8555, §8.3).
 
-The proxies serve Ingresses and Gateways according to a route table. `Edge` is the part of the control plane
-that holds this table (`edge.table`), sends it to the nodes, and collects their status (`edge.proxies`). While
-`acme_orders.py` orders a certificate, it uses this module to add a rule with a fixed response per challenge.
-
-A front is a port on which the proxies listen. Its name is "nodes/PORT" on the nodes' own addresses, or
-"NAMESPACE/GATEWAY/PORT" on a Gateway's address. A source is the object that owns some rules in the table.
+While a certificate is ordered, the route table gets a rule with a fixed response for each challenge. A
+source, here, is the object that owns some rules in that table.
 """
 
 import asyncio
@@ -43,8 +39,7 @@ def _http_fronts(edge: Edge, namespace: str, hosts: Sequence[str]) -> list[str]:
     These are the nodes' front, those of the namespace's Gateways, and those of any Gateway that serves one of
     the hosts.
     """
-    # A front's name without its port is "nodes" or "NAMESPACE/GATEWAY". `sources_of` has an entry for each
-    # front and source that has rules for the host.
+    # A front's name without its port is "nodes" or "NAMESPACE/GATEWAY".
     serving_prefixes = {
         front.rpartition("/")[0] for host in hosts for front, _created, _source in edge.table.sources_of(host)
     }
@@ -67,8 +62,6 @@ async def _why_not_served(edge: Edge, source: str, fronts: Sequence[str]) -> str
     try:
         async with asyncio.timeout(_APPLY_SECONDS):
             await edge.wait_applied()
-            # `is_known` is true once every ready node has either reported whether it serves the front, or
-            # missed the deadline for that report.
             while not all(edge.proxies.front_status(front).is_known for front in fronts):
                 changed.clear()
                 await changed.wait()
@@ -78,8 +71,7 @@ async def _why_not_served(edge: Edge, source: str, fronts: Sequence[str]) -> str
         return f"a node has not applied it within {_APPLY_SECONDS} s"
     finally:
         unsubscribe()
-    # A conflict is about rules of this source that the table has left out. Its `winner` names the source
-    # whose rule is served instead, or is "" if the host would exceed its limit of rules.
+    # A conflict has no `winner` if the host would exceed its limit of rules.
     if any(not conflict.winner for conflict in edge.table.conflicts_of(source)):
         return "the host has too many rules"
     statuses = [edge.proxies.front_status(front) for front in fronts]
@@ -108,12 +100,11 @@ async def serving_challenges(
         # Nothing listens on port 80 yet, so the challenge opens it.
         fronts = [node_front_name(80)]
         new_fronts = [routes.Front(name=node_front_name(80), port=80)]
-    # A `HostPart` holds the rules that this source adds to one host name on one front.
     hosts: dict[HostKey, HostPart] = {}
     for host, token, text in answers:
         path = routes.Match(type=routes.Match.EXACT, value=_PATH + token)
         rule = routes.Rule(source=source, path=path, answer=routes.Answer(status=200, text=text))
-        # `rank_rule` gives a rule its precedence. Rules of the tier CHALLENGE come before all others.
+        # Rules of the tier CHALLENGE come before all others.
         hosts |= {HostKey(front, host): HostPart([rank_rule(rule, Tier.CHALLENGE)]) for front in fronts}
     edge.table.put(SourceRoutes(source, created=_FAR_FUTURE, hosts=hosts, fronts=new_fronts))
     try:

@@ -1,12 +1,8 @@
 """Runs the controllers that issue TLS certificates for Ingresses and Gateways.
 
-`edge/loader.py` calls `run` on the leader (the master that runs the controllers).
-
 `_RequesterWatcher` fills a `RequesterIndex`, which records the certificates that each Ingress and Gateway
 requests. `CertificateIssuer` reconciles the Secrets that hold these certificates, and
 `CertificateStatusReconciler` reports the status of each certificate on the objects that request it.
-
-A `Supervisor` runs named tasks until its block ends, and restarts a task that crashes, after a back-off.
 """
 
 import asyncio
@@ -54,10 +50,8 @@ def _spec(obj: ApiObject | None) -> dict[str, object]:
 async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
     """Runs until cancelled, and restarts when the Gateway API's CustomResourceDefinitions change.
 
-    edge: the state that the controllers of HTTP routing share. It includes the route table (`edge.table`),
-        from which the nodes' HTTP proxies get the routes of all Ingresses and Gateways.
     caught_up: to be called once the route table has the routes that this module adds for existing objects.
-        Until then, `edge/loader.py` does not declare the table complete.
+    Until then, the table is not declared complete.
     """
     # This module adds only temporary routes, for ACME challenges, so there is nothing to wait for.
     caught_up()
@@ -68,7 +62,6 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
         if kind.group == gateways.GROUP and kind.kind in _CUSTOM_KINDS:
             redefined.set()
 
-    # The registry of kinds calls `kind_changed` whenever a custom kind is defined, changed or removed.
     unfollow = kinds.follow(kind_changed)
     try:
         while True:
@@ -87,7 +80,6 @@ async def _run_controllers(edge: Edge) -> None:
     dns = DnsSolver(context.objects, zones, acme_client.connect)
     zone_tester = ZoneTester(context.objects, dns)
     async with Supervisor("certificates", rng=context.rng) as tasks:
-        # `connect` starts the ACME client in a child process, and `resolve` looks up a host name in DNS.
         issuer = CertificateIssuer(edge, requesters, dns, tasks, acme_client.connect, acme_orders.resolve)
         status = CertificateStatusReconciler(context, requesters, issuer.statuses)
         # When a request changes, the index queues its Secret in `issuer`, and its object in `status`.
@@ -100,7 +92,6 @@ async def _run_controllers(edge: Edge) -> None:
             stack.callback(issuer.queue.close)
             stack.callback(status.queue.close)
             await _RequesterWatcher(edge, requesters).follow(tasks, stack)
-            # This is the shared informer of all Secrets.
             await edge.secrets.informer.synced.wait()
             stack.callback(edge.secrets.informer.subscribe(issuer.secret_changed))
             stack.callback(edge.secrets.informer.subscribe(zones.secret_changed))
@@ -190,7 +181,6 @@ class _RequesterWatcher:
         self, ref: RequesterRef, obj: ApiObject
     ) -> desired_certificates.DesiredCertificates:
         if isinstance(obj, INGRESS.message):
-            # The names of the IngressClasses that Orchestra's own controller serves.
             served = ingress_classes.served_names(self._ingress_classes.list())
             return desired_certificates.of_ingress(obj, ingress_classes.class_of(obj) in served)
         spec = _spec(obj)

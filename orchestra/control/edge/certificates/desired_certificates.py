@@ -1,9 +1,9 @@
 """Reads which TLS certificates an Ingress or a Gateway requests, and checks whether they can be issued.
 
 Orchestra issues certificates itself, much as cert-manager does. An object requests them with the annotation
-`orchestra.dev/certificate` (`https.CERTIFICATE`). Its value is the issuer: `acme` (such as Let's Encrypt),
-`cluster` (the cluster's own CA, for private names such as those under .lan), or `auto`, which chooses by the
-host names. `none` requests nothing. `controllers.py` and `issuer.py` call these functions, which do no I/O.
+`orchestra.dev/certificate`. Its value is the issuer: `acme` (such as Let's Encrypt), `cluster` (the cluster's
+own CA, for private names such as those under .lan), or `auto`, which chooses by the host names. `none`
+requests nothing.
 
 `is_served_by_orchestra` is false for an object whose class belongs to another Ingress or Gateway controller.
 """
@@ -70,7 +70,6 @@ def _initial_result(
 
 def _add_secret(desired: DesiredCertificates, where: str, secret: str, hosts: Sequence[str]) -> None:
     """Adds the hosts of a Secret, or a problem. `where` names the part of the object for a message."""
-    # `dns_subdomain` returns an error message, or None for a valid name.
     if not secret or dns_subdomain(secret):
         desired.problems.append(f"{where} needs a valid name of a Secret for its certificate")
     elif not hosts:

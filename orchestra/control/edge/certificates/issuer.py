@@ -1,18 +1,12 @@
-"""The reconciler that keeps a valid TLS certificate in each Secret that an Ingress or a Gateway requests.
+"""Keeps a valid TLS certificate in each Secret that an Ingress or a Gateway requests.
 
-It signs a certificate itself with the cluster's own CA (`HomeAuthority`, for private names such as those
-under .lan), or starts an ACME order in `acme_orders.py`. `controllers.py` runs it on the leader (the master
-that runs the controllers). A requested issuer is CLUSTER (the cluster's CA), ACME, or AUTO, which means
-CLUSTER if all hosts are private names, and otherwise ACME.
+It signs a certificate itself with the cluster's own CA, or starts an ACME order. A requested issuer is
+CLUSTER (the cluster's CA), ACME, or AUTO, which means CLUSTER if all hosts are private names, such as those
+under .lan, and otherwise ACME.
 
-Each host name is owned by one namespace, and only that namespace gets a certificate for it (see
-`requesters.py`). A Secret is "managed" if Orchestra has created it and no user has replaced its certificate.
-A Secret's "status" is the `CertificateStatus` of its certificate, which `status.py` shows to users. Its
-`next` is the time of the next renewal or attempt. The "requesters" of a Secret are the Ingresses and Gateways
-that name it.
-
-An `OrderPlan` says what to do for a Secret: `order` has the hosts to get a certificate for now. If that is
-empty, `next_at` is when to plan again. Times are Unix times in seconds.
+Each host name is owned by one namespace, and only that namespace gets a certificate for it. A Secret is
+"managed" if Orchestra has created it and no user has replaced its certificate. Times are Unix times in
+seconds.
 """
 
 import asyncio
@@ -70,8 +64,6 @@ _POLL_SECONDS: Final = 30
 class CertificateIssuer:
     """Reconciles Secrets. An ACME order runs in a task of its own, so it delays no reconcile.
 
-    edge: the informers, settings and store that all controllers for Ingresses and Gateways share.
-    dns: answers DNS-01 challenges, and has the index of the DNS zones.
     connect: opens a session with the ACME server.
     resolve: looks up the IP addresses of a host name.
     """
@@ -86,7 +78,6 @@ class CertificateIssuer:
         resolve: HostResolver,
     ) -> None:
         self._edge = edge
-        # Reads and writes API objects. It also has the key-value store, the clock and the random generator.
         self._objects = edge.context.objects
         self._requesters = requesters
         self._zones = dns.index
@@ -94,13 +85,10 @@ class CertificateIssuer:
         self.queue: WorkQueue[SecretKey] = WorkQueue(rng=self._objects.rng)
         self._secrets = edge.secrets.informer
         self.informers = (self._secrets,)
-        # Remembers this reconciler's writes, so that a reconcile can wait until the informer has seen them.
         self._writes: OwnWrites[SecretKey] = OwnWrites(self._objects)
-        # The namespace that owns each host. The records are persisted in the key-value store, below
-        # /orchestra/certificates/holders/. Their method `now()` just returns the Unix time.
+        # The namespace that owns each host.
         self._owner_records = RecordStore(self._objects, scope="holders")
         settings = edge.context.settings.acme
-        # `AcmeOrders` calls back into this object: it uses `wanted`, `enqueue` and `store`.
         self._orders = None if settings is None else AcmeOrders(edge, settings, self, connect, resolve, dns)
         # The Secrets whose order task is running.
         self._ordering: set[SecretKey] = set()
@@ -118,8 +106,8 @@ class CertificateIssuer:
         self._tasks.start("clock", partial(follow_clock_jumps, self._objects.clock, self._enqueue_all))
         if self._orders is not None:
             await self._orders.load()
-            # The first task keeps the certificates' renewal windows (ACME Renewal Information) up to date.
-            # The second retries a host whose order has failed as soon as its name resolves to a new address.
+            # The second task retries a host whose order has failed as soon as its name resolves to a new
+            # address.
             self._tasks.start("windows", self._orders.poll_renewal_windows)
             self._tasks.start("addresses", self._orders.poll_addresses)
 
@@ -132,7 +120,6 @@ class CertificateIssuer:
         return list(self._requesters.secrets)
 
     def enqueue(self, key: SecretKey) -> None:
-        """Queues a Secret for a reconcile."""
         self.queue.add(key)
 
     def retry(self, key: SecretKey) -> None:
@@ -149,8 +136,7 @@ class CertificateIssuer:
                 self.retry(key)
 
     def secret_changed(self, old: core.Secret | None, new: core.Secret | None) -> None:
-        """Handles an event of the Secrets' informer. A change of the cluster's CA affects all Secrets."""
-        # `latest` is the new object, or the old one if it was deleted.
+        """A change of the cluster's CA affects all Secrets."""
         metadata = latest(old, new).metadata
         key = metadata.namespace, metadata.name
         if key == (SYSTEM_NAMESPACE, AUTHORITY_SECRET):
@@ -183,7 +169,6 @@ class CertificateIssuer:
         secret = self._secrets.get(*key)
         if secret is None:
             return None, None, True
-        # This is the Secret's certificate, or a string that says why it has none.
         checked = self._edge.secrets.load(*key)
         if not isinstance(checked, str) and certificate_secrets.is_placeholder(key, checked):
             return secret, None, True
@@ -218,7 +203,6 @@ class CertificateIssuer:
         if current is not None:
             valid_hosts = current.covering(status_hosts).hosts.intersection(status_hosts)
             covered = tuple(sorted(valid_hosts)) if is_managed else status_hosts
-            # `begins` and `expires` are the certificate's notBefore and notAfter.
             status = CertificateStatus(secret_name, covered, current.issuer, current.begins, current.expires)
         if problem := self._secret_problem(key, secret, is_managed, issuer, len(hosts)):
             self.wanted.pop(key, None)
@@ -228,7 +212,6 @@ class CertificateIssuer:
             return status, None
         try:
             authority = await home_authority(self._objects) if issuer == CLUSTER else None
-            # These are the domains that the name constraints of the CA's root certificate permit.
             domains = None if authority is None else authority.domains
             why_no_zone = self._zones.choose(namespace, hosts).why_no_zone
             why_not_issuable = {
@@ -294,7 +277,6 @@ class CertificateIssuer:
     ) -> str:
         """Returns why the Secret cannot have a working certificate at all, or ""."""
         if not is_managed:
-            # `load` returns a string only if the Secret has no usable certificate.
             why = self._edge.secrets.load(*key)
             advice = "Orchestra has not made its certificate, so fix or delete it"
             return f"{why.replace('The', 'the', 1)}. {advice}" if isinstance(why, str) else ""
@@ -367,13 +349,11 @@ class CertificateIssuer:
         """Plans an ACME order, and starts its task if the order is due."""
         assert self._orders is not None
         settings = self._orders.settings
-        # The stored state of the orders at this ACME server, such as their back-offs.
         records = self._orders.records
         current = self._read(key)[1]
         if current is not None:
             current = current.covering(hosts)
         choice = self._zones.choose(key[0], hosts)
-        # `is_limited` is whether orders have to stay within Let's Encrypt's rate limits.
         wanted = WantedCertificate(
             *key,
             hosts,
@@ -388,7 +368,6 @@ class CertificateIssuer:
         # A running order may still fail with the old settings, so a retry waits for its end.
         if key in self._retried and key not in self._ordering:
             self._retried.discard(key)
-            # Ends the back-offs of the Secret and of its hosts. Rate limits still apply.
             await self._orders.end_waits(wanted)
         decision = plan.plan_order(wanted, records, records.now())
         if decision.order and key not in self._ordering:

@@ -1,33 +1,12 @@
 """Decides, without I/O, when a TLS Secret needs an ACME order, for which hosts, and what to record about it.
 
-`issuer.py` and `acme_orders.py` run on the leader (the control plane server that runs the controllers), and
-call these functions with the records that they have persisted. The `record_*` functions return the changes to
-store, in which None deletes a record. A "wait" is the record of a back-off after a failure. The authority is
-the ACME server, and ARI is its way to suggest when to renew (RFC 9773). All times are Unix times, and all
-durations are seconds.
-
-`Records` maps a key, such as "wait/host/HOST", to a `StateRecord`. Its fields, all 0 or empty in
-EMPTY_RECORD, include:
-
-- `since`, `keep`: when the record was written, and until when it must be kept.
-- `until`: the end of a wait, or the time to renew.
-- `is_demanded`: whether `until` comes from the authority (Retry-After or ARI), and not from this module.
-- `text`, `failures`: a wait's last error, and its number of consecutive failures.
-- `names`: the hosts of an order or, in a host's wait, the IP addresses to which the host has resolved.
-- `key`: the encrypted private key of an order's certificate.
+The `record_*` functions return the changes to store, in which None deletes a record. A "wait" is the record
+of a back-off after a failure. The authority is the ACME server. All times are Unix times, and all durations
+are seconds.
 
 An order is charged to every rate limit that may apply before the authority is contacted. When it ends, the
 charges that did not apply are refunded. If the leader crashes in between, the records may thus show more
 usage than the authority has counted, but never less.
-
-The module `rate_limits` defines these limits:
-
-- `validation_limit`: the failed validations of one host. It applies to every order.
-- `order_limits`: all orders, and the orders of one namespace.
-- `domain_limits`: the certificates for one registered domain.
-- `duplicate_limit`: the certificates for exactly the same set of hosts.
-- `replacement_limit`: the renewals that ARI requests. It prevents an endless loop of renewals if the
-  authority asks to renew every new certificate at once.
 
 A renewal is "due" once the newest certificate for a set of hosts is a third into its lifetime. By then Let's
 Encrypt allows another duplicate, so `validation_limit` is the only rate limit that can delay such a renewal.
@@ -84,7 +63,7 @@ class CurrentCertificate(NamedTuple):
 
     @property
     def lifetime(self) -> int:
-        """How many seconds it is valid for."""
+        """In seconds."""
         return max(self.expires - self.begins, 0)
 
     def covering(self, hosts: Iterable[str]) -> "CurrentCertificate":
@@ -119,8 +98,6 @@ class WantedCertificate(NamedTuple):
 
 
 class OrderPlan(NamedTuple):
-    """What to do for a Secret."""
-
     # The hosts to order now. If it is empty, no order is placed.
     order: tuple[str, ...] = ()
     # If no order is placed: when to plan again.
@@ -144,7 +121,6 @@ def _dns_validation_key(host: str) -> str:
 
 
 def renewal_key(current: CurrentCertificate) -> str:
-    """Returns the key of the record with a certificate's renewal time."""
     return f"renewal/{current.id}"
 
 
@@ -262,7 +238,6 @@ def _waits(
     """Returns (end, reason) for the waits with these keys and for exhausted limits. An end may be past."""
     waits = [(records[key].until, records[key].text) for key in keys if key in records]
     for limit in limits:
-        # `free_at` is when the limit allows one more use. `what` is a phrase like "orders in three hours".
         if at := rate_limits.free_at(records, limit):
             waits.append((at, f"the limit of {limit.capacity} {limit.what} is reached"))
     return waits

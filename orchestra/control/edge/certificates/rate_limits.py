@@ -1,10 +1,8 @@
 """Let's Encrypt's rate limits, and the records in which the certificate controller persists its state.
 
 Source: https://letsencrypt.org/docs/rate-limits/. Each limit is a token bucket, as it is at the ACME server
-(the "authority"): it may be used up at once, and refills at a steady rate. An "order" is an ACME request for
-one certificate, and a "host" is a DNS name in a certificate. ARI is the authority's way to suggest when to
-renew (RFC 9773). All times are Unix times, in seconds. `plan.py` calls this module, which does no I/O, and
-`acme_state.py` stores the records.
+(the "authority"): it may be used up at once, and refills at a steady rate. ARI is the authority's way to
+suggest when to renew (RFC 9773). All times are Unix times, in seconds.
 """
 
 import hashlib
@@ -104,7 +102,7 @@ def host_set_hash(hosts: Iterable[str]) -> str:
 
 
 def validation_limit(host: str) -> RateLimit:
-    """The limit of failed validations."""
+    """The limit of one host's failed validations. It applies to every order."""
     return RateLimit(f"validations/{host}", 5, HOUR, f"failed validations of {host} in an hour")
 
 
@@ -118,7 +116,9 @@ def duplicate_limit(hosts: Iterable[str]) -> RateLimit:
 
 
 def replacement_limit(hosts: Iterable[str]) -> RateLimit:
-    """Orchestra's own limit of early renewals, in case ARI asks to renew every new certificate at once."""
+    """Orchestra's own limit of early renewals: ARI might ask to renew every new certificate at once,
+    endlessly.
+    """
     return RateLimit(
         f"replacements/{host_set_hash(hosts)}", 10, DAY, "early renewals of the same hosts in a day"
     )
@@ -177,7 +177,7 @@ def registered_domain(host: str) -> str:
 
 
 def domain_limits(hosts: Iterable[str]) -> list[RateLimit]:
-    """The limits of the hosts' registered domains."""
+    """The limits of certificates for the hosts' registered domains."""
     domains = sorted(set(map(registered_domain, hosts)))
     return [
         RateLimit(f"domains/{each}", 50, WEEK, f"new certificates below {each} in a week") for each in domains

@@ -1,18 +1,12 @@
 """Indexes Ingresses and Gateways by the TLS Secrets that they request, and decides who owns each host name.
 
-Orchestra obtains TLS certificates itself, as cert-manager does for Kubernetes. An Ingress, a Gateway or a
-route (an HTTPRoute or a GRPCRoute) *names* the hosts in its spec. The first namespace to name a host is its
-owner, for as long as it keeps naming it, and only the owner gets a certificate for the host.
-`controllers.py` fills the index, and `issuer.py` and `status.py` read it.
+An Ingress, a Gateway or a route (an HTTPRoute or a GRPCRoute) *names* the hosts in its spec. The first
+namespace to name a host is its owner, for as long as it keeps naming it, and only the owner gets a
+certificate for the host.
 
-The owners are persisted by `acme_state.py`, so that they survive a restart of the controllers. The parameter
-`owners` has the stored records, under keys such as "a.example.com" or, for a wildcard,
-"issued/*.example.com". A record's `text` is the owning namespace, and its `keep` is its expiry in Unix time.
-
-`DesiredCertificates` is what one object requests. `secrets` has the hosts for each Secret's name, and
-`named_hosts` has all of the object's hosts, even those without a certificate. `issuer` selects the
-certificate authority, and is "" if the object requests nothing. `problems` has the errors in the object.
-The `parent_wildcard` of "a.b.c" is "*.b.c".
+The owners are persisted, so that they survive a restart of the controllers. The parameter `owners` has the
+stored records, under keys such as "a.example.com" or, for a wildcard, "issued/*.example.com". A record's
+`text` is the owning namespace.
 """
 
 import itertools
@@ -63,12 +57,10 @@ class Requester:
 class RequesterIndex:
     """The index of all Ingresses and Gateways.
 
-    table: the routing rules of the cluster's HTTP proxies, which tell the hosts of HTTPRoutes and GRPCRoutes.
+    table: tells the hosts of HTTPRoutes and GRPCRoutes.
     secret_changed: called with a Secret that needs a reconcile.
-    object_changed: called with an object whose STATUS_ANNOTATION, which shows the state of its certificates,
-        may need an update.
-    retry_requested: called for each Secret of an object whose annotation RETRY has a new value. A user
-        changes it to end the back-off after a failed attempt to get a certificate.
+    object_changed: called with an object whose STATUS_ANNOTATION may need an update.
+    retry_requested: called for each Secret of an object whose annotation RETRY has a new value.
     """
 
     def __init__(self, table: RouteTable) -> None:
@@ -211,7 +203,7 @@ class RequesterIndex:
     def owner_changes(
         self, namespace: str, owner_by_host: Mapping[str, str], issued: Set[str], owners: Records, now: int
     ) -> RecordChanges:
-        """Returns the changes that record new owners. In the result, None deletes a record.
+        """Returns the changes that record new owners.
 
         `owner_by_host` has the result of `owner` for each host that `namespace` requests, and `issued` has
         those for which it gets a certificate. If there is a new owner, the changes also delete the records of

@@ -1,11 +1,7 @@
-"""The reconciler that reports the status of TLS certificates on the Ingresses and Gateways that request them.
+"""Reports the status of TLS certificates on the Ingresses and Gateways that request them.
 
-`issuer.py` computes a `CertificateStatus` for each Secret: the certificate's hosts, issuer and validity, the
-time of the next attempt, and any problem. This module writes these statuses into STATUS_ANNOTATION of each
-requester (an Ingress or a Gateway), and records an Event for each change. `controllers.py` runs it on the
-leader (the master that runs the controllers).
-
-A `RequesterIndex` has each requester in `objects`, and the requesters of each Secret in `secrets`.
+It writes each Secret's `CertificateStatus` into STATUS_ANNOTATION of each requester, and records an Event for
+each change.
 """
 
 import json
@@ -36,15 +32,9 @@ _PROBLEM_CHARS_MAX = 900
 def events_for_change(
     before: CertificateStatus | None, after: CertificateStatus
 ) -> list[tuple[EventType, str, str]]:
-    """Returns (type, reason, message) of the Events for a change of a certificate's status.
-
-    A status's `issuer` is CLUSTER for the cluster's own CA, the URL of an ACME directory, or "" for a Secret
-    that Orchestra did not create. Its `begins` and `expires` are the validity period, and are 0 while there
-    is no certificate. After a failure, its `next` is the time of the next attempt.
-    """
+    """Returns (type, reason, message) of the Events for a change of a certificate's status."""
     events: list[tuple[EventType, str, str]] = []
     secret = f'the Secret "{after.secret}"'
-    # `summarize` joins the first few items with semicolons, and counts the rest. Hosts get commas instead.
     hosts = summarize(after.hosts).replace(";", ",")
     issuer = "the cluster's authority" if after.issuer == CLUSTER else urlsplit(after.issuer).netloc
     is_new = before is None or (
@@ -83,9 +73,7 @@ class CertificateStatusReconciler:
         statuses: Mapping[SecretKey, CertificateStatus],
     ) -> None:
         self.queue: WorkQueue[RequesterRef] = WorkQueue(rng=context.rng)
-        # The caches that must be synced before the workers start. This reconciler reads none itself.
         self.informers: tuple[Informer, ...] = ()
-        # The API's object store.
         self._objects = context.objects
         self._requesters = requesters
         self._statuses = statuses
@@ -95,7 +83,6 @@ class CertificateStatusReconciler:
         self._reported: dict[RequesterRef, tuple[str, list[CertificateStatus]]] = {}
 
     def all_keys(self) -> list[RequesterRef]:
-        """Returns every Ingress and Gateway."""
         return list(self._requesters.objects)
 
     def status_changed(self, key: SecretKey) -> None:
@@ -110,9 +97,6 @@ class CertificateStatusReconciler:
         if requester is None:
             return DONE
         metadata = requester.obj.metadata
-        # `desired` has the certificates that the object requests with the annotation
-        # `orchestra.dev/certificate`: the hosts by Secret name in `secrets`, and a message for each invalid
-        # request in `problems`.
         desired = requester.desired
         before = {
             each.secret: each
@@ -136,7 +120,6 @@ class CertificateStatusReconciler:
             patch = json.dumps(
                 {"metadata": {"uid": metadata.uid, "annotations": {STATUS_ANNOTATION: text}}}
             ).encode()
-            # `unless_gone` ignores the error if the object has been deleted.
             await unless_gone(
                 self._objects.patch(kind_of(requester.obj), metadata.namespace, metadata.name, "merge", patch)
             )

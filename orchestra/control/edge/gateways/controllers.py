@@ -1,24 +1,10 @@
 """The main loop of the Gateway API controller.
 
-`run` is called on the leader (the control plane server that runs the controllers), and watches the Gateway
-API's objects and the built-in objects to which they refer. It reports each change to the `Planner`. The
-planner computes a plan for each object (its routing rules and conditions, without I/O) and puts the rules
-into the route table, which is sent to the nodes' HTTP proxies. `status_writer.py` then writes the statuses.
-A route is an object of one of ROUTE_KINDS, such as an HTTPRoute.
+It watches the Gateway API's objects and the built-in objects to which they refer, reports each change to the
+`Planner`, and queues the objects whose status may have to be written.
 
-A "front" is a port at which clients reach the nodes' proxies. Its name is "nodes/PORT" for a port on the
-nodes' own addresses, and "NAMESPACE/GATEWAY/PORT" for a port of a Gateway's Service. Orchestra creates such a
-"front Service" for each Gateway, and its endpoints are the nodes' proxies. `TargetPorts` allocates the
-targetPorts of these Services, on which the proxies listen.
-
-A `Fact` identifies an input that a plan has looked up. It is either a reference to another object, or
-POOL_FACT, which stands for whether the cluster has a pool of IP addresses for LoadBalancer Services. When an
-input changes, the plans that used it are computed again.
-
-`Edge` is the state that the Ingress and Gateway controllers share.
-
-KINDS are the Gateway API's kinds that have plans. A `ResourceRef` is an object's kind, namespace and name.
-DEFAULT_CLASS_REF refers to Orchestra's own GatewayClass.
+A front's name is "nodes/PORT" for a port on the nodes' own addresses, and "NAMESPACE/GATEWAY/PORT" for a port
+of a Gateway's Service.
 """
 
 import asyncio
@@ -105,7 +91,6 @@ class _PlannerLoop:
             namespace_labels=self._namespace_labels,
             certificate=self._certificate,
             has_pool=lambda: edge.front_services.has_pool,
-            # "Proxy Service" is the planner's term for a front Service.
             is_proxy_service=is_front_service,
             ca_file=self._ca_file,
             session_keys=lambda: read_session_keys(edge.secrets.informer.get(*SESSION_KEYS_KEY)),
@@ -114,7 +99,6 @@ class _PlannerLoop:
 
     async def run(self, caught_up: Callable[[], None]) -> None:
         edge = self._edge
-        # `front_services.informers` are those of Services, EndpointSlices and ServiceCIDRs.
         built_in_caches = (
             self._namespaces,
             self._config_maps,
@@ -124,7 +108,6 @@ class _PlannerLoop:
         caches: tuple[Informer, ...] = (*self._caches.values(), *built_in_caches)
         for cache in caches:
             await cache.synced.wait()
-        # The route diagnostics in `insight/route_checks` read the Gateway API's informers from here.
         edge.gateway_caches = self._caches
         with ExitStack() as stack:
             stack.callback(self._queue.close)
@@ -135,7 +118,7 @@ class _PlannerLoop:
             # The table may have rules of objects that were deleted while no planner was running.
             for kind in (GATEWAY, *ROUTE_KINDS):
                 for source in edge.table.sources(kind):
-                    # `source` names the object that rules came from. It begins with KIND/NAMESPACE/NAME.
+                    # `source` begins with KIND/NAMESPACE/NAME.
                     self._planner.invalidate(ResourceRef(*source.split("/")[:3]))
             await self._plan_all()
             self._planner.remove_stale_listener_sets()
@@ -310,7 +293,6 @@ class _PlannerLoop:
 
 
 def _ref_of(kind: str, old: ApiObject | None, new: ApiObject | None) -> ResourceRef:
-    # `latest` returns the object's new state, or its last state if it was deleted.
     return ResourceRef(kind, *key_of(latest(old, new)))
 
 

@@ -1,18 +1,7 @@
-"""The reconciler that makes all writes of the Gateway API controller. `controllers.py` runs it.
+"""Makes all writes of the Gateway API controller, from the `Planner`'s plans and the proxies' reports.
 
-It writes the statuses of GatewayClasses, Gateways, ListenerSets, BackendTLSPolicies and routes (objects such
-as HTTPRoutes), maintains a Service for each Gateway, and creates the GatewayClass `orchestra`. It works from
-plans, which are the routing rules and conditions that the `Planner` has computed for each object.
-
-Nodes run an HTTP proxy. A *front* is one listening port of that proxy, like a frontend in HAProxy. A Gateway
-gets a front of its own for each port in `spec.listeners` (`plan.fronts`). The Gateway's Service, called a
-"front Service", forwards traffic to these fronts. Each node reports which fronts its proxy serves, and which
-routing rules the proxy has refused.
-
-The `Edge` holds the state that the HTTP routing controllers share on the leader (the master that runs the
-controllers). Its `table` has the merged routing rules, and its `proxies` has the nodes' reports.
-
-The Gateway API's objects are custom resources. Their `content` is JSON that holds their spec and status.
+It writes the statuses of GatewayClasses, Gateways, ListenerSets, BackendTLSPolicies and routes, maintains a
+Service for each Gateway, and creates the GatewayClass `orchestra`.
 """
 
 import asyncio
@@ -65,7 +54,6 @@ from orchestra.objects.times import format_seconds
 from orchestra.pb import core, custom, meta
 from orchestra.store.informer import Informer
 
-# CLASS is "orchestra", the name of the default GatewayClass.
 DEFAULT_CLASS_REF: Final = ResourceRef(GATEWAY_CLASS, "", CLASS)
 # Ends the name of a Gateway's second Service, which publishes its UDP ports on the nodes' addresses.
 UDP_SUFFIX: Final = "-udp"
@@ -130,7 +118,6 @@ class GatewayStatusReconciler:
         queue: WorkQueue[ResourceRef],
     ) -> None:
         self.queue = queue
-        # The informers of Services, EndpointSlices and ServiceCIDRs. Reconciling starts once they are synced.
         self.informers = edge.front_services.informers
         self._edge = edge
         self._planner = planner
@@ -154,8 +141,7 @@ class GatewayStatusReconciler:
         if key.kind == GATEWAY:
             return await self._reconcile_gateway(key, obj, now)
         if obj is None:
-            # Create the default class, unless the CustomResourceDefinition (CRD) of GatewayClass is being
-            # deleted. `defined` is the cache of the CRDs.
+            # Create the default class, unless the CRD of GatewayClass is being deleted.
             if key == DEFAULT_CLASS_REF and not self._objects.defined.is_deleted(cache.kind):
                 with suppress(AlreadyExists):
                     await self._objects.create(default_gateway_class(cache.kind))
@@ -168,11 +154,8 @@ class GatewayStatusReconciler:
             return ReconcileResult(cooldown_ns=_COOLDOWN_NS)
         else:
             plan = self._planner.routes.get(key)
-            # The route's KIND/NAMESPACE/NAME.
             source = str(key)
-            # Why a proxy has refused the route's rules, or "".
             refusal = self._edge.proxies.refusal_reason(source) or self._edge.why_proxy_is_outdated(source)
-            # The route's rules that are not served, for example because an older route has the same match.
             conflicts = self._edge.table.conflicts_of(source) + self._planner.udp_routes.conflicts_of(key)
             await self._write_status(
                 obj, lambda before: statuses.route_status(before, plan, refusal, conflicts, now)
@@ -262,22 +245,17 @@ class GatewayStatusReconciler:
         service = await self._reconcile_service(plan) if plan.fronts or plan.udp_ports else ""
         udp_service = await self._reconcile_udp_service(plan) if plan.udp_node_ports else ""
         proxies = self._edge.proxies
-        # If the cluster has no addresses to assign to LoadBalancer Services, a Gateway can also be served on
-        # ports of the nodes' own IP addresses, such as 80 and 443. `plan.node_fronts` has those fronts, which
-        # the Gateway shares with Ingresses and other Gateways.
         fronts = (*plan.fronts.values(), *plan.node_fronts.values())
         front_statuses = {front.name: proxies.front_status(front.name) for front in fronts}
         now_ns = self._objects.clock.wall_ns()
-        # `is_known` is false while a ready node's report on the front is missing but not yet overdue, as
-        # after a change of leader. A Gateway that is already Programmed keeps its status meanwhile.
+        # Reports may still be missing, as after a change of leader. A Gateway that is already Programmed
+        # keeps its status meanwhile.
         have_nodes_reported = all(each.is_known for each in front_statuses.values())
         if have_nodes_reported or not statuses.is_programmed(_status(obj), obj.metadata.generation):
             observed = ObservedGateway(
                 front_statuses, service, proxies.refusal_reason, now_ns // NS_PER_SECOND, udp_service
             )
-            # The Gateway's addresses, and the Programmed conditions.
             programmed = programmed_status(plan, observed)
-            # Given a listener's name, this returns its attachedRoutes.
             attached = partial(self._planner.attached_routes, key)
             await self._write_status(
                 obj, lambda before: statuses.gateway_status(before, plan, programmed, attached, now)
@@ -340,7 +318,6 @@ class GatewayStatusReconciler:
         cached = _status(obj)
         if status(cached) != cached:
             metadata = obj.metadata
-            # `unless_gone` ignores the error if the object has been deleted or recreated meanwhile.
             await unless_gone(
                 self._objects.mutate(
                     kind_of(obj),

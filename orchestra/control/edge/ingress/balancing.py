@@ -1,7 +1,7 @@
 """Completes the sticky sessions and the error pages of an Ingress for each of its paths.
 
-The annotations apply to a whole Ingress (see `objects/ingress/nginx`), but a cookie's path and the headers
-for an error backend depend on the path and its Service. `translation.py` calls this module.
+The annotations apply to a whole Ingress, but a cookie's path and the headers for an error backend depend on
+the path and its Service.
 """
 
 from typing import Final

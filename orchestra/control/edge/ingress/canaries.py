@@ -1,11 +1,11 @@
-"""Joins canary Ingresses with their main Ingresses, as ingress-nginx does, for `translation.py`.
+"""Joins canary Ingresses with their main Ingresses, as ingress-nginx does.
 
 A canary Ingress repeats a host and a path of a main Ingress of its namespace. It has no routes of its own.
 Instead, the main Ingress's rule gets the field `canary`, so the canary's backend is served under all of the
 main Ingress's annotations, including its access control.
 
-The two find each other through host facts (see `host_facts.py`). A canary announces its name for each of its
-hosts. The main Ingress answers which paths it has joined or rejected, and the canary reports the rest.
+The two find each other through host facts. A canary announces its name for each of its hosts. The main
+Ingress answers which paths it has joined or rejected, and the canary reports the rest.
 """
 
 from collections.abc import Iterator, Mapping, Set
@@ -33,7 +33,6 @@ class Location(NamedTuple):
 
     @classmethod
     def of(cls, host: str, path: networking.HTTPIngressPath) -> "Location":
-        """Returns the location of a path."""
         return cls(host, path.path or "/", path.pathType)
 
     def __str__(self) -> str:

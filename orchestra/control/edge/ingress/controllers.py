@@ -1,13 +1,4 @@
-"""Runs the four reconcilers of Orchestra's ingress controller.
-
-`edge/loader.py` calls `run` on the leader (the master that runs the controllers).
-
-- `routing` puts the routes of each Ingress into the route table, which is sent to the nodes' HTTP proxies.
-- `status` writes the proxies' addresses into the status of each Ingress, and its problems into Events.
-- `fronts` decides on which ports the proxies listen; such a port is called a "front". It also maintains the
-  default TLS certificate, and the Service that gives these ports a load-balancer address.
-- `session_keys` maintains the keys for the routes that require sign-in.
-"""
+"""Runs the four reconcilers of the ingress controller: routing, status, fronts and session keys."""
 
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -28,10 +19,8 @@ from orchestra.objects.ingress.traefik.names import API_GROUPS
 async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
     """Serves the Ingresses until it is cancelled.
 
-    edge: the route table and other state, shared with the controllers of Gateways and of TLS certificates.
     caught_up: called once the table has the routes of all existing Ingresses.
     """
-    # The object store, the informers and the settings that every controller gets.
     context = edge.context
     await restore_seniority(edge)
     fronts = FrontsReconciler(edge)
@@ -39,13 +28,11 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
     session_keys = SessionKeysReconciler(edge)
     traefik = TraefikObjects()
     routing = RoutingReconciler(edge, fronts, status, traefik)
-    # The dashboard and the diagnostic command `orchestra why` get an Ingress's problems from this function.
     edge.ingress_problems = status.problems_of
     with ExitStack() as subscriptions:
         for reconciler in (fronts, status, routing, session_keys):
             for unsubscribe in reconciler.subscribe():
                 subscriptions.callback(unsubscribe)
-        # A Supervisor runs named tasks, and restarts a crashed one after a delay with jitter from `rng`.
         async with Supervisor("ingress", rng=context.rng) as tasks:
             for group in API_GROUPS:
                 tasks.start(group, partial(traefik.run, context.objects, group))
@@ -54,16 +41,13 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
             # There are two workers, so that the translation of a large Ingress does not delay small ones.
             tasks.start("routing", Controller(name="ingress", reconciler=routing, workers=2))
             await routing.caught_up.wait()
-            # Puts the fronts and the default certificate into the route table, if any Ingress needs them.
             fronts.update_table()
             caught_up()
             tasks.start("seniority", partial(save_seniority, edge))
             tasks.start("fronts", Controller("ingress", fronts, workers=2))
             tasks.start("session-keys", Controller("ingress", session_keys, workers=1))
             tasks.start("status", Controller("ingress", status, context.settings.workers))
-            # Queues a new Ingress for its first status once the nodes' proxies have applied its routes.
             tasks.start("new", status.queue_new_when_applied)
-            # Queues the Ingresses whose status is outdated because the proxies' addresses have changed.
             tasks.start("sweep", status.sweep)
             # All these tasks are restarted after a crash, so this wait ends only when `run` is cancelled.
             await tasks.wait_for_failure()

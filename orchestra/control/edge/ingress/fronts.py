@@ -1,13 +1,8 @@
 """Maintains what all Ingresses share: the proxies' ports 80 and 443, the default certificate, and a Service.
 
-Orchestra has a built-in ingress controller. Each node can run an HTTP proxy, and a *front* is a port on which
-these proxies listen. The fronts for ports 80 and 443 are configured only while this controller handles at
-least one Ingress. The Service has the type LoadBalancer, and gives the proxies an external IP. It exists only
-if the cluster has a pool of IPs for such Services (`has_pool`). `controllers.py` runs the reconciler.
-
-`Edge` is the state that the Ingress and Gateway controllers share. `edge.table` is the route table, the
-configuration that is sent to the proxies. `edge.front_services` is a helper that writes the Service, and
-EndpointSlices that point to the nodes on which the proxies listen.
+The fronts for ports 80 and 443 are configured only while this controller handles at least one Ingress. The
+Service has the type LoadBalancer, and gives the proxies an external IP. It exists only if the cluster has a
+pool of IPs for such Services.
 """
 
 from collections.abc import Callable
@@ -55,7 +50,6 @@ class FrontsReconciler:
     """Maintains the fronts, the Secret and the Service. It queues only SECRET_KEY and SERVICE_KEY."""
 
     def __init__(self, edge: Edge) -> None:
-        # The random number generator adds jitter to the delays of retries.
         self.queue: WorkQueue[Key] = WorkQueue(rng=edge.context.rng)
         self.informers = (*edge.front_services.informers, edge.secrets.informer)
         self._edge = edge
@@ -68,26 +62,21 @@ class FrontsReconciler:
         self._fallback_certificate = check_tls_secret(self._fallback_secret)
 
     def subscribe(self) -> list[Callable[[], None]]:
-        """Registers the event handlers, and returns the functions that unsubscribe them."""
         edge = self._edge
         return [
             edge.secrets.informer.subscribe(self._secret_changed),
-            # This fires when the nodes that listen on a front (the Service's endpoints) may have changed.
             edge.front_status_changed.subscribe(lambda fronts: self.queue.add(SERVICE_KEY)),
             # Orchestra stores the pool of load-balancer IPs in an annotation of the default ServiceCIDR.
             edge.context.informers.of(SERVICE_CIDR).subscribe(lambda old, new: self.queue.add(SERVICE_KEY)),
             edge.context.informers.of(SERVICE).subscribe(self._service_changed),
-            # This reports only the Services and EndpointSlices that `front_services` has created.
             *edge.front_services.subscribe(self._own_service_changed),
         ]
 
     def all_keys(self) -> list[Key]:
-        """Returns the keys of the Secret and of the Service."""
         return [SECRET_KEY, SERVICE_KEY]
 
     def default_certificate(self) -> CheckedCertificate:
         """Returns the certificate for the host names that have none of their own."""
-        # For a missing or unusable Secret, `load` returns the reason as a string.
         found = self._edge.secrets.load(*SECRET_KEY)
         return self._fallback_certificate if isinstance(found, str) else found
 
@@ -102,16 +91,13 @@ class FrontsReconciler:
     def update_table(self) -> None:
         """Puts the fronts and the default certificate into the route table, or removes them."""
         if self._is_needed:
-            # The attribute `certificate` is a protobuf message with the chain and the private key.
             certificates = [self.default_certificate().certificate]
-            # SourceRoutes is all that one owner puts into the table. If two owners define the same front, the
-            # one with the earlier creation time wins. So `created=0` makes these win over a Gateway's.
+            # Of two definitions of a front, the older wins. So `created=0` makes these win over a Gateway's.
             self._edge.table.put(SourceRoutes(_SOURCE, created=0, fronts=_FRONTS, certificates=certificates))
         else:
             self._edge.table.remove(_SOURCE)
 
     def _secret_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        # `latest` returns `new`, or `old` after a deletion.
         if self._is_needed and key_of(latest(old, new)) == SECRET_KEY:
             if new is None:
                 # The Secret was deleted. It will be created again, with a new private key and certificate.

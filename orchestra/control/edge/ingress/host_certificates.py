@@ -1,4 +1,4 @@
-"""Chooses the TLS certificate for each host of an Ingress. `translation.py` calls this module."""
+"""Chooses the TLS certificate for each host of an Ingress."""
 
 from collections.abc import Collection, Mapping
 

@@ -2,7 +2,7 @@
 
 In ingress-nginx, all Ingresses for a host form one `server` block, so some settings of one Ingress affect the
 others. Orchestra does the same, but only within a namespace. The translation of an Ingress returns the facts
-that it contributes, and `routing.py` then translates the host's other Ingresses again.
+that it contributes, and the host's other Ingresses are then translated again.
 """
 
 from collections import Counter
@@ -18,8 +18,6 @@ DEFAULT_BACKEND_HOST: Final = "*"
 
 
 class FactKind(Enum):
-    """The meaning of a `HostFact`."""
-
     # There is a usable certificate for `value`, which is the host or an alias of it. So HTTP is redirected.
     SECURED = auto()
     # The host's paths are regular expressions.
@@ -47,7 +45,7 @@ def fact_hosts(ingress: networking.Ingress) -> list[str]:
 
 
 class HostFactIndex:
-    """The facts of all Ingresses. A `Key` is an Ingress's namespace and name."""
+    """The facts of all Ingresses."""
 
     def __init__(self) -> None:
         self._by_ingress: dict[Key, Set[HostFact]] = {}

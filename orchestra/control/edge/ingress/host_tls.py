@@ -1,6 +1,5 @@
-"""Translates the TLS annotations that apply to a whole host of an Ingress: passthrough, handshakes and HSTS.
-
-`translation.py` calls these functions for each host name. They do no I/O.
+"""Translates the TLS annotations that apply to a whole host of an Ingress: passthrough, handshakes and
+HSTS.
 """
 
 from collections.abc import Callable, Sequence

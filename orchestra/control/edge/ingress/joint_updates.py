@@ -1,9 +1,8 @@
 """Makes the new routes of Ingresses that depend on each other take effect together.
 
-If an Ingress gets an alias, the other Ingresses of its host have to be translated again (see
-`host_facts.py`). Until then, the alias would have that Ingress's open paths without the protected paths of
-the others. So `routing.py` holds back a namespace's results while one of its Ingresses is outdated in this
-way.
+If an Ingress gets an alias, the other Ingresses of its host have to be translated again. Until then, the
+alias would have that Ingress's open paths without the protected paths of the others. So a namespace's results
+are held back while one of its Ingresses is outdated in this way.
 """
 
 from collections.abc import Callable, Iterable
@@ -25,7 +24,7 @@ class _Batch:
 
 
 class JointUpdates:
-    """The held-back results of all namespaces. A `Key` is an Ingress's namespace and name."""
+    """The held-back results of all namespaces."""
 
     def __init__(self) -> None:
         self._batches: dict[str, _Batch] = {}

@@ -1,7 +1,4 @@
-"""Finds the objects that an Ingress's annotations name, and remembers them as the Ingress's dependencies.
-
-`routing.py` creates one `RecordingLookup` for each translation of an Ingress.
-"""
+"""Finds the objects that an Ingress's annotations name, and remembers them as the Ingress's dependencies."""
 
 from collections.abc import Iterator, Sequence
 
@@ -16,7 +13,7 @@ Dependency = tuple[str, str, str]
 
 
 class RecordingLookup:
-    """Reads from informers that already exist. A translation may use it from a thread."""
+    """Serves one translation, which may use it from a thread. It reads from informers that already exist."""
 
     def __init__(self, informers: Informers, traefik: TraefikObjects) -> None:
         self._informers = informers
@@ -26,7 +23,6 @@ class RecordingLookup:
         self._traefik_results: dict[tuple[str, str], object] = {}
 
     def get(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
-        """Returns an object, or None if it does not exist."""
         found = self._informers.find(kind, namespace, name)
         self._results.setdefault((kind, namespace, name), found)
         return found

@@ -7,7 +7,7 @@ Kubernetes specifies the path types Exact and Prefix. The rest is up to the cont
 - With use-regex or rewrite-target, the host's paths are patterns (regular expressions). A pattern has to
   match the beginning of the request's path, ignoring case, and the longest pattern is tried first.
 
-An Ingress of the class "traefik" follows Traefik instead. `translation.py` calls this module.
+An Ingress of the class "traefik" follows Traefik instead.
 """
 
 import re
@@ -170,7 +170,7 @@ class PathTranslator:
         return ""
 
     def _count_instructions(self, instructions: int) -> None:
-        """The callback to which `check_pcre` reports the cost of a pattern. Enforces the limits."""
+        """Adds a pattern's cost to the total, and enforces the limits."""
         self._instructions += instructions
         if instructions > _PATTERN_INSTRUCTIONS_MAX:
             raise PatternError("the pattern is too complex")

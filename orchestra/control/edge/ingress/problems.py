@@ -1,4 +1,4 @@
-"""`Problem`: what is wrong with an Ingress. The translation finds it, and `status.py` reports it."""
+"""What is wrong with an Ingress: the translation finds it, and the status reconciler reports it."""
 
 from collections.abc import Callable
 from typing import NamedTuple

@@ -2,7 +2,6 @@
 
 An Ingress is "protected" if it restricts access, or is refused. The route table then keeps other namespaces
 from taking its requests (see `route_table/tenancy.py`), and the nodes keep them from routing to its Services.
-`translation.py` calls this module.
 """
 
 import re
@@ -22,8 +21,6 @@ _URL: Final = re.compile(r"(?:[^/]*//([^/:?#]*)[^/?#]*)?(/[^$?#]*)?")
 
 
 class IngressProtection(NamedTuple):
-    """The protection of one Ingress."""
-
     trusted_namespaces: frozenset[str]
     # The host name and the path of each URL at which it uses its sign-in service. The host name "" stands for
     # that of the request.

@@ -1,6 +1,5 @@
-"""Builds the redirects that an Ingress implies: to HTTPS, to a final slash, to app-root, and to or from www.
-
-`translation.py` calls this module.
+"""Builds the redirects that an Ingress implies: to HTTPS, to a final slash, to app-root, and to or from
+www.
 """
 
 from collections.abc import Iterator
@@ -31,13 +30,11 @@ class UnrankedRule(NamedTuple):
     allows_http: bool = False
 
     def ranked(self) -> RankedRule:
-        """Returns the rule in the form in which the route table stores it."""
         ranked = rank_rule(self.rule, self.tier, self.precedence)
         return ranked._replace(is_widened=True) if self.is_widened else ranked
 
 
 def redirect_rule(source: str, match: routes.Match, redirect: routes.Redirect) -> routes.Rule:
-    """Returns a rule that redirects."""
     # An older agent ignores `location`, and without the other fields it would redirect to the same URL.
     is_new = bool(redirect.location) and not redirect.HasField("path")
     return routes.Rule(source=source, path=match, redirect=redirect, revision=1 if is_new else 0)

@@ -1,21 +1,10 @@
-"""The reconciler that keeps the route table up to date with the Ingresses that Orchestra serves.
+"""Keeps the route table up to date with the Ingresses that Orchestra serves.
 
-The route table has the HTTP routes that the leader (the master that runs the controllers) sends to the nodes'
-proxies. An Ingress is "served" if its IngressClass selects Orchestra's own ingress controller.
-
-The reconciler translates an Ingress into routes again when the Ingress or one of its dependencies changes,
-and passes the result to the reconciler in `status.py`, which writes the status. `controllers.py` runs it.
+An Ingress is "served" if its IngressClass selects Orchestra's own ingress controller. It is translated again
+when it or one of its dependencies changes, and the result also goes to the status reconciler.
 
 The Ingresses of one namespace depend on each other through their hosts. For example, all of them redirect a
-host from HTTP to HTTPS if one has a certificate for it. See `host_facts.py`.
-
-The `Edge` holds the state that the HTTP routing controllers share, such as the route table, and `secrets`,
-which validates TLS Secrets. The table groups the routes by "source": the object that they come from, named
-KIND/NAMESPACE/NAME.
-
-The table also lists the "fronts", the ports on which the proxies must listen. For Ingresses these are 80 and
-443. `FrontsReconciler` lists them while any Ingress is served. That reconciler also provides the default TLS
-certificate, which is self-signed unless a user has replaced it.
+host from HTTP to HTTPS if one has a certificate for it.
 """
 
 import asyncio
@@ -70,8 +59,7 @@ def _dependencies_of(ingress: networking.Ingress) -> tuple[Dependency, ...]:
     backends = [path.backend for rule in spec.rules for path in rule.ingressRuleValue.http.paths]
     dependencies = [("service", namespace, each.service.name) for each in (spec.defaultBackend, *backends)]
     for tls in spec.tls:
-        # An entry without a secretName uses the cluster's default certificate. SECRET_KEY is the namespace
-        # and name of that certificate's Secret.
+        # An entry without a secretName uses the cluster's default certificate.
         secret_key = (namespace, tls.secretName) if tls.secretName else SECRET_KEY
         dependencies.append(("secret", *secret_key))
     named = [(kind, namespace, name) for kind, namespace, name in dependencies if name]
@@ -125,7 +113,6 @@ class RoutingReconciler:
             self.caught_up.set()
 
     def subscribe(self) -> list[Callable[[], None]]:
-        """Registers the event handlers, and returns the functions that unsubscribe them."""
         return [
             self._ingresses.subscribe(self._ingress_changed),
             self._classes.subscribe(self._class_changed),
@@ -145,11 +132,9 @@ class RoutingReconciler:
             or new is None
             or old.spec != new.spec
             or old.metadata.annotations != new.metadata.annotations
-            # The deployment command `orchestra up` generates Ingresses, and labels them. That label affects
-            # the routes: a generated rule has a lower precedence than one that a user wrote.
+            # A rule that `orchestra up` has generated has a lower precedence than one that a user wrote.
             or is_made_by_up(old) != is_made_by_up(new)
         ):
-            # `latest` returns `new`, or `old` if the object was deleted.
             key = key_of(latest(old, new))
             self.queue.add(key)
             # A main Ingress depends on its canaries.
@@ -224,7 +209,6 @@ class RoutingReconciler:
 
     async def _serve(self, key: Key, ingress: networking.Ingress) -> ReconcileResult:
         """Translates an Ingress into the table, and requeues it for when a certificate's validity changes."""
-        # This is None unless the Ingress has too many paths or TLS entries to be served.
         translation = refuse_if_too_large(ingress)
         certificates = {}
         dependencies = _dependencies_of(ingress) if translation is None else ()

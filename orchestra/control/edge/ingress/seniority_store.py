@@ -1,7 +1,7 @@
 """Saves in which order namespaces have come to protected or shared hosts, so that it outlives a leader.
 
-`route_table/seniority.py` explains these lists. Each is one key in the cluster's key-value store, and no API
-object, so that no user can change it. `controllers.py` calls this module on the leader.
+`route_table/seniority.py` explains these lists. Each is one key in the key-value store, and no API object, so
+that no user can change it.
 """
 
 import asyncio

@@ -1,7 +1,4 @@
-"""Finds the Service port that a backend of an Ingress names, and applies that Service's annotations.
-
-`translation.py` calls this module.
-"""
+"""Finds the Service port that a backend of an Ingress names, and applies that Service's annotations."""
 
 from collections.abc import Mapping
 

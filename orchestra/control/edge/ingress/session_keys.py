@@ -1,8 +1,7 @@
 """Maintains the Secret with the keys of browsers' sessions, for the dashboard and for protected applications.
 
 The Secret exists while the dashboard is published and the cluster has a sign-in provider. Routes that require
-sign-in are refused without it. `objects/browser_sign_in/session_keys.py` describes its content, and
-`controllers.py` runs the reconciler.
+sign-in are refused without it. `objects/browser_sign_in/session_keys.py` describes its content.
 """
 
 import os
@@ -41,11 +40,9 @@ class SessionKeysReconciler:
         self._provider = edge.sign_in_provider
 
     def subscribe(self) -> list[Callable[[], None]]:
-        """Registers the event handlers, and returns the functions that unsubscribe them."""
         return [each.subscribe(self._changed, replays=False) for each in self.informers]
 
     def all_keys(self) -> list[Key]:
-        """Returns the key of the Secret."""
         return [SESSION_KEYS_KEY]
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:

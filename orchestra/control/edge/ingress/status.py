@@ -1,20 +1,7 @@
-"""The reconciler that writes the addresses of Ingresses into their status, and their problems into Events.
+"""Writes the addresses of Ingresses into their status, and their problems into Events.
 
-Orchestra serves Ingresses with HTTP proxies on the nodes. `routing.py` converts each Ingress into routes for
-them, and passes this `Translation` to the reconciler, which `controllers.py` runs. A `Problem` is the reason
-and the message of a warning Event.
-
-A "front" is a listener of the proxies: there is one for HTTP and one for HTTPS. Each proxy node reports which
-fronts it serves, and a `FrontStatus` sums that up for one front. Its `nodes` are the ready nodes that serve
-the front. Its `is_known` is false while reports are still awaited, so that `nodes` may be incomplete.
-
-All Ingresses get the same addresses, which are derived from those nodes. When the addresses change, a "sweep"
-goes through all Ingresses and updates them at a limited rate.
-
-`Edge` is the state that the Ingress and Gateway controllers share, such as the route table and the proxies'
-reports. A "source" is a string such as `Ingress/default/web`, which names the object that a route comes from.
-SERVICE_KEY is the namespace and the name of the LoadBalancer Service in front of the proxies;
-`is_front_service` checks that Orchestra has created it.
+All Ingresses get the same addresses, which are derived from the nodes that serve the fronts for HTTP and
+HTTPS. When the addresses change, a "sweep" goes through all Ingresses and updates them at a limited rate.
 """
 
 import asyncio
@@ -170,7 +157,6 @@ class IngressStatusReconciler:
         self._awaiting_report: dict[Key, None] = {}
 
     def subscribe(self) -> list[Callable[[], None]]:
-        """Registers the event handlers, and returns the functions that unsubscribe them."""
         return [
             self._edge.front_status_changed.subscribe(self._front_status_changed),
             self._edge.rejections_changed.subscribe(self._rejections_changed),
@@ -223,7 +209,6 @@ class IngressStatusReconciler:
             self.queue.add(key_of(new))
 
     def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
-        # `latest` returns `new`, or `old` if the Service was deleted.
         if key_of(latest(old, new)) == SERVICE_KEY:
             self._update_common_report()
 
@@ -271,7 +256,6 @@ class IngressStatusReconciler:
             new, self._new = self._new, {}
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_APPLY_SECONDS):
-                    # Returns once every connected proxy node has applied the current route table.
                     await self._edge.wait_applied()
             for key, served in new.items():
                 served.is_applied = True
@@ -309,7 +293,6 @@ class IngressStatusReconciler:
         """Returns the report for one Ingress: the common report, and the Ingress's own problems."""
         source = source_of(*key)
         proxies = self._edge.proxies
-        # The error with which a proxy has refused the rules of this source, or "".
         rule_error = proxies.refusal_reason(source)
         problems = [*served.problems, *common.problems]
         if rule_error:
@@ -396,10 +379,7 @@ def _has_same_addresses(one: networking.IngressStatus, other: networking.Ingress
 def _conflict_problems(source: str, conflicts: list[RouteConflict]) -> Iterator[Problem]:
     """Yields a problem for each conflict that an Ingress has lost.
 
-    When two sources define the same path or a certificate for one host, the older source is the `winner`. An
-    empty `winner` means that the host would exceed its limits. `match` is an encoded Rule with the match
-    conditions of the losing rule, or None in a conflict over a certificate. A rule that loses on both fronts
-    yields the same problem twice.
+    A rule that loses on both fronts yields the same problem twice.
     """
     for conflict in conflicts:
         host = conflict.host.name or "all hosts"

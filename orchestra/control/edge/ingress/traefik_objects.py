@@ -1,8 +1,8 @@
 """Caches Traefik's Middlewares, TLSOptions and ServersTransports for the translation of Ingresses.
 
-`controllers.py` runs it, and `lookup.py` reads from it. It has an informer only for a kind whose
-CustomResourceDefinition is installed. While informers restart because a definition has changed, it keeps the
-objects that they have last seen, so that no Ingress is refused meanwhile.
+It has an informer only for a kind whose CustomResourceDefinition is installed. While informers restart
+because a definition has changed, it keeps the objects that they have last seen, so that no Ingress is refused
+meanwhile.
 """
 
 import asyncio

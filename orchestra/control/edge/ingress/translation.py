@@ -1,21 +1,9 @@
-"""Translates one Ingress into routes for the nodes' HTTP proxies.
+"""Translates one Ingress into routes for the proxies. See `routes_v1.proto` and docs/how-to/ingress.md.
 
-See `routes_v1.proto` and docs/how-to/ingress.md.
-
-`routing.py` calls `translate`. It reads only its arguments, so a large Ingress can be translated in a thread.
-This module assembles the hosts and their rules. `paths.py`, `redirects.py`, `service_ports.py` and
-`host_certificates.py` each decide one part.
-
-The route table merges the routes of all "sources", the objects that define routes, such as Ingresses. A
-"front" is a listener of the proxies, here on port 80 or 443. A `HostKey` is a host name on one front, and a
-`HostPart` has one source's rules and certificate name for that host. An empty `Match` matches every path.
-
-A rule forwards a request to `backends` after applying its `filters`, sends a `redirect`, or sends a fixed
-response (`answer`). A request gets the first matching rule in the order of the rules' "ranks". A rank begins
-with a `Tier`, which puts ordinary rules before fallbacks such as a default backend.
+`translate` reads only its arguments, so a large Ingress can be translated in a thread.
 
 An Ingress is "refused" if it is too large, or has an annotation that is unsupported and unsafe to ignore,
-such as one that restricts access. `IngressSettings.refusals` has a message for each such annotation.
+such as one that restricts access.
 """
 
 from collections.abc import Iterator, Mapping, Set
@@ -76,8 +64,6 @@ class _NoObjects:
 
 
 class IngressDependencies(NamedTuple):
-    """The other objects that an Ingress depends on."""
-
     # The Services of its backends that exist, by name.
     services: Mapping[str, core.Service]
     # For each secretName the validated certificate, or why there is none. The key "" is for the cluster's
@@ -91,8 +77,6 @@ class IngressDependencies(NamedTuple):
 
 @dataclass(slots=True)
 class Translation:
-    """The result of translating an Ingress."""
-
     routes: SourceRoutes
     # What it contributes to the other Ingresses of its namespace.
     host_facts: Set[HostFact] = frozenset()
@@ -139,8 +123,8 @@ def _with_https_backends(rule: routes.Rule) -> routes.Rule:
 
 class _Translator:
     def __init__(self, ingress: networking.Ingress, dependencies: IngressDependencies) -> None:
-        # The command `orchestra up` deploys an application, and generates an Ingress for it. Those rules are
-        # only fallbacks, so that a user's own Ingress for the same host takes precedence.
+        # The rules that `orchestra up` generates are only fallbacks, so that a user's own Ingress for the
+        # same host takes precedence.
         self._tier = Tier.DEFAULT if is_made_by_up(ingress) else Tier.ROUTE
         self._ingress = ingress
         self._metadata = ingress.metadata

@@ -1,8 +1,7 @@
 """The cluster's table of HTTP routing rules, merged from all Ingresses and Gateway API objects.
 
-It lives in the control plane process that runs the controllers. The Ingress and Gateway controllers put
-their objects' rules ("routes") into the table. `../context.py` takes the changes out, and sends them
-to the reverse proxy on each node. The terms are those of `routes_v1.proto`:
+The Ingress and Gateway controllers put their objects' routes into the table, and its changes are sent to the
+proxies. The terms are those of `routes_v1.proto`:
 
 - A source is an object that defines routes. Its name is KIND/NAMESPACE/NAME.
 - A front is a listening port of the proxies: either on every node's address, or on one Gateway's address.
@@ -11,10 +10,6 @@ to the reverse proxy on each node. The terms are those of `routes_v1.proto`:
 
 A change marks only the pieces that it affects, and `take_changes()` merges only those. Rules are stored in
 their protobuf encoding, so merging a host needs only a sort and a concatenation.
-
-`ranking` gives a rule its precedence, `sources` has the types of a source's contribution, `merging` builds
-one host from these, and `table` tracks the changes. `tenancy`, with `areas`, `host_rules`,
-`seniority` and `sign_in_paths`, keeps one namespace's rules from weakening another's protection.
 """
 
 from orchestra.control.edge.route_table.merging import BYTES_PER_HOSTNAME_MAX, RULES_PER_HOSTNAME_MAX

@@ -1,4 +1,4 @@
-"""Approximates the paths that a routing rule can match, so that `tenancy.py` can compare two rules.
+"""Approximates the paths that a routing rule can match, so that two rules can be compared.
 
 The "area" of a rule is a text with which each of its paths begins, once a slash and a null character are
 appended to that path. So the prefix /a has the area "/a/", the exact path /a has "/a/\0", and a regular
@@ -52,7 +52,6 @@ class AreaIndex(Generic[T]):
         return bool(self._areas)
 
     def add(self, area: str, item: T) -> None:
-        """Adds an item."""
         if area not in self._items:
             self._items[area] = []
             insort(self._areas, area)

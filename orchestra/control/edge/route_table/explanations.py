@@ -1,4 +1,4 @@
-"""Puts the conflicts about protection (see `tenancy.py`) into words, for the events of Ingresses."""
+"""Puts the conflicts about protection into words, for the events of Ingresses."""
 
 import re
 from typing import Final

@@ -1,6 +1,6 @@
-"""`HostRule`: a routing rule while `tenancy.py` decides whether it yields to the rules of other namespaces.
+"""A routing rule while `tenancy.py` decides whether it yields to the rules of other namespaces.
 
-That module's docstring defines the terms "guard" and "yield", and `areas.py` defines "area".
+That module defines the terms "guard" and "yield".
 """
 
 from dataclasses import dataclass, field
@@ -33,7 +33,7 @@ class HostRule:
     path: routes.Match
     area: str
     protection: Protection | None
-    # The digest for the fact that its namespace has this rule. See `seniority.py`.
+    # The digest for the fact that its namespace has this rule.
     arrival: bytes
     # The areas of the sign-in paths that it may serve.
     sign_in_areas: list[str] = field(default_factory=list)

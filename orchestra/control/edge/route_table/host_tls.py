@@ -1,6 +1,5 @@
 """Merges the TLS settings and the streams that several Ingresses or Gateway API objects have for one host.
 
-`merging.py` calls this module, which does no I/O. A "source" is such an object, named KIND/NAMESPACE/NAME.
 A "stream" forwards whole connections, as with TLS passthrough. These settings affect all rules of a host, so
 a source may not impose them on an older source of another namespace. Gateway API objects are exempt among
 themselves, because their Gateway decides who may share a host.
@@ -97,7 +96,6 @@ def with_client_certificates(ranked: RankedRule, settings: routes.ClientCertific
 
 
 def _decoded(rules: Sequence[RankedRule]) -> Sequence[routes.Rule]:
-    # `encoded` is a Host with only that rule.
     return unguard_rules(routes.Host.FromString(b"".join(rule.encoded for rule in rules))).rules
 
 

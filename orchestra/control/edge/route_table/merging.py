@@ -1,7 +1,4 @@
-"""Merges the rules and certificates that several sources contribute to one host of the route table.
-
-`table.py` calls this module for each host that has changed. The package's docstring defines the terms.
-"""
+"""Merges the rules and certificates that several sources contribute to one host of the route table."""
 
 from collections import Counter
 from operator import itemgetter

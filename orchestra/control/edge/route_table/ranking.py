@@ -1,7 +1,6 @@
 """Gives an HTTP routing rule its precedence among the rules of its host, and encodes it for the route table.
 
-The translations of Ingresses and of Gateway API routes call `rank_rule`. A request gets the first rule that
-matches it, in the order of the ranks.
+A request gets the first rule that matches it, in the order of the ranks.
 """
 
 import re

@@ -1,9 +1,9 @@
-"""Remembers in which order namespaces have come to a host and to its paths, for `tenancy.py`.
+"""Remembers in which order namespaces have come to a host and to its paths.
 
 An object's creation time cannot tell that, since a host or a path can be added to an old Ingress. So the
 route table keeps a list of "arrivals" for each host that is protected or shared. An arrival is a digest of
 one fact, such as "this namespace has a rule for this path". It keeps its position for as long as the fact
-holds. `ingress/seniority_store.py` saves the lists for the next leader.
+holds. The lists are saved for the next leader.
 """
 
 import hashlib

@@ -4,8 +4,6 @@ With `auth-url: https://$host/oauth2/auth`, the rule that serves /oauth2/auth de
 rule may not exist yet, or may be deleted for a moment. So the path itself is reserved: the rules of a
 namespace that is not trusted, and that comes to the path later, do not match it. As in ingress-nginx, its
 requests also never go on to a wildcard host or to the default backend for all hosts.
-
-`tenancy.py` calls this module, which does no I/O. `areas.py` defines the term "area".
 """
 
 from collections.abc import Iterator, Sequence

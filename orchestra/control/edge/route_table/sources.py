@@ -1,7 +1,4 @@
-"""The types in which an Ingress or a Gateway API object hands its routes to the route table.
-
-The package's docstring defines the terms source, front and host.
-"""
+"""The types in which an Ingress or a Gateway API object hands its routes to the route table."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -24,7 +21,6 @@ def node_front_name(port: int) -> str:
 
 
 def namespace_of(source: str) -> str:
-    """Returns the namespace in a source's name."""
     return source.partition("/")[2].partition("/")[0]
 
 

@@ -1,7 +1,4 @@
-"""`RouteTable`: holds the routes of all sources, and returns the pieces that have changed.
-
-The package's docstring defines the terms.
-"""
+"""Holds the routes of all sources, and returns the pieces that have changed."""
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Set

@@ -5,10 +5,6 @@ serves the sign-in service of such a rule. A rule that another namespace adds la
 gets none of the guard's requests, whatever its precedence. A rule that was there before the guard stays as it
 is, so adding protection takes nothing from others. docs/how-to/ingress.md#protected-paths has the
 exceptions. A rule that keeps its rank, if only for some requests, is "admitted".
-
-`table.py` calls `arbitrate` before it merges a host. `seniority.py` has the order in which rules have come,
-and `areas.py` tells which rules may match the same request. `sign_in_paths.py` covers the sign-in paths
-that no rule serves. This module does no I/O.
 """
 
 from collections.abc import Collection, Sequence

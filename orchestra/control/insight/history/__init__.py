@@ -1,7 +1,6 @@
 """The history of the cluster's last 24 hours, which the dashboard shows. See docs/concepts/history.md.
 
-Each master (control plane server) keeps it in memory; see `storage.py`. The leader is the master that runs
-the controllers. The history has two parts:
+Each master keeps it in memory (`storage.py`). The history has two parts:
 
 - Samples of resource usage (`series.py`). On the leader, `sampler.py` collects them from the nodes.
 - Timestamped records of what has happened, called "marks" (`timeline.py`). On the leader, `marker.py` records

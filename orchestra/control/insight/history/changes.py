@@ -1,11 +1,7 @@
 """Records which user has created, changed or deleted which object, for the dashboard's history.
 
-Every API server process runs this admission plugin. After a write has committed, the plugin queues a record.
-A background task turns the records into "marks" (the history's entries), and sends them in batches to the
-leader (the control plane server that runs the controllers). A batch is a `HistoryPart` message.
-
-An `ObjectName` is an object's kind, namespace and name. `ObjectName.ref` returns those three as the protobuf
-message `Ref`, with which a mark refers to an object.
+Every master runs this admission plugin. After a write has committed, the plugin queues a record. A background
+task turns the records into marks, and sends them in batches to the leader.
 """
 
 import asyncio
@@ -69,7 +65,6 @@ class ChangeRecorder(Plugin):
     `is_secret` returns whether a kind's field values must be kept out of the history.
     """
 
-    # The plugin runs only for the writes of API callers, and not for those of Orchestra's own controllers.
     needs_caller = True
 
     def __init__(self, clock: Clock, is_secret: Callable[[Kind], bool]) -> None:
@@ -87,9 +82,8 @@ class ChangeRecorder(Plugin):
         return kind not in _ROUTINE_KINDS and subresource not in _ROUTINE_SUBRESOURCES
 
     def after_commit(self, request: Request, obj: ApiObject) -> None:
-        # The context variable CALLER has the authenticated caller of the current request.
         user = CALLER.get().user
-        # `user.node` is a node's name if the caller is that node's agent. Such writes are not recorded.
+        # The writes of agents are not recorded.
         if user.node:
             return
         self._has_changes.set()
@@ -104,7 +98,6 @@ class ChangeRecorder(Plugin):
             versions = None
         else:
             reason = "Changed"
-            # `existing` is the object as it was stored before this update.
             versions = (request.existing, obj) if self._may_compare() else None
         now_ns = self._clock.wall_ns()
         revision = int(obj.metadata.resourceVersion or 0)
@@ -134,7 +127,6 @@ class ChangeRecorder(Plugin):
             pending, self._pending = self._pending, []
             dropped, self._dropped = self._dropped, 0
             for change in pending:
-                # This lets other tasks run if this event loop iteration has used up its time budget.
                 await yield_if_due()
                 unsent.append(await self._mark_of(change))
             if dropped:
@@ -156,7 +148,7 @@ class ChangeRecorder(Plugin):
             type=pb.Mark.CHANGE,
             subject=change.subject.ref,
             # This is the direct owner, such as a pod's ReplicaSet. The leader replaces it with the top-level
-            # workload, such as the Deployment, which the history calls the "application".
+            # workload.
             application=change.owner and change.owner.ref,
             reason=change.reason,
             user=change.user,

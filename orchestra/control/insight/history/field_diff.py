@@ -1,8 +1,4 @@
-"""Lists the fields that an update has changed, in a few short lines.
-
-Orchestra's web dashboard shows them in its history of who has changed which object. `changes.py` calls this
-module with the JSON form of the old and the new object.
-"""
+"""Lists the fields that an update has changed, in a few short lines, from the JSON form of both objects."""
 
 import json
 from collections.abc import Iterator

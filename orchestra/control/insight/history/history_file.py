@@ -1,7 +1,6 @@
 """The format of the file in which a master keeps the dashboard's history while it is stopped.
 
-`master/leader/saved_history.py` decides when the file is written and read, and calls these blocking functions
-in a thread. Times are seconds since the Unix epoch.
+These functions block, so call them in a thread. Times are seconds since the Unix epoch.
 
 The file is _MAGIC and a sequence of frames. A frame is the length and the CRC-32 of its payload, and the
 payload. The first payload is a `HistoryFileHeader`, the following ones are `HistoryPart` messages, and an

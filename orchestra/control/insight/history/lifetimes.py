@@ -1,15 +1,9 @@
 """Hides from history queries the records of deleted namespaces, and the field values of deleted objects.
 
-The dashboard's history has "marks" (records of Events and of changes to objects) and "series" of usage
-samples. A mark of a change includes the old and new values of the changed fields.
-
-The history identifies objects by name, and a name can pass to another tenant. So `queries.py` compares each
-mark and each series with the creation of the namespace or the object that has the name now. Purging the
-history at each deletion would not do: every control plane server keeps a copy, and could miss the deletion. A
-mark may also be recorded only after the deletion.
-
-A mark's `subject` is the object that it is about. Its `revision` is the resourceVersion of the Event or the
-changed object that it records.
+The history identifies objects by name, and a name can pass to another tenant. So each mark and each series is
+compared with the creation of the namespace or the object that has the name now. Purging the history at each
+deletion would not do: every master keeps a copy, and could miss the deletion. A mark may also be recorded
+only after the deletion.
 """
 
 from typing import NamedTuple
@@ -36,8 +30,7 @@ class Lifetimes:
     async def _creation(self, namespace: str) -> _Creation | None:
         if namespace not in self._namespaces:
             creation = None
-            # Decoded objects have no create_revision, so read the raw entry from `guarded_store`, the
-            # underlying key-value store. As in etcd, `serializable` reads this server's local copy.
+            # Decoded objects have no create_revision, so read the raw entry.
             kv = await self._objects.guarded_store.get(
                 NAMESPACE.key("", namespace).encode(), serializable=True
             )
@@ -64,18 +57,14 @@ class Lifetimes:
         return mark.time >= creation.time + 1
 
     async def samples(self, series: UsageSeries | None, namespace: str, since: float, until: float) -> bytes:
-        """Returns the samples of a time span, without those of an earlier namespace of this name.
-
-        The result has one binary record of a fixed size for each sample, one after the other.
-        """
+        """Returns the packed samples of a time span, without those of an earlier namespace of this name."""
         if series is None:
             return b""
         if namespace:
             creation = await self._creation(namespace)
             if creation is None:
                 return b""
-            # The series merges old samples into one for every five minutes. `first_after` returns a start
-            # time that also excludes a merged sample that began before the namespace was created.
+            # A downsampled sample that began before the namespace was created is excluded too.
             since = max(since, series.first_after(creation.time))
         return series.between(since, until)
 

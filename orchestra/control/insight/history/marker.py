@@ -1,6 +1,6 @@
-"""Records "marks": the entries of the cluster's timeline, which Orchestra's web dashboard shows.
+"""Records the marks of the cluster's timeline, on the leader.
 
-This runs on the leading master, the control plane server that runs the controllers. A mark's type is:
+A mark's type is:
 
 - FAILOVER when a master begins to lead. The same type is used when a node stops being Ready ("is lost") or is
   Ready again;
@@ -8,9 +8,8 @@ This runs on the leading master, the control plane server that runs the controll
 - EVENT for a Kubernetes Event;
 - CHANGE when a user creates, changes or deletes an object. `changes.py` builds these marks.
 
-A mark's "subject" is the object that it is about, and its "application" is the top-level workload to which
-that object belongs. An `ObjectName` identifies such an object, and its `ref` converts it to the protobuf
-message that a mark holds. A mark's `revision` is the resourceVersion of the object that it was made from. It
+A mark's `subject` is the object that it is about, and its `application` is the top-level workload to which
+that object belongs. Its `revision` is the resourceVersion of the object that it was made from, which
 distinguishes the subject from an earlier object of the same name.
 """
 
@@ -107,7 +106,6 @@ class MarkRecorder:
         That is replaced by the top-level workload, such as the Deployment.
         """
         name = ObjectName.from_ref(mark.subject)
-        # Looks up an object in the informers' caches.
         find = self._informers.find
         if mark.HasField("application"):
             name = ObjectName.from_ref(mark.application)
@@ -126,7 +124,6 @@ class MarkRecorder:
             pb.Mark.FAILOVER, obj=None, reason="Leading", text=f"Master {self._master} has begun to lead."
         )
         with ExitStack() as stack:
-            # With `replays=False`, a handler is not called for the objects that already exist.
             stack.callback(self._informers.of(kinds.NODE).subscribe(self._node_changed, replays=False))
             for kind in ROLLOUT_KINDS:
                 stack.callback(self._informers.of(kind).subscribe(self._workload_changed, replays=False))
@@ -166,12 +163,10 @@ class MarkRecorder:
             )
 
     async def _follow_events(self) -> None:
-        # `initial=False` skips the existing Events. `shared=False` reads directly from the store, which is
-        # slightly faster than through the watch cache.
+        # `shared=False` reads directly from the store, which is slightly faster than through the watch cache.
         with self._objects.watch(kinds.EVENT, initial=False, shared=False) as watch:
             async for batch in watch:
                 for change in batch.events:
-                    # Lets other tasks run if this one has used up its time slice.
                     await yield_if_due()
                     if change.type == "DELETED":
                         continue
@@ -180,7 +175,6 @@ class MarkRecorder:
                     except UnreadableObject as error:
                         log.debug("an event cannot be read", why=error)
                         continue
-                    # Routine Events are those that every pod has, such as Scheduled, Pulled and Started.
                     is_routine = event.type == "Normal" and event.reason in ROUTINE_REASONS
                     is_duplicate = (
                         event.reason in _NODE_READINESS_REASONS

@@ -1,13 +1,7 @@
-"""Answers the dashboard's gRPC call Insight.History, with only what the caller has permission to see.
+"""Answers Insight.History, with only what the caller has permission to see.
 
-The "subject" of a query is a pod, a workload, a node, a namespace, or the whole cluster (`CLUSTER`). The
-history has a "series" of resource usage samples for each subject, and one "timeline" of "marks": records of
-Events, changes of objects, rollouts and failovers. A failover is the loss or return of a node, or a change of
-the leader among the masters (the control plane servers). A mark's `subject` is the object that it is about,
-and its `application` is the top-level workload to which that object belongs. Times are Unix times in seconds.
-
-`yield_if_due(for_response=True)` lets other tasks run once the computing of API responses has used up its
-share of an event loop iteration. `Attributes` is a permission: verb, API group, resource and namespace.
+The "subject" of a query is a pod, a workload, a node, a namespace, or the whole cluster (`CLUSTER`). Times
+are Unix times in seconds.
 """
 
 import math
@@ -38,19 +32,17 @@ async def query_history(
     """Returns the history that the current caller has asked for."""
     name = ObjectName.from_ref(request.subject)
     permissions = CallerPermissions()
-    # Hides the history of deleted namespaces, and the field values of deleted objects.
     lifetimes = Lifetimes(objects)
     since = request.since
     until = request.until or math.inf
     is_namespace = (name.group, name.kind) == ("", kinds.NAMESPACE.kind)
     namespace = name.name if is_namespace else name.namespace
-    # `begins` is the earliest time for which the history has data.
     response = pb.HistoryResponse(begins=max(history.begins, now - KEPT_SECONDS), now=now)
     earliest = max(since, response.begins)
     response.gaps.extend(gap for gap in history.gaps if gap.until > earliest and gap.since < until)
     subject: SeriesSubject = name.kind, name.namespace, name.name
     # A series' key has no API group. Without this check, a custom kind named "Deployment" would get the
-    # series of an apps/v1 Deployment. `name.workload` is None unless the kind is a built-in workload kind.
+    # series of an apps/v1 Deployment.
     can_have_series = not name.group or name.workload is not None
     read_usage = Attributes("list", "metrics.k8s.io", "pods" if namespace else "nodes", namespace)
     series = history.series.get(subject) if can_have_series else None
@@ -76,15 +68,12 @@ async def query_history(
         is_allowed = (is_relevant or is_relevant_failover) and await _may_see(
             mark, objects.kinds, permissions, namespace
         )
-        # `is_current` is false if the mark's namespace has since been deleted, even if it was created again.
         if is_allowed and await lifetimes.is_current(mark):
             found.append(mark)
     # If there are too many marks, Events are dropped first.
     kept = sorted(found, key=lambda mark: mark.type == pb.Mark.EVENT)[:MARKS_MAX]
     for mark in kept:
         await yield_if_due(for_response=True)
-        # `mark.fields` has lines such as `spec.replicas: 2 → 3`. If the object has since been deleted, this
-        # cuts them down to `spec.replicas`.
         await lifetimes.drop_deleted_values(mark)
     response.marks.extend(sorted(kept, key=lambda mark: -mark.time))
     response.more_marks = len(found) - len(kept)
@@ -94,7 +83,7 @@ async def query_history(
 async def _may_see(mark: pb.Mark, registry: Registry, permissions: CallerPermissions, namespace: str) -> bool:
     """Whether the caller may list the kind of a mark's subject, or Events if the mark is an Event."""
     if not mark.HasField("subject"):
-        # The mark is about a change of the leading master. MEMBERS is the permission to list the masters.
+        # The mark is about a change of the leader.
         return await permissions.has(MEMBERS)
     # A cluster-scoped subject needs a cluster-wide permission, for which the namespace is "".
     scope = namespace if mark.subject.namespace else ""
@@ -137,7 +126,6 @@ async def _busiest(
             await yield_if_due(for_response=True)
             packed = await lifetimes.samples(history.series.get(subject), workload_namespace, since, until)
             if samples := list(unpack(packed)):
-                # The mean of the cpu usage, the peak of the memory, and the sum of the restarts.
                 total = merged(samples)
                 cores, memory = (
                     0.0 if math.isnan(value) else value for value in (total.cores, total.memory_bytes)

@@ -1,12 +1,8 @@
-"""Collects resource usage from the nodes, for the plots of the dashboard's history.
+"""Collects resource usage from the nodes, on the leader, for the plots of the dashboard's history.
 
-It runs on the leading master, the control plane server that runs the controllers. The `AgentHub` holds the
-connections ("sessions") of the node agents. In each "round" the sampler asks every agent for one "reading"
-for each of its pods: a message with that pod's usage since the previous round.
-
-A "sample" is the usage at one time, which `pack` encodes as a few bytes. The sampler stores one for each pod
-and node, and the sums for each top-level workload, each namespace and the cluster. A "subject" is the key of
-such a series of samples: (kind, namespace, name).
+In each "round" the sampler asks every agent for one "reading" for each of its pods: that pod's usage since
+the previous round. It stores a sample for each pod and node, and the sums for each top-level workload, each
+namespace and the cluster.
 """
 
 import asyncio
@@ -35,7 +31,7 @@ _FIRST_PAUSE_SECONDS: Final = 5.0
 
 
 class UsageSampler:
-    """A master creates one each time that it becomes the leader, and runs `run` as a background task."""
+    """Samples for one term of leadership."""
 
     def __init__(self, history: ClusterHistory, hub: AgentHub, clock: Clock, interval_seconds: float) -> None:
         self._history = history
@@ -72,7 +68,6 @@ class UsageSampler:
             await asyncio.sleep(began + number - loop.time())
             await asyncio.gather(*map(self._sample_node, nodes))
         for workload in dict.fromkeys(self._workloads.values()):
-            # This lets other tasks run if this `for` loop has blocked the event loop for too long.
             await yield_if_due()
             _, namespace, _ = workload
             self._add_to((kinds.NAMESPACE.kind, "", namespace), self._sums[workload])
@@ -81,7 +76,6 @@ class UsageSampler:
             await yield_if_due()
             self._history.series.add(subject, pack(total._replace(time=now)))
         self._sums = {}
-        # This records that all samples up to `now` have been added, and drops history that is too old.
         self._history.end_round(now)
 
     def _now(self) -> int:
@@ -129,11 +123,9 @@ class UsageSampler:
         if (subject := self._workloads.get(owner)) is not None:
             return subject
         informers = self._hub.informers
-        # This is the owner's kind if that is a built-in workload, and otherwise None.
         kind = owner.workload
         if kind is None or informers.of(kind).revision_of((owner.namespace, owner.name)) is None:
             return None
-        # The Deployment of a ReplicaSet, the CronJob of a Job, or else the owner itself.
         top_level = application_of(owner, informers.find)
         subject = self._workloads[owner] = (top_level.kind, owner.namespace, top_level.name)
         return subject

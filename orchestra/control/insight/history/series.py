@@ -1,8 +1,8 @@
 """Time series of resource usage, kept in memory for the dashboard's plots. This module does no I/O.
 
 A "subject" (a pod, a workload, a namespace, a node or the cluster) has one series. Each sample is packed into
-14 bytes, and is replicated between the control plane servers in that form. Older samples are downsampled: all
-samples of a "step" of five minutes are merged into one. Times are seconds since the Unix epoch.
+14 bytes, and is replicated between the masters in that form. Older samples are downsampled: all samples of a
+"step" of five minutes are merged into one. Times are seconds since the Unix epoch.
 """
 
 import math
@@ -189,11 +189,9 @@ class SeriesStore:
         self.newest = 0
 
     def get(self, subject: SeriesSubject) -> UsageSeries | None:
-        """Returns the series of a subject, if it has one."""
         return (self._pods if subject[0] == POD_KIND else self._others).get(subject)
 
     def subjects(self, *, with_pods: bool) -> list[SeriesSubject]:
-        """Returns the subjects that have a series."""
         return [*self._others, *(self._pods if with_pods else ())]
 
     def by_importance(self) -> list[tuple[SeriesSubject, UsageSeries]]:
@@ -220,7 +218,6 @@ class SeriesStore:
         return next(iter(table.values())).newest < self.newest - _ENDED_SECONDS
 
     def add(self, subject: SeriesSubject, packed: bytes) -> None:
-        """Adds packed samples to the series of a subject."""
         table, limit = self._table_and_limit(subject)
         if (series := table.get(subject)) is None:
             if not self.has_room_for(subject):

@@ -1,13 +1,5 @@
 """One master's copy of the dashboard's history, and its replication from the leader to the other masters.
 
-A master is a control plane server. The leader is the one that runs the controllers, and the others are its
-followers.
-
-The history has "samples" of resource usage, which the leader collects in rounds, and "marks": records of
-Events, clients' changes to objects, rollouts and failovers. A "series" has the samples of one "subject" (a
-pod, a workload, a namespace, a node or the cluster), packed as bytes. The "timeline" has the marks, and gives
-each one that is added the next "serial number".
-
 The leader streams the samples and the marks as HistoryPart messages (`parts`), and each follower adds them to
 its own copy (`add_part`). Times are seconds since the Unix epoch.
 """
@@ -75,7 +67,6 @@ class ClusterHistory:
         self.gaps = joined[-_GAPS_MAX:]
 
     def mark(self, mark: pb.Mark) -> None:
-        """Adds a mark."""
         self.timeline.add(mark)
         self._wake()
 
@@ -133,14 +124,11 @@ class ClusterHistory:
     async def _samples(self, since: float) -> AsyncGenerator[pb.HistoryPart, None]:
         part = pb.HistoryPart()
         size = 0
-        # List every subject, including individual pods.
         for subject in self.series.subjects(with_pods=True):
-            # Lets other tasks run if the current iteration of the event loop has spent its time budget.
             await yield_if_due()
             series = self.series.get(subject)
             if series is not None and series.newest >= since:
                 kind, namespace, name = subject
-                # Without an upper bound, `between` returns all samples from `since` on.
                 packed = series.between(since)
                 part.series.add(kind=kind, namespace=namespace, name=name, samples=packed)
                 size += len(packed) + _SERIES_OVERHEAD_BYTES

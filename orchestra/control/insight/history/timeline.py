@@ -1,8 +1,8 @@
 """Stores the "marks" of the dashboard's history: records of Events, changes, rollouts and failovers.
 
 A change is a client's creation, update or deletion of an object. A rollout mark says that a workload's
-rollout has begun or ended. A failover is the loss or return of a node, or the election of another control
-plane server as the leader. Times are seconds since the Unix epoch.
+rollout has begun or ended. A failover is the loss or return of a node, or the election of another master as
+the leader. Times are seconds since the Unix epoch.
 
 Marks are kept in memory, in several "rings": buffers of a fixed size that drop their oldest marks. Each
 category of marks has its own ring, so that a flood in one category does not push out the others. This module
@@ -33,7 +33,7 @@ def _ring_of(mark: pb.Mark) -> tuple[int, bool]:
         return mark.type, mark.warning
     if mark.type == pb.Mark.CHANGE:
         return mark.type, mark.user.startswith(SERVICE_ACCOUNT_PREFIX)
-    # The subject is the object that a mark is about. A change of the leader has none.
+    # A change of the leader has no subject.
     return mark.type, mark.type == pb.Mark.FAILOVER and mark.HasField("subject")
 
 
@@ -75,7 +75,7 @@ class Timeline:
             ring.drop(next(iter(ring.marks)))
 
     def expire(self, now: float) -> None:
-        """Drops the marks that are older than KEPT_SECONDS, which is a day."""
+        """Drops the marks that are older than KEPT_SECONDS."""
         for ring in self._rings.values():
             while ring.marks and next(iter(ring.marks.values()))[1] < now - KEPT_SECONDS:
                 ring.drop(next(iter(ring.marks)))

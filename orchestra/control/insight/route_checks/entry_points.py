@@ -1,16 +1,7 @@
 """Checks the cluster's entry points for requests: Ingresses, Gateways and the Gateway API's routes.
 
-The results are shown by the dashboard, and by the diagnostic commands `orchestra why` and `orchestra doctor`.
-The checks run in the same process as the controllers, and read objects from the same informers. They mostly
-repeat what a controller has found: they ask the Ingress controller for an Ingress's problems, and read those
-of the other kinds from their status conditions. `services.py` checks the backends.
-
-Each result is an `Observation`, whose state is BAD (requests fail), BUSY (a warning, or something still in
-progress) or IDLE (only a remark). `is_minor` marks a BUSY result that is harmless or will probably go away,
-for example in the first seconds (GRACE_NS) after an object was created. An Observation may also list the RBAC
-permissions that a user needs to see its text. `sentence("no port")` returns "No port."
-
-`content_of` returns a Gateway API object's fields, such as "spec" and "status", as a JSON dictionary.
+The checks mostly repeat what a controller has found: they ask the Ingress controller for an Ingress's
+problems, and read those of the other kinds from their status conditions. Backends are not checked here.
 """
 
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
@@ -52,7 +43,7 @@ from orchestra.pb import networking
 from orchestra.security.auth.model import Attributes
 from orchestra.store.informer import Informer
 
-# How long a missing address is normal. The nodes' HTTP proxy may have to be downloaded and started first.
+# How long a missing address is normal. The proxy may have to be downloaded and started first.
 _ADDRESS_GRACE_NS: Final = 60 * NS_PER_SECOND
 _MESSAGE_CHARS_MAX: Final = 1024
 # How many certificate statuses are read from an object's annotation, which users can write.
@@ -113,15 +104,11 @@ class EntryPointChecks:
     """One pass over the entry points. It caches results, so create a new one for each pass."""
 
     def __init__(self, sources: InsightSources, now_ns: int) -> None:
-        # `hub` is the server to which the nodes connect. It shares its informers with the controllers.
         self._informers = sources.hub.informers
-        # The in-memory state of Orchestra's Ingress and Gateway controllers, which are together called the
-        # "edge". It is None until they start, when the cluster first has an Ingress or the Gateway API CRDs.
+        # None until the cluster first has an Ingress or the Gateway API CRDs.
         self._edge = sources.edge()
-        # The informers of the Gateway API's objects, by the name of their kind, such as "Gateway".
         self._caches: Mapping[str, Informer] = {} if self._edge is None else self._edge.gateway_caches
         self._now_ns = now_ns
-        # The names of the IngressClasses whose Ingresses Orchestra serves. OWN_CLASS is the built-in one.
         self._served_classes = served_names(self._informers.of(kinds.INGRESS_CLASS).list())
         self._gateways: dict[ResourceRef, _CheckedGateway | None] = {}
 
@@ -132,8 +119,6 @@ class EntryPointChecks:
         for cache in caches:
             keys = [(namespace, name) for name in cache.names(namespace)] if namespace else cache.all_keys()
             for key in keys:
-                # A long pass must not block other tasks. This yields to the event loop if building API
-                # responses (`for_response`) has used up its time budget in the current loop iteration.
                 await yield_if_due(for_response=True)
                 if (obj := cache.get(*key)) is not None:
                     yield await self.check(obj)
@@ -179,8 +164,8 @@ class EntryPointChecks:
                     )
                 )
             return entry
-        # The controller reports the same problems in Events, so the right to list those (`listing`) is enough
-        # to see them.
+        # The controller reports the same problems in Events, so the right to list those is enough to see
+        # them.
         permissions = (listing(kinds.EVENT, name.namespace),)
         problems = () if self._edge is None else self._edge.ingress_problems((name.namespace, name.name))
         for reason, message in problems:
@@ -252,7 +237,6 @@ class EntryPointChecks:
         status = content.get("status", {})
         classes = self._caches.get(GATEWAY_CLASS)
         gateway_class = None if classes is None else classes.get("", spec["gatewayClassName"])
-        # CONTROLLER is the controllerName of Orchestra's own Gateway controller.
         is_ours = (
             gateway_class is not None and content_of(gateway_class)["spec"]["controllerName"] == CONTROLLER
         )
@@ -331,7 +315,6 @@ class EntryPointChecks:
             and _is_condition_true(gateway, status, "Programmed")
         ):
             for each in listener_spec["tls"]["certificateRefs"]:
-                # `load` returns a Secret's parsed certificate, or else a text that says why it has none.
                 found = self._edge.secrets.load(
                     each.get("namespace") or gateway.metadata.namespace, each["name"]
                 )
@@ -432,9 +415,8 @@ class EntryPointChecks:
         if _is_condition_true(route, status, "PartiallyInvalid"):
             yield Observation(pb.BAD, _condition_text(conditions["PartiallyInvalid"]))
         source = f"{entry.name.kind}/{entry.name.namespace}/{entry.name.name}"
-        # `table` is the routing table of all Ingresses and routes. `conflicts_of` returns the conflicts that
-        # this route has lost: an older route has a rule for the same requests, so this route's rule is not
-        # served. The condition Accepted is then still true, but its message describes the conflict.
+        # If the route has lost a conflict, the condition Accepted is still true, but its message describes
+        # the conflict.
         if self._edge is not None and "Accepted" in conditions and self._edge.table.conflicts_of(source):
             yield Observation(pb.BAD, _condition_text(conditions["Accepted"]))
 
@@ -486,7 +468,6 @@ def _gateway_faults(
 ) -> Iterator[Observation]:
     """Yields the faults of a Gateway that concern a route. `hosts` has the route's hosts at each listener."""
     name = gateway.entry.name
-    # To see these texts, a user needs the RBAC permission to list the objects of that kind in that namespace.
     permissions = (Attributes("list", GROUP, f"{name.kind.lower()}s", name.namespace),)
     for each in (*gateway.observations, *(it for listener in listeners for it in listener.observations)):
         yield replace(

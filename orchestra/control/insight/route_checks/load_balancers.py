@@ -1,7 +1,4 @@
-"""Checks whether a Service of the type LoadBalancer can be reached from outside. `services.py` calls it.
-
-This is part of the diagnosis behind the dashboard, `orchestra why` and `orchestra doctor`.
-"""
+"""Checks whether a Service of the type LoadBalancer can be reached from outside."""
 
 from collections.abc import Iterator
 

@@ -1,15 +1,8 @@
 """Periodically checks "sites" for faults: all Ingresses, Gateways, Gateway API routes and Services.
 
-`insight/publisher.py` runs the monitor on the leader (the control-plane process that runs the controllers)
-while a user watches the overview, the dashboard's summary of the cluster. A sweep is one pass over all these
-objects. It reads only the leader's informer caches, and asks the agents (the node daemons, like the kubelet)
-on which ports their pods listen. To limit its load, it yields to the event loop between objects, and is
-followed by a pause of twenty times its CPU time.
-
-An `Observation` is the result of one check. Its state BAD means that requests fail, and a lower `rank` is
-worse. Its `is_problem` is true for BAD, and for all but minor warnings. An entry point is an Ingress, a
-Gateway or a route. `InsightSources` bundles the parts of the control plane that the checks read. Its `hub` is
-the server to which the agents connect, which also holds the informers.
+The monitor runs while a user watches the overview. A sweep is one pass over all these objects. It reads only
+the leader's informers, and asks the agents on which ports their pods listen. To limit its load, it yields to
+the event loop between objects, and is followed by a pause of twenty times its CPU time.
 """
 
 import asyncio
@@ -117,7 +110,6 @@ class SiteMonitor:
         await wait_for_caches(informers)
         now_ns = self._clock.wall_ns()
         services = ServiceChecks(self._sources, self._sockets, now_ns)
-        # `pods_to_probe` returns a sample of a Service's ready pods, whose listening sockets the checks need.
         sampled_pods: set[PodId] = set()
         async for service in informers.of(kinds.SERVICE).iterate():
             sampled_pods.update(await services.pods_to_probe(service))
@@ -155,8 +147,7 @@ class SiteMonitor:
         bad: list[SiteProblem] = []
         warnings: list[SiteProblem] = []
         for namespace in sorted(found):
-            # Lets other tasks run. A user may be waiting for this sweep, so `for_response` charges it to the
-            # time budget of API responses, and not to the one that the controllers share.
+            # A user may be waiting for this sweep, so it is charged to the time budget of API responses.
             await yield_if_due(for_response=True)
             ordered = sorted(found[namespace], key=lambda it: (it.observation.state != pb.BAD, it.subject))
             kept = problems[namespace] = ordered[:_PROBLEMS_MAX]
@@ -180,8 +171,7 @@ async def _worst_problem(
     """
     worst = next((each for each in entry.observations if each.is_problem), None)
     culprit = None
-    # `is_ours` says that Orchestra's own HTTP proxy serves `entry`. Otherwise its backends are not checked,
-    # because another ingress controller may accept backends that name no real Service or port.
+    # Another ingress controller may accept backends that name no real Service or port.
     if not entry.is_ours:
         return None if worst is None else SiteProblem(entry.name, worst)
     for rule in entry.rules:

@@ -1,8 +1,6 @@
-"""Defines `Observation`, the result of each check of an Ingress, a Gateway, a Gateway's route or a Service.
+"""The result of each check of an Ingress, a Gateway, a Gateway's route or a Service.
 
-The checks in this package produce observations. The dashboard's overview shows them, and so do the commands
-`orchestra doctor`, which checks the cluster's health, and `orchestra why`, which explains one object's
-problems. Before an observation is shown, `redacted` removes the details that the user may not read.
+Before an observation is shown, `redacted` removes the details that the user may not read.
 """
 
 from collections.abc import Callable, Iterable
@@ -49,7 +47,6 @@ class Observation:
     # The message for the user, in whole sentences. It calls the checked object "it", not by its name.
     text: str
     # The RBAC permissions that a user needs to see the text and the advice, besides reading the object.
-    # Each `Attributes` is a verb, an API group, a resource and a namespace.
     required_permissions: tuple[Attributes, ...] = ()
     # How to fix the fault, and a shell command for that. Either may be "".
     advice: str = ""

@@ -1,11 +1,6 @@
-"""Checks whether NetworkPolicies let the nodes' HTTP proxy reach a pod.
+"""Checks whether NetworkPolicies let the proxy reach a pod.
 
-That proxy runs on the nodes, and serves Ingresses and the routes of the Gateway API. This module is part of
-the diagnosis of why requests through them fail, and `services.py` calls it for their backends. The policies
-are evaluated by `objects/traffic`, in which a `PolicyEvaluator` is a set of policies and namespaces, and a
-`TrafficEndpoint` is the source or the destination of a connection.
-
-NetworkPolicies treat the proxy as if it were a pod in kube-system (the constant SYSTEM).
+NetworkPolicies treat the proxy as if it were a pod in kube-system.
 """
 
 from functools import cached_property, partial
@@ -47,7 +42,6 @@ class ProxyPolicies:
 
     def __init__(self, sources: InsightSources) -> None:
         self._sources = sources
-        # The control plane's shared informers, which cache the cluster's objects by kind.
         self._informers = sources.hub.informers
         self._policies = self._informers.of(kinds.NETWORK_POLICY)
         # By namespace: an index that finds the policies which select a pod.
@@ -60,7 +54,6 @@ class ProxyPolicies:
         """
         namespace = pod.metadata.namespace
         names = sorted((await self._selections_of(namespace)).policy_names(pod))
-        # `own_addresses` is empty if the pod has finished, or uses its node's address.
         if not names or len(names) > _POLICIES_MAX or not own_addresses(pod):
             return None
         ip_version = 6 if ":" in address else 4
@@ -71,7 +64,6 @@ class ProxyPolicies:
         advice = _ADVICE
         # NetworkPolicies are additive, so they can be evaluated one at a time.
         for name in names:
-            # A diagnosis answers an API call. This yields once the loop's time budget for those is spent.
             await yield_if_due(for_response=True)
             if (policy := self._policies.get(namespace, name)) is None:
                 continue
@@ -80,8 +72,6 @@ class ProxyPolicies:
             verdict = await compute_in_thread_if(
                 is_large, partial(evaluator.verdict, connection), queue_name="insight"
             )
-            # ALLOWED: a rule of this policy admits the connection. DENIED: the policy isolates the pod, and
-            # none of its rules does. Any other reason means that the policy does not apply.
             if verdict.ingress.reason is Reason.ALLOWED:
                 return None
             if verdict.ingress.reason is Reason.DENIED:
@@ -91,10 +81,8 @@ class ProxyPolicies:
         if not isolating:
             return None
         which = "NetworkPolicy" if len(isolating) == 1 else "NetworkPolicies"
-        # A long list is cut short, as in `a, b, c and 7 more`.
         policy_names = abbreviated_list(isolating)
         text = f"No rule of the {which} {policy_names} lets the proxy reach port {port} of its pods."
-        # Only users who may list the namespace's NetworkPolicies see the text. BAD means that requests fail.
         may_list_policies = listing(kinds.NETWORK_POLICY, namespace)
         return Observation(pb.BAD, text, required_permissions=(may_list_policies,), advice=advice)
 
@@ -112,7 +100,6 @@ class ProxyPolicies:
 
         A node is needed because an ipBlock may allow the proxy by its address, which is in that CIDR.
         """
-        # The state of the Ingress and Gateway controllers, or None if the cluster has had no routes yet.
         edge = self._sources.edge()
         proxy_nodes = [] if edge is None else edge.proxies.selected_nodes
         for name in proxy_nodes:

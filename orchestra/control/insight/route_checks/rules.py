@@ -1,7 +1,6 @@
 """Converts the rules of Ingresses, HTTPRoutes and GRPCRoutes into one form, and matches them against a URL.
 
-The command `orchestra why URL` uses this to diagnose why requests to a URL fail. The rules are read from the
-API objects, and not from the routing table of the ingress proxies. That table lacks the rules of rejected
+The rules are read from the API objects, and not from the route table. That table lacks the rules of rejected
 objects, which the diagnosis has to find too.
 """
 
@@ -134,7 +133,6 @@ def rules_of_ingress(ingress: networking.Ingress) -> list[RouteRule]:
         for rule in ingress.spec.rules[:PATHS_MAX]:
             for path in rule.ingressRuleValue.http.paths:
                 kind = path_kind(path, settings, has_patterns=asks_for_patterns(path, settings))
-                # `prefix_of` drops a final "/*" from a path of the type ImplementationSpecific.
                 text = prefix_of(path) if kind is PathKind.PREFIX else path.path
                 yield RouteRule(
                     (rule.host, *settings.aliases),
@@ -236,7 +234,6 @@ def host_rank(rule_host: str, url_host: str, *, one_label: bool) -> int | None:
         return _URL_CHARS_MAX
     if rule_host and one_label and rule_host != f"*.{url_host.partition('.')[2]}":
         return None
-    # `covers` is true if `rule_host` is "" (all hosts), or a matching wildcard such as *.example.com.
     return len(rule_host) if covers(rule_host, url_host) else None
 
 

@@ -91,7 +91,6 @@ class ServiceChecks:
 
     def __init__(self, sources: InsightSources, sockets: SocketCache, now_ns: int) -> None:
         self._sources = sources
-        # `hub` is the leader's server for the node agents. Only its informers are needed here.
         self._informers = sources.hub.informers
         self._sockets = sockets
         self._policies = ProxyPolicies(sources)
@@ -113,11 +112,8 @@ class ServiceChecks:
         namespace = service.metadata.namespace
         pods = []
         if service.spec.selector and service.spec.type != "ExternalName":
-            # `selections` is an index of the pods that each label selector matches.
             names = self._sources.selections.names(namespace, selector_from_map(service.spec.selector))
             for name in list(islice(names, _PODS_MAX)):
-                # Yields to the event loop if its current iteration has run long. With `for_response`, this
-                # task has the priority of an API response, and does not queue behind the controllers.
                 await yield_if_due(for_response=True)
                 if (pod := self._informers.find(kinds.POD, namespace, name)) is not None:
                     pods.append((pod, health.of_pod(pod, self._now_ns)))
@@ -138,8 +134,6 @@ class ServiceChecks:
         # select a role, such as "replica", that no pod has yet.
         is_auxiliary = service.spec.clusterIP == "None" or bool(service.metadata.ownerReferences)
 
-        # Cause.SELECTOR means that the selector matches no pod, and Cause.TARGET_PORT that ready pods do not
-        # serve the targetPort. `is_problem` means that the state is BAD, or BUSY and not minor.
         def downgrade(each: Observation) -> Observation:
             may_be_unused = (each.cause is Cause.SELECTOR and not is_exposed) or (
                 each.cause is Cause.TARGET_PORT and (has_working_port or service.spec.clusterIP == "None")
@@ -240,7 +234,6 @@ class ServiceChecks:
         self, service: core.Service, port: core.ServicePort, pod: core.Pod
     ) -> Observation:
         """Explains why the EndpointSlices have ready pods, but not this port."""
-        # `is_declared` is true if the targetPort is a number, or the name of one of the pod's ports.
         if target_ports.is_declared(port, pod):
             return Observation(pb.BUSY, f"Its port {port.port} is about to get its endpoints.", is_minor=True)
         # The targetPort is a name that no ready pod has.
@@ -323,7 +316,6 @@ class ServiceChecks:
             return mistake
         which = "No running pod" if states else "No pod"
         text = f"{which} has the labels {selectors.labels_text(service.spec.selector)}, so it cannot answer."
-        # A pod in the state LEAVING is terminating.
         is_recent = (
             pb.LEAVING in states or self._now_ns < time_ns(service.metadata.creationTimestamp) + GRACE_NS
         )

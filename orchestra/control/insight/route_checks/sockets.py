@@ -1,9 +1,7 @@
-"""Asks the agents (the node daemons) on which TCP ports their pods listen, and caches the answers.
+"""Asks the agents on which TCP ports their pods listen, and caches the answers.
 
-Orchestra can explain why an Ingress or a Gateway route fails. As part of that, `services.py` checks whether a
-Service's pods listen on its targetPort. A container's `ports` are only a declaration: a server may listen on
-a port that is not declared, or fail to listen on one that is. So the check relies on the sockets in the pod's
-network namespace.
+A container's `ports` are only a declaration: a server may listen on a port that is not declared, or fail to
+listen on one that is. So the check of a targetPort relies on the sockets in the pod's network namespace.
 """
 
 import asyncio
@@ -22,8 +20,6 @@ NODES_MAX: Final = 128
 
 
 class PodId(NamedTuple):
-    """Identifies a pod by its node and its uid."""
-
     node: str
     uid: str
 
@@ -39,12 +35,7 @@ class PodSockets(NamedTuple):
 
 
 class SocketCache:
-    """The latest answer for each pod. Agents older than Orchestra 0.6.0 report no sockets.
-
-    `hub` has a "session", an open gRPC stream, with the agent of each connected node. Long loops call
-    `yield_if_due` so that they do not block the event loop. With `for_response=True` they are scheduled like
-    the work on an API response, and so do not wait behind the controllers' loops.
-    """
+    """The latest answer for each pod. Agents older than Orchestra 0.6.0 report no sockets."""
 
     def __init__(self, hub: AgentHub, clock: Clock) -> None:
         self._hub = hub
@@ -94,8 +85,7 @@ class SocketCache:
 
     async def _ask(self, session: AgentSession, pods: Sequence[PodId]) -> None:
         time_ns = self._clock.wall_ns()
-        # Agents report sockets through the same request as resource usage, hence `usage_queries`. The report
-        # is None if the agent does not answer in time.
+        # The report is None if the agent does not answer in time.
         report = await self._hub.usage_queries.ask_sockets(session, [pod.uid for pod in pods])
         answers = {} if report is None else {each.uid: each for each in report.sockets}
         for pod in pods:

@@ -1,21 +1,7 @@
 """Explains why a Service's port or its targetPort leads nowhere, and suggests a value that would work.
 
-This is part of the diagnosis of why an Ingress or a Gateway API route does not work, and `services.py` calls
-it. A "rule" is a rule of that Ingress or route. A pod is "probed" if its node has reported its listening
-sockets; this has nothing to do with readiness probes. `PodSockets.is_shared` means that the pod has no
-network namespace of its own, so that its `sockets` are those of the whole node. That is so with hostNetwork,
-and for all pods of a node that Orchestra runs without pod networking.
-
-Each result is an `Observation`, a finding about the Service that is shown to a user. Its arguments are:
-
-- a state: `pb.BAD` if requests fail, or `pb.BUSY`, which despite its name stands for any warning;
-- a text, which calls the Service "it";
-- the RBAC permissions that the user needs to see that text;
-- advice, and a command that carries it out;
-- `is_minor`, for a warning that will probably go away by itself;
-- `cause`, the category of the fault, and `pod`, the name of a pod that does not listen.
-
-`listing` returns the permission to list a kind, and `command` formats an `orchestra` command line.
+A pod is "probed" if its node has reported its listening sockets; this has nothing to do with readiness
+probes.
 """
 
 import json
@@ -58,7 +44,7 @@ class ProbedEndpoint(NamedTuple):
 
     @property
     def is_starting(self) -> bool:
-        """Whether a container had run for under GRACE_NS (10 s) when probed, and so might not listen yet."""
+        """Whether a container had run for under GRACE_NS when probed, and so might not listen yet."""
         statuses = (*self.pod.status.containerStatuses, *self.pod.status.initContainerStatuses)
         started_ns = max((time_ns(each.state.running.startedAt) for each in statuses), default=0)
         return self.pod_sockets.time_ns < started_ns + GRACE_NS

@@ -56,7 +56,7 @@ class ServiceWorkloads:
         # `candidates` may include workloads that do not match, so the selector is checked again below.
         for each in index.candidates(namespace, selector)[:_SELECTED_MAX]:
             await yield_if_due(for_response=True)
-            # `each.workload` is the object's Kind if that is a workload kind, as it always is in this index.
+            # `each.workload` is always set in this index.
             if not each.workload:
                 continue
             found = self._informers.find(
@@ -109,12 +109,10 @@ class ServiceWorkloads:
 
 def explain_no_pods(workloads: Sequence[RevisionedObject]) -> Observation:
     """Explains a Service whose selector matches these workloads, but matches no running or starting pod."""
-    # `wanted` is the workload's desired number of pods.
     workload = max(workloads, key=lambda each: (progress_of(each).wanted, waking_replicas(each)))
     name = ObjectName.of(workload)
     what = f"The {name.kind} {name.name}"
     permissions = (listing(kind_of(workload), name.namespace),)
-    # The message of a ReplicaFailure condition or an exceeded progress deadline, or "".
     if failure := health.failure_message(workload):
         text = f"{what} cannot create its pods. {sentence(failure)}"
         return Observation(pb.BAD, text, permissions, cause=Cause.UNREADY_PODS)
@@ -130,7 +128,6 @@ def explain_no_pods(workloads: Sequence[RevisionedObject]) -> Observation:
             cause=Cause.SCALED_TO_ZERO,
         )
     text = f"{what} is scaled to zero, so the Service cannot answer."
-    # This gives `orchestra scale KIND/NAME --replicas=1 -n NAMESPACE`.
     command_line = command("scale", name, "--replicas=1")
     return Observation(
         pb.IDLE,

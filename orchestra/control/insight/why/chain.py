@@ -1,19 +1,10 @@
 """Explains an unhealthy object by following it down to the causes, such as from a Deployment to a container.
 
-It reads the informers of the leader (the control plane server that runs the controllers), and answers the
-gRPC method Insight.Why for the web dashboard and the diagnostic commands `orchestra why` and `orchestra
-doctor`. This module covers workloads (including Jobs and CronJobs), pods, nodes and PersistentVolumeClaims.
-`route_chain.py` extends it to Services, Ingresses, Gateways and Gateway API routes.
+This module covers workloads (including Jobs and CronJobs), pods, nodes and PersistentVolumeClaims, and reads
+the leader's informers.
 
 An explanation is a tree, stored as a list of "steps" with their depth. A step has one object's state, some
-sentences, advice, and its Events. The states are WELL (healthy), BUSY (making progress), BAD (needs
-attention), IDLE (intentionally inactive), LEAVING (being deleted) and FAILED (a failed pod). A `pb.Mark` is
-an Event in the dashboard's format. A "finding" is a problem that `orchestra doctor` reports.
-
-The functions `health.of_*` return a tuple that begins with an object's `state` and a short `status` text such
-as "3 of 4 ready". `sentence` capitalizes a message and adds a full stop, `count_text` returns a text such as
-"2 pods", and `command` returns an `orchestra` command line for an object. "The caller" is the API user who
-has asked for the explanation.
+sentences, advice, and its Events. "The caller" is the API user who has asked for the explanation.
 """
 
 from collections import Counter, defaultdict
@@ -90,7 +81,7 @@ class CauseChain:
     ) -> None:
         self._objects = objects
         self._informers = informers
-        # Returns an object from the informers' caches, or None. It does not check the caller's permissions.
+        # It does not check the caller's permissions.
         self._find = informers.find
         self._permissions = permissions
         self._advise = advise
@@ -140,7 +131,6 @@ class CauseChain:
         )
 
     async def _add_step(self, obj: ApiObject, depth: int, state: pb.State.ValueType, text: str) -> pb.Step:
-        # `ref` is the protobuf message with the object's kind, namespace and name.
         step = pb.Step(depth=depth, ref=ObjectName.of(obj).ref, state=state, text=text.strip())
         self._steps.append(step)
         if state in _UNHEALTHY:
@@ -156,8 +146,6 @@ class CauseChain:
     async def _evaluate_pods(self, pods: Iterable[core.Pod]) -> PodsWithHealth:
         evaluated = []
         for pod in pods:
-            # Let other tasks run now and then, so that many pods do not block the event loop. With
-            # `for_response`, this shares a time limit per event loop iteration with other long API responses.
             await yield_if_due(for_response=True)
             evaluated.append((pod, health.of_pod(pod, self._now_ns)))
         return evaluated
@@ -241,7 +229,6 @@ class CauseChain:
             if node is not None and health.of_node(node).state == pb.BAD:
                 await self._explain_node(node, depth + 1)
         else:
-            # The pod's top-level workload, such as its Deployment, which the advice may suggest changing.
             workload = application_of_pod(pod, self._find)
             for each in container_steps(pod, workload, events):
                 each.depth = depth + 1
@@ -391,9 +378,7 @@ def _workload_text(obj: WorkloadOrCronJob, object_health: health.Health, ready: 
             return f"It has failed. {sentence(end.message or end.reason)}"
     if isinstance(obj, (batch.Job, batch.CronJob)) or object_health.state in (pb.IDLE, pb.LEAVING):
         return f"{object_health.status}."
-    # The desired number of pods.
     wanted = progress_of(obj).wanted
-    # The number of pods with the current template, or None if no pod has an older one.
     updated = health.updated_pods(obj)
     subject = (
         f"Revision {revision_of(obj)}" if isinstance(obj, apps.ReplicaSet) and revision_of(obj) else "It"
@@ -404,7 +389,6 @@ def _workload_text(obj: WorkloadOrCronJob, object_health: health.Health, ready: 
         sentences.append(f"A rollout has updated {updated}.")
     if isinstance(obj, apps.Deployment) and obj.spec.paused:
         sentences.append("It is paused.")
-    # The failure message is that of a ReplicaFailure condition or an exceeded progress deadline, or "".
     return " ".join((*sentences, sentence(health.failure_message(obj))))
 
 

@@ -1,13 +1,7 @@
 """Explains in sentences why a container is not ready, and suggests a command that helps. It does no I/O.
 
-`chain.py` calls it for the dashboard and `orchestra why`. A "step" is one entry of an explanation. Its state
-is BAD if the container needs attention, and BUSY if it is still starting. A `pb.Mark` is a summary of an
-Event, with its `reason` and its message as `text`. The "application" is the pod's top-level workload, which
-is the object that the suggested commands change.
-
-An `ObjectName` is an object's kind, namespace and name. Its property `ref` converts it to a protobuf message.
-`command("logs", name, "-c", "app")` returns a command line such as `orchestra logs pod/web -c app -n shop`.
-`sentence` capitalizes a message, and ends it with a full stop.
+A step is BAD if the container needs attention, and BUSY if it is still starting. The suggested commands
+change the pod's application.
 """
 
 import signal
@@ -171,7 +165,7 @@ def _explain_end(
 
 def _explain_oom_kill(step: pb.Step, pod: core.Pod, spec: core.Container, application: ObjectName) -> None:
     """Names the memory limits that can have caused the kill: the container's and the pod-level one."""
-    # `amounts_of` parses quantities, so both limits are in bytes. `amount_text` formats one, as in "512Mi".
+    # Both limits are in bytes.
     limit = amounts_of(spec.resources.limits).get("memory", 0)
     pod_limit = amounts_of(pod.spec.resources.limits).get("memory", 0)
     causes = []

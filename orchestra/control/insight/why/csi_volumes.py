@@ -1,8 +1,8 @@
 """Explains what a PersistentVolumeClaim, or a pod that uses it, waits for from a storage driver.
 
-`chain.py` calls these pure functions for the dashboard and `orchestra why`. They read the current objects and
-not Events, which expire. Each returns a step without `ref` and `depth`, or None if nothing is awaited. A step
-is BUSY while the driver is probably at work, and BAD if the user has to act.
+These pure functions read the current objects and not Events, which expire. Each returns a step without `ref`
+and `depth`, or None if nothing is awaited. A step is BUSY while the driver is probably at work, and BAD if
+the user has to act.
 """
 
 from collections.abc import Mapping, Sequence

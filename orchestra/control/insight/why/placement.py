@@ -1,12 +1,7 @@
-"""Gets the scheduling advice for a pod without a node, on the server side.
+"""Builds the step that says why no node takes a pod, and which changes would help.
 
-The gRPC service Insight explains why an object is in its state, as a list of steps (`pb.Step`). This module
-builds the step that says why no node takes a pod, and which changes would help.
-
-The command `orchestra why` finds that out by simulating the scheduler in its own process, and reads the
-cluster through a client. This module runs the same code (`orchestra.control.why`) inside the leading master
-(the control plane server that runs the controllers). It reads that master's object store, with the
-permissions of the current caller.
+It runs the scheduler simulation of `orchestra why` (`orchestra.control.why`) inside the leader, on the object
+store and with the permissions of the current caller.
 """
 
 import asyncio
@@ -67,7 +62,7 @@ class _StoreReader:
         return await asyncio.gather(*requests)
 
     async def get(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT:
-        # `listing` describes a list request: that permission is required even for a single object.
+        # The permission to list is required even for a single object.
         await self._require(listing(kind, namespace))
         return await self._objects.get(kind, namespace, name)
 
@@ -102,15 +97,11 @@ async def advise(
     reader = ClusterReader(_StoreReader(objects, usage, permissions), limit=LISTED_MAX)
     try:
         # `files` is empty because the pod comes from the cluster, and not from a manifest file.
-        # `may_write=False` restricts the simulation to read requests. `compute` runs CPU-intensive work in a
-        # thread, and all work in the queue "insight" runs one function at a time.
         (result,) = await explain_scheduling(
             reader, [pod], files={}, may_write=False, compute=partial(compute_in_thread, queue_name="insight")
         )
     except TooManyObjects:
         return None
-    # `hidden` has the kinds that the caller may not list. `answer` is the outcome of the simulation, and
-    # `is_stuck` means that the pod gets no node in it.
     if result.hidden or not result.answer.is_stuck:
         return None
     step = pb.Step(text=f"No node takes it: {describe_obstacle(result.answer)}.")

@@ -1,19 +1,6 @@
 """Explains why requests do or do not arrive: from a URL through its routing rules and Services to pods.
 
-It extends CauseChain (`chain.py`), which explains workloads and pods. One RouteChain is created for each
-question of the web dashboard and of the diagnostic commands `orchestra why` and `orchestra doctor`. The
-checks themselves are in `route_checks/`.
-
-An "entry" is an Ingress, a Gateway or a Gateway API route, such as an HTTPRoute. `entry.is_ours` is true if
-Orchestra's proxy serves it, and not another controller. An "observation" is the result of one check, with one
-of the states below. Its `is_problem` is true for BAD, and for BUSY unless the check has marked it as minor.
-
-An explanation is a tree, stored as a list of "steps" with their depth. A step's `ref` names its object. The
-states of a step are WELL (healthy), BUSY (making progress, or a warning), BAD (needs attention) and IDLE
-(only a note). The base class has the list, `_steps`, and `_find`, which gets an object from an informer.
-
-`yield_if_due` keeps long loops from blocking the event loop: it lets other tasks run once a time budget is
-used up. `for_response=True` selects the budget that is shared by all code that builds API responses.
+The checks themselves are in `route_checks/`. An "entry" is an `EntryPoint`.
 """
 
 import difflib
@@ -76,11 +63,6 @@ class RouteChain(CauseChain):
         permissions: CallerPermissions,
         advise: SchedulingAdvisor,
     ) -> None:
-        """`sources` are the parts of the control plane that the checks read.
-
-        `sources.hub` manages the connections to the node agents, and also has the informers. `advise` returns
-        the scheduler's reasons and advice for a pod without a node.
-        """
         super().__init__(objects, sources.hub.informers, permissions, advise)
         self._sockets = SocketCache(sources.hub, objects.clock)
         self._services = ServiceChecks(sources, self._sockets, self._now_ns)
@@ -123,9 +105,8 @@ class RouteChain(CauseChain):
                 candidates.append((entry, matches))
         if not candidates:
             raise NotFound(f'no Ingress or route that you may list has the host "{url.host}"')
-        # The most specific matching rule gets the request: the one with the highest `match.rank`, a tuple.
-        # But a rule may depend on something that is not evaluated here, such as a regular expression or a
-        # header, and then `is_certain` is false. So show the best certain match, and all matches that rank as
+        # The matching rule with the highest rank gets the request. But an uncertain match depends on
+        # something that is not evaluated here. So show the best certain match, and all matches that rank as
         # high or higher, since any of them could be the one.
         certain = [match.rank for _, matches in candidates for _, match in matches if match.is_certain]
         best = max(certain, default=())
@@ -152,7 +133,6 @@ class RouteChain(CauseChain):
         for service in services:
             await yield_if_due(for_response=True)
             pods.update(await self._services.pods_to_probe(service))
-        # ANSWER_SECONDS is the timeout of a query to a node.
         await self._sockets.refresh(pods, max_age_seconds=_SOCKETS_SECONDS, wait_seconds=ANSWER_SECONDS)
 
     async def _add_observations(
@@ -191,7 +171,6 @@ class RouteChain(CauseChain):
             (rule, backend, await self._services.check_backend(backend, is_proxied=entry.is_ours))
             for backend, rule in first_rules.items()
         ]
-        # An observation's rank is lowest for the worst one.
         return sorted(checked, key=lambda each: each[2].rank)
 
     async def _explain_entry(self, entry: EntryPoint, rules: Sequence[RouteRule], depth: int) -> None:
@@ -268,7 +247,6 @@ class RouteChain(CauseChain):
 
     def _add_closed_port(self, service: core.Service, observation: Observation, depth: int) -> None:
         """Adds steps for a pod and its container, if the observation is that its targetPort is closed."""
-        # `observation.pod` is that pod's name. It is empty for all other observations.
         name = observation.pod
         pod = self._find(kinds.POD, service.metadata.namespace, name) if name else None
         if pod is not None:

@@ -1,8 +1,7 @@
 """Explains the scheduler's decisions, and finds small changes that let a pod run. It does no I/O.
 
-This is the core of the command `orchestra why`, which tells a user why a pod is not scheduled, and of the web
-dashboard's advice. A change is one that the user could make, such as lowering the pod's resource requests.
-`orchestra.control.why` reads the cluster and calls this package. Start with `explanation`.
+A change is one that the user could make, such as lowering the pod's resource requests. Start with
+`explanation`.
 
     explanation               the whole explanation for a pod or a workload
     search                    tries changes in a simulation, and keeps the smallest ones that help

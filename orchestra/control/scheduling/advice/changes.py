@@ -1,15 +1,7 @@
 """Proposes changes that might make a node accept an unschedulable pod, for the advice of `orchestra why`.
 
-Each change addresses one RejectionReason. That has a `kind` such as "taint" or "resource", and a `key` that
-names the taint, resource, label requirement, port or topology key concerned. `search.py` combines the
-changes, and simulates them to see whether they help.
-
-The "subject" is the pod or workload that the user asks about. `subject.source` is its API object,
-`subject.placed` are its pods that have a node, and `subject.outdated` are its pods of an old revision.
-
-The "model" is a simulated copy of the cluster. It is built from `model.snapshot`, the objects of the real
-cluster, and `model.view.nodes` has the scheduler's state of each node. A "shape" has the fields of a pod that
-affect scheduling. `Usages` maps a pod's uid to its cpu and memory use.
+Each change addresses one RejectionReason. `search.py` combines the changes, and simulates them to see whether
+they help.
 """
 
 import shlex
@@ -93,13 +85,10 @@ def commands_of(
     lines = [change.command for change in changes if change.command]
     manual_note = ""
     edits = [change.edit for change in changes if change.edit]
-    # `subject.file` is the manifest file from which the subject was read, or "" if it is from the cluster.
     if subject.file:
         if edits or any(change.edit_subject for change in changes):
             manual_note = f"in {subject.file}"
     elif edits:
-        # `edit_command` returns () if the API forbids this update of a pod, or if the workload does not
-        # replace its pods when its template changes. `target_of` gives a name such as `deployment/web`.
         if words := edit_command(subject, edited(subject.source, edits)):
             lines.append(words)
         elif kind_of(subject.source) not in (POD, JOB):
@@ -110,7 +99,6 @@ def commands_of(
             manual_note = f"in the manifest of {target_of(subject.source)}, which has to be created again"
     # Omit `-n NAMESPACE` for the default namespace.
     lines = [words[:-2] if tuple(words[-2:]) == ("-n", namespace) else words for words in lines]
-    # `subject.flags` are the user's flags that select the cluster, such as --context.
     return [shlex.join(["orchestra", *words, *subject.flags]) for words in lines], manual_note
 
 
@@ -120,7 +108,6 @@ def changes_for_blocker(reason: RejectionReason) -> Iterator[ProposedChange]:
         text = "remove the scheduling gates, if what they wait for is done"
         yield ProposedChange(text, ChangeImpact.SETTING, edit=lambda spec: spec.ClearField("schedulingGates"))
     elif reason.kind == "scheduler":
-        # The pod's schedulerName names another scheduler than Orchestra's.
         text = f"set schedulerName to {SCHEDULER_NAME}"
         yield ProposedChange(
             text, ChangeImpact.SETTING, edit=lambda spec: setattr(spec, "schedulerName", SCHEDULER_NAME)
@@ -227,14 +214,12 @@ class ChangeProposer:
 
     def _volume_changes(self, node: str) -> Iterator[ProposedChange]:
         """Yields a move of the pod's volume to the node, if exactly one of its volumes is elsewhere."""
-        # The cluster's claims and volumes, or None if there is no information about any.
         storage = self._model.snapshot.storage
         if storage is None:
             return
         namespace = self._pod.metadata.namespace
         nodes = self._model.view.nodes
-        # Orchestra can move the volumes that it has provisioned between nodes. `claim_nodes` maps each of the
-        # pod's claims with such a volume to the node that has its data.
+        # Only the volumes that Orchestra has provisioned can be moved between nodes.
         elsewhere = {
             claim: source for claim, source in storage.claim_nodes(self._pod).items() if source != node
         }
@@ -247,8 +232,6 @@ class ChangeProposer:
                 f"move the data of the claim {claim} to {node}",
                 ChangeImpact.WIDE,
                 ("volume", "move", claim, "--to", node, "-n", namespace),
-                # `storage.moved` is a context manager inside which the volume appears to be on `node`.
-                # `during_trial` keeps it entered while one combination of changes is simulated.
                 edit_cluster=lambda model: model.during_trial(storage.moved(namespace, claim, node)),
             )
 
@@ -260,12 +243,10 @@ class ChangeProposer:
         resource = reason.key
         # The new request is a multiple of this step. Amounts are integers, such as millicores or bytes.
         step = REQUEST_STEPS.get(reason.key, 1)
-        # What the unschedulable pod requests, less what is free on the node.
         shortfall = reason.asked - reason.free
         # (margin above the usage, uid, index of the container with the largest request, new request, usage)
         options = []
         for pod in self._model.pods_on(node):
-            # `use.amount` is the pod's measured usage: the current one, or for memory the peak if known.
             use = measured_usage(resource, [pod], self._usages)
             is_mirror_pod = bool(mirrored_hash(pod))
             # A resize must keep the QoS class, so it cannot lower only the request of a Guaranteed pod.
@@ -288,12 +269,10 @@ class ChangeProposer:
         container.resources.requests[resource].string = lower
         changed = {"name": container.name, "resources": {"requests": {resource: lower}}}
         command = patch_command(resized, {"spec": {"containers": [changed]}}, "--subresource", "resize")
-        # The name has the resized pod's namespace as a prefix if the unschedulable pod is in another one.
         name = self._model.display_name(self._pod.metadata.namespace, uid)
         duration = " until it is replaced" if metadata.ownerReferences else ""
         # A LimitRange or a quota may refuse the new request.
         if not self._model.admission_refusal(resized):
-            # `use.verb_phrase` is a text such as "has used at most 90Mi".
             yield ProposedChange(
                 f"lower the {resource} request of the pod {name} on {node}, which {use.verb_phrase}, from "
                 f"{before} to {lower}{duration}",
@@ -367,7 +346,6 @@ def _drop_requirement(wanted: core.NodeSelectorRequirement, spec: core.PodSpec) 
 def _drop_host_port(formatted: str, spec: core.PodSpec) -> None:
     # With hostNetwork, every container port is a host port, so none can be dropped.
     if not spec.hostNetwork:
-        # The ports of regular containers and sidecars.
         for port in long_running_ports(spec):
             if f"{port.hostPort}/{port.protocol or 'TCP'}" == formatted:
                 port.ClearField("hostPort")

@@ -1,8 +1,7 @@
 """Builds the `orchestra` commands that `orchestra why` suggests for changing a pod's or a workload's spec.
 
-`orchestra why` can explain why a pod is not scheduled. A command is a tuple of arguments, without the
-program's name, in kubectl's syntax. `source` is always the API object that the user asks about: a pod or a
-workload. A `SchedulingSubject` holds that object together with its pods.
+A command is a tuple of arguments, without the program's name. `source` is always the API object that the user
+asks about: a pod or a workload.
 """
 
 import json
@@ -62,14 +61,12 @@ def edit_command(subject: SchedulingSubject, changed: "ObjectWithSpec") -> tuple
     if kind is POD:
         # With `original` equal to `current`, `three_way` returns a plain diff, as a strategic merge patch.
         patch = three_way(type(source), original=before, modified=after, current=before)
-        # `validate_update` returns the violations, so an empty result means that the API accepts the update.
         if not validate_update(changed, source):
             return patch_command(source, _without_element_order(patch))
         changes_only_requests = _set_resources_command(source, changed) != ()
         if changes_only_requests and not validate_update(changed, source, subresource="resize"):
             return patch_command(source, _without_element_order(patch), "--subresource", "resize")
         return ()
-    # `subject.rolls` is true if changing the template starts a rolling update.
     if not subject.rolls and kind is not CRON_JOB:
         return ()
     # A strategic merge patch identifies spread constraints by topologyKey, which is not always unique.
@@ -98,7 +95,6 @@ def _without_element_order(patch: Any) -> Any:
 
 def _set_resources_command(source: "ObjectWithSpec", changed: "ObjectWithSpec") -> tuple[str, ...]:
     """Returns a `set resources` command if the sole change is to one container's requests, or else ()."""
-    # The resources by container name. The pod-level resources have the key WHOLE_POD.
     old = resources_in(spec_of(source))
     new = resources_in(spec_of(changed))
     name = next((name for name in new if new[name] != old[name]), WHOLE_POD)
@@ -107,7 +103,6 @@ def _set_resources_command(source: "ObjectWithSpec", changed: "ObjectWithSpec") 
         or edited(source, [lambda spec: resources_in(spec)[name].CopyFrom(new[name])]) != changed
     ):
         return ()
-    # A Quantity's `string` is its text, such as "500m".
     changed_requests = (
         f"{key}={each.string}"
         for key, each in new[name].requests.items()

@@ -1,17 +1,9 @@
 """Explains where the pods of a workload would be scheduled, or why one gets no node and what would help.
 
-This is the entry point of the package. The code behind `orchestra why` calls `examine` and then `advise`.
+This is the entry point of the package: call `examine`, and then `advise`.
 
-The "subject" is the pod or workload that the user asks about, and its `source` is that API object. Its pods
-of the current template are `placed` (on a node) or `waiting` (in need of a node, and possibly not created
-yet). Those of older templates are `outdated`. A "shape" has the fields of a pod that affect scheduling.
-
-The "model" is a simulated copy of the cluster. Changes to it inside `with model.trial()` are undone at the
-end of the block. A pod is "stuck" if it gets no node in the simulation. The "nearest" node comes closest to
-fitting it, by `distance`: a lacking resource counts as the missing fraction, and any other reason as 1.
-
-A `RejectionReason` has a `kind`, such as "resource" or "taint", and a `key`: the resource or taint concerned.
-`Advice` is a combination of changes, such as a lower request or an added toleration, that help a stuck pod.
+A pod is "stuck" if it gets no node in the simulation. The "nearest" node comes closest to fitting it, by
+`distance`.
 """
 
 from collections.abc import Sequence
@@ -59,7 +51,6 @@ class SchedulingExplanation:
     """The explanation for a subject. All fields after `pod` describe that one pod."""
 
     subject: SchedulingSubject
-    # The simulation's `placements` of pods on nodes, and the first pod that is `stuck`, if there is one.
     outcome: SimulationResult
     # The pod that the user has named, or else the first that gets no node, or else the subject's first pod.
     pod: core.Pod
@@ -117,7 +108,6 @@ def examine(model: SimulatedCluster, subject: SchedulingSubject, uid: str = "") 
         else:
             # Repeat the simulation, but stop just before this pod, to see the nodes as it would find them.
             simulate(model, subject, until=pod)
-        # `obstacle` is why the pod's PersistentVolumeClaims allow no node at all, or "".
         shape, obstacle = model.shape(without_node(pod))
         holds = [] if pod.spec.nodeName else blocking_reasons(model, subject, pod, obstacle)
         explanation = SchedulingExplanation(
@@ -146,15 +136,10 @@ def advise(model: SimulatedCluster, explanation: SchedulingExplanation, usages: 
 
 
 def _explain_nodes(model: SimulatedCluster, pod: core.Pod, shape: PodShape) -> list[NodeExplanation]:
-    # `volume_nodes` is not empty if the pod's PersistentVolumeClaims restrict the nodes that it can run on.
     storage = model.snapshot.storage if shape.volume_nodes else None
-    # `storage` has the simulated claims and volumes. This gives (needed bytes, free bytes) for each node that
-    # lacks the disk space for the pod's claims.
     space = storage.shortages(model.view, pod) if storage else {}
-    # `model.view` is the scheduler's state of the nodes, and `model.cycle` runs its filters and scores on it.
     examiner = NodeExaminer(model.cycle, shape, partial(model.display_name, pod.metadata.namespace), space)
     scores = model.cycle.scores(shape)
-    # The candidates are all nodes, or only the node that the pod is pinned to, as a DaemonSet's pod is.
     nodes = [
         NodeExplanation(n.name, examiner.reasons(n), scores.get(n.name, {})) for n in examiner.candidates()
     ]
@@ -189,7 +174,6 @@ def _explain_preemption(
     if found is None:
         return "Preemption would not help, whatever the pod's priority."
     victims = [each.pod for each in found.victims]
-    # `display_name` returns a victim's name, with its namespace if that is not the namespace of `pod`.
     names = abbreviated_list(
         [model.display_name(pod.metadata.namespace, each.metadata.uid) for each in victims]
     )

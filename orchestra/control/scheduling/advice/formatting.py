@@ -1,7 +1,4 @@
-"""Formats resource amounts, counts and lists of names for explanations of why a pod is not scheduled.
-
-The command `orchestra why` and the web dashboard show these explanations.
-"""
+"""Formats resource amounts, counts and lists of names for explanations of why a pod is not scheduled."""
 
 from collections.abc import Sequence
 from typing import Final

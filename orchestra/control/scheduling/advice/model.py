@@ -1,9 +1,7 @@
 """A simulated copy of the cluster, on which `orchestra why` tries changes and then undoes them.
 
-That command explains why a pod gets no node, and suggests changes that would help. This module runs the
-scheduler's own algorithm (SchedulingCycle) on a ClusterView, the scheduler's record of the nodes and their
-pods. It builds that view from a snapshot of API objects. A "trial" is a `with` block whose changes are undone
-at its end. A "shape" has the fields of a pod that affect scheduling. A "claim" is a PersistentVolumeClaim.
+It runs the scheduler's own SchedulingCycle on a ClusterView that is built from a snapshot of API objects. A
+"trial" is a `with` block whose changes are undone at its end.
 """
 
 from collections import defaultdict
@@ -34,7 +32,7 @@ _BEFORE_ALL_DELETIONS_NS = 0
 
 
 class SimulatedStorage(Protocol):
-    """The claims and volumes of the simulated cluster. `control/why/storage.py` has the implementation.
+    """The claims and volumes of the simulated cluster.
 
     The methods that return a context manager make a change, and undo it on exit.
     """
@@ -100,7 +98,7 @@ class SimulatedCluster:
         for budget in snapshot.budgets:
             self.budgets[budget.metadata.namespace].append(budget)
         # Unlike Kubernetes' scheduler, ours keeps a pod that a NetworkPolicy selects off the nodes that
-        # cannot enforce NetworkPolicies. This finds the policies that select a pod.
+        # cannot enforce NetworkPolicies.
         self._selections = PolicySelections(snapshot.policies)
         # The simulated `status.used` of each of the snapshot's quotas, in the same order.
         self._quota_usage = [amounts.parse_amounts(quota.status.used) for quota in snapshot.quotas]

@@ -1,11 +1,7 @@
 """Describes why the scheduler's filters reject a node, with the amounts, taints, labels and pods involved.
 
 The filters return only kube-scheduler's short messages, such as "Insufficient cpu". NodeExaminer recognizes
-each message and adds the details. They appear in `orchestra why`, a command that explains why a pod is
-pending. The scheduler also records an Event on a pending pod, with the details for the "nearest" node: the
-one that comes closest to fitting.
-
-A `PodShape` is a summary of a pod for the scheduler: its requests, tolerations, node affinity and so on.
+each message and adds the details, for `orchestra why` and for a pending pod's Event about its nearest node.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -115,11 +111,10 @@ def requirement_text(wanted: core.NodeSelectorRequirement) -> str:
 class NodeExaminer:
     """Finds each node's reasons to reject one pod. It changes nothing, so it can use the scheduler's cache.
 
-    cycle: runs the scheduler's filters for a pod. `cycle.view` is the scheduler's cache of nodes and pods.
-    name_of: a function that returns the name of a pod by its uid. Pass None for a user who may see only this
-        pod. The reasons then omit other pods' names and selectors, and the values of node labels.
+    name_of: returns the name of a pod by its uid. Pass None for a user who may see only this pod. The reasons
+    then omit other pods' names and selectors, and the values of node labels.
     space: (needed bytes, free bytes) by node name, for the nodes that lack disk space for the pod's
-        PersistentVolumeClaims.
+    PersistentVolumeClaims.
     """
 
     def __init__(
@@ -174,7 +169,6 @@ class NodeExaminer:
         elif "free ports" in message:
             yield from self._ports(node)
         elif message in _RULE_KINDS or message.startswith(spreading.SKEWED):
-            # SKEWED is the message for unmet topology spread constraints.
             violations = self._cycle.violations(self._shape, node)
             yield from (self._rule(each) for each in violations if each.exclusion.reason == message)
 
@@ -221,7 +215,6 @@ class NodeExaminer:
             yield RejectionReason("label", text, formatted)
 
     def _ports(self, node: NodeView) -> Iterator[RejectionReason]:
-        # `conflicts` yields the host ports of its first argument that collide with one of its second.
         ports = list(islice(conflicts(self._shape.host_ports, node.host_ports), _REASONS_MAX))
         pods = self._view.pods_on(node.name)
         taken_by = {uid: set(conflicts(ports, other.host_ports)) for uid, other in pods.items()}
@@ -238,14 +231,6 @@ class NodeExaminer:
 
     def _rule(self, violation: RuleViolation) -> RejectionReason:
         """Describes a violated affinity, anti-affinity or spread rule."""
-        # violation.exclusion: a filter's record of a rule that rejects nodes. It has:
-        #   .rule: the affinity term or spread constraint, or None if a selector is invalid. Its `key` is the
-        #       topologyKey, and its `scope.selector` is the labelSelector.
-        #   .reason: the filter's message.
-        #   .min_count: for a spread constraint, the number of matching pods in the emptiest domain.
-        # violation.domain: the node's value of the rule's topology key, or None if it lacks that label.
-        # violation.count: the number of pods in that domain that match the labelSelector.
-        # violation.pods: the uids of the first few of those pods.
         exclusion = violation.exclusion
         rule = violation.exclusion.rule
         names = self._names(violation.pods)

@@ -1,9 +1,6 @@
 """Helpers for the advice to lower an unschedulable pod's requests: measured usage, and edits of requests.
 
-The diagnostic command `orchestra why` shows this advice, which `search.py` and `changes.py` compute. An
-*amount* is a quantity as an integer: cpu in millicores, and memory in bytes. `amounts_of` converts quantities
-to amounts, and `amount_text` formats an amount as a quantity. An *edit* (`SpecEdit`) is a function that
-changes a pod's spec in place.
+An *amount* is a quantity as an integer: cpu in millicores, and memory in bytes.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -48,7 +45,6 @@ class MeasuredUsage:
     @property
     def text(self) -> str:
         """A clause about a workload, such as `its 2 running replicas have used at most 90Mi`."""
-        # `count_text` returns "2 running replicas" or "1 running replica".
         replicas = count_text(self.pods, noun="running replica").removeprefix("1 ")
         return f"its {replicas} {self.verb_phrase}"
 

@@ -1,22 +1,9 @@
 """Searches for the least disruptive changes that let more pods of a workload be scheduled.
 
-The function `explanation.advise` runs it for the command `orchestra why`, which explains why a pod gets no
-node. Every combination of changes is checked by simulating the scheduler, so only advice that works is
-reported.
+Every combination of changes is checked by simulating the scheduler, so only advice that works is reported.
 
-- The "subject" is the pod or workload that the user asks about. Its `source` is the API object, and its
-  `file` is the manifest that the object comes from, or "" if it comes from the cluster. Its current pods are
-  `placed` (on a node) or `waiting` (for a node). The pods of its old revisions are `outdated`.
-- The "model" is a simulated copy of the cluster. Changes to it inside `with model.trial()` are undone at the
-  end of the block.
-- The "stuck" pod is the first that gets no node.
-- A `ProposedChange` has a text for the user, an impact (a number for how disruptive it is), the arguments of
-  a command that makes it (if any), and a function that simulates it. That function is `edit` for the pods'
-  spec, `edit_cluster` for the model, or `edit_subject` for the workload's replicas or rollout strategy.
-- An "amount" is a resource quantity as an integer: millicores for CPU, otherwise bytes or a count.
-- `Usages` has the measured resource usage of running pods, by uid.
-- A "cap" is an upper limit to which the requests of the pod's containers are lowered. It is a multiple of the
-  resource's entry in REQUEST_STEPS, which lists the resources whose requests may be lowered.
+A "cap" is an upper limit to which the requests of the pod's containers are lowered. It is a multiple of the
+resource's entry in REQUEST_STEPS.
 """
 
 from bisect import bisect_left
@@ -131,9 +118,8 @@ class AdviceSearch:
     def _rank(self, advice: Advice) -> tuple[bool, int, int, int]:
         """Returns a sort key: advice that places all pods first, then the least disruptive."""
         outcome = advice.outcome
-        # `placements` has the pods that the simulation has placed, and `victims` the pods that each preempts.
         victims = sum(len(each.victims) for each in outcome.placements)
-        # Preemption adds as much impact as a change that affects other pods (WIDE).
+        # Preemption adds as much impact as a change that affects other pods.
         impact = advice.impact + ChangeImpact.WIDE if victims else advice.impact
         return outcome.stuck is not None, impact, -outcome.placed, victims
 
@@ -148,7 +134,6 @@ class AdviceSearch:
         with self._model.trial():
             # Place only the pods that come before the stuck pod, so that the model is as that pod saw it.
             simulate(self._model, self._subject, until=self._pod)
-            # The shape holds the properties of the pod that matter for scheduling.
             shape, _volume_problem = self._model.shape(self._pod)
             proposer = ChangeProposer(self._model, self._subject, self._pod, shape, self._usages)
             for node, reasons in nearest.items():
@@ -156,7 +141,6 @@ class AdviceSearch:
                 options: list[list[ProposedChange | str]] = []
                 for reason in reasons:
                     alternatives: list[ProposedChange | str] = []
-                    # If the node lacks a resource, `reason.key` is the name of that resource.
                     if reason.kind == "resource" and reason.key in REQUEST_STEPS:
                         alternatives.append(reason.key)
                     alternatives += self._applicable(proposer.changes(reason, node))
@@ -226,7 +210,6 @@ class AdviceSearch:
 
         The pod-level request (`spec.resources`) is under the key WHOLE_POD, which is "". It is 0 if unset.
         """
-        # `spec_of` returns the pod spec as the user wrote it.
         names = resources_in(spec_of(self._subject.source)).keys()
         return requests_in(self._pod.spec, resource, names)
 
@@ -236,11 +219,8 @@ class AdviceSearch:
         spec = self._pod.spec
         step = REQUEST_STEPS[resource]
         use = measured_usage(resource, (*self._subject.placed, *self._subject.outdated), self._usages)
-        # `use.amount` is the highest usage among these pods: their peak so far if `is_peak`, else the current
-        # usage.
         floor = use.amount if use else 0
         if use is None or not use.is_peak:
-            # `pod_amounts` returns the requests of the whole pod, as the scheduler counts them.
             floor = max(floor, int(pod_amounts(spec)[resource] * _SHARE_MIN))
         caps = range(step, max(requested.values()), step)
         first = bisect_left(
@@ -279,7 +259,6 @@ class AdviceSearch:
         running = sum(bool(pod.spec.nodeName) for pod in (*subject.placed, *subject.outdated))
         # One more than the number of replicas that lack a node.
         count = max(0, subject.replicas - running) + 1
-        # `subject.unavailable` is the current maxUnavailable.
         if kind_of(source) is DEPLOYMENT and running and count > subject.unavailable:
             patch = {"spec": {"strategy": {"rollingUpdate": {"maxUnavailable": count}}}}
             yield ProposedChange(
@@ -299,7 +278,6 @@ class AdviceSearch:
             and not subject.outdated
             and not subject.is_autoscaled
         ):
-            # The target has the form `deployment/web`.
             words = ("scale", target_of(source), f"--replicas={count}", "-n", source.metadata.namespace)
             yield ProposedChange(
                 f"scale to {count_text(count, 'replica')}",
@@ -332,7 +310,6 @@ class AdviceSearch:
             for number in range(1, count + 1):
                 name = f"new-node-{number}"
                 node = core.Node(metadata=meta.ObjectMeta(name=name, labels=template_node.metadata.labels))
-                # HOSTNAME is the label kubernetes.io/hostname.
                 node.metadata.labels[HOSTNAME] = name
                 node.metadata.annotations.update(template_node.metadata.annotations)
                 node.spec.podCIDRs.extend(template_node.spec.podCIDRs)

@@ -1,11 +1,4 @@
-"""Simulates scheduling the pods of a workload one after the other, including preemption and rollouts.
-
-`explanation.py` and `search.py` use it for `orchestra why`, the command that explains why pods are not
-scheduled. The "subject" is the pod or workload that the user asks about. The "model" is a simulated copy of
-the cluster, and its `view` records which pod is on which node. A "trial" is a `with` block whose changes to
-the model are undone. A "shape" has the fields of a pod that affect scheduling. A "draft" is a pod that does
-not exist yet.
-"""
+"""Simulates scheduling the pods of a workload one after the other, including preemption and rollouts."""
 
 from collections.abc import Container, Sequence
 from dataclasses import dataclass, field
@@ -41,8 +34,6 @@ class Placement:
 
 @dataclass(slots=True)
 class SimulationResult:
-    """The result of simulating a subject."""
-
     # The number of the subject's pods that have a node in the end, including those that had one before.
     placed: int
     # The pods that the simulation has placed.
@@ -60,10 +51,8 @@ def blocking_reasons(
     """
     found = []
     spec = pod.spec
-    # `subject.refusal` is why admission refuses to create the subject's pods, or "".
     refusal = subject.refusal if is_draft(pod) else ""
     if not refusal:
-        # This checks the pod against the model's LimitRanges and ResourceQuotas.
         refusal = model.admission_refusal(pod)
     if refusal:
         found.append(RejectionReason("admission", f"admission refuses the pod: {refusal}"))
@@ -96,7 +85,7 @@ def preempt(
         """Returns the possible victims on a node, each with the PodDisruptionBudgets that select it."""
         found = []
         for each in model.pods_on(node):
-            # `mirrored_hash` is set only on the mirror of a static pod, which cannot be preempted.
+            # A static pod cannot be preempted.
             if each.spec.priority >= priority or mirrored_hash(each) or each.metadata.uid in spared:
                 continue
             if occupant_shape := model.view.placed_shape(each.metadata.uid):
@@ -107,7 +96,6 @@ def preempt(
                 found.append(preemption.make_occupant(each, occupant_shape, budgets, is_bound=is_bound))
         return found
 
-    # No placed pod has a priority below `lowest_priority`.
     if priority <= model.lowest_priority:
         return None
     return preemption.choose_preemption(model.cycle, shape, occupants, pod.status.nominatedNodeName)
@@ -120,10 +108,7 @@ def simulate(
 
     With `until`, it stops just before it would schedule that pod.
     """
-    # `subject.placed` has the pods that match the subject's current template and already have a node.
     outcome = SimulationResult(len(subject.placed))
-    # A step is one pod that needs a node. In a rollout, `step.before` has the uids of the old pods that are
-    # deleted before it is placed, and `step.after` of those that are deleted afterwards.
     for step in subject.steps():
         uid = step.pod.metadata.uid
         for leaving in step.before:
@@ -139,8 +124,8 @@ def simulate(
             outcome.placements.append(placement)
             continue
         outcome.stuck = outcome.stuck or step.pod
-        # BY_NODE is a DaemonSet's order, in which each node's pod is replaced independently of the others.
-        # For any other workload, the first stuck pod ends the simulation.
+        # A DaemonSet's pods are replaced independently of each other. For any other workload, the first stuck
+        # pod ends the simulation.
         if subject.order is not ReplacementOrder.BY_NODE:
             break
     return outcome
@@ -152,7 +137,6 @@ def _place(model: SimulatedCluster, subject: SchedulingSubject, step: PlacementS
     shape, obstacle = model.shape(pod)
     if blocking_reasons(model, subject, pod, obstacle):
         return None
-    # `model.cycle` is the scheduling cycle, which filters and scores the nodes.
     node = model.cycle.choose(shape).node
     if node is None:
         found = (
@@ -162,10 +146,8 @@ def _place(model: SimulatedCluster, subject: SchedulingSubject, step: PlacementS
             return None
         node = found.node
         for uid in [victim.pod.metadata.uid for victim in found.victims]:
-            # The name includes the victim's namespace only if it differs from this pod's.
             victims.append(model.display_name(pod.metadata.namespace, uid))
             model.set_pod(uid, pod=None)
-    # `snapshot.storage` simulates the cluster's volumes and their free space.
     if model.snapshot.storage is not None and claim_names(pod):
         # Until the trial ends, the pod's unbound PersistentVolumeClaims take up disk space on this node.
         storage_reservation = model.snapshot.storage.used_by(model.view, pod, node)

@@ -1,9 +1,8 @@
 """The "subject" of `orchestra why`: the pod or workload that the user asks about, with its pods.
 
-That command explains why a pod gets no node, and which change would help. `orchestra.control.why` builds a
-subject from the cluster or from a manifest, and `simulation.py` schedules its pods in the order of `steps`,
-which imitates the workload's controller. A "draft" is a pod or a PersistentVolumeClaim that does not exist
-yet, and was built from a template for the simulation. A pod "leaves" when the rollout deletes it.
+A subject comes from the cluster or from a manifest. The simulation schedules its pods in the order of
+`steps`, which imitates the workload's controller. A "draft" is a pod or a PersistentVolumeClaim that does not
+exist yet, and was built from a template for the simulation. A pod "leaves" when the rollout deletes it.
 """
 
 from collections.abc import Callable, Iterator, Sequence

@@ -1,11 +1,10 @@
 """The scheduling cycle: chooses the best node for a pod by running the filter and score plugins.
 
-The scheduler uses it to place pods. The rebalancer (which moves running pods), the node autoscaler and
-`orchestra why` (which explains why a pod is pending) use it to simulate that. Unlike kube-scheduler it does
-not iterate over nodes, because filters and scores return cached bitmasks of nodes (NodeSet). Each node has a
-number, which is its position in these masks, and `node.bit` is the mask of that node alone.
+Unlike kube-scheduler it does not iterate over nodes, because filters and scores return cached bitmasks of
+nodes (NodeSet). Each node has a number, which is its position in these masks, and `node.bit` is the mask of
+that node alone.
 
-A "shape" (PodShape) has the fields of a pod that affect scheduling. There are three kinds of filters:
+There are three kinds of filters:
 
 - Node filters read only the Node object. A check that the node can reach the pod's volumes follows them.
 - Inter-pod filters check affinity and topology spread. For each rule they return an Exclusion, which has the
@@ -137,12 +136,9 @@ class SchedulingCycle:
                 if reason != affinity.REJECTION_REASON:
                     by_reason = {affinity.REJECTION_REASON: nodes.all ^ node.bit, reason: node.bit}
         else:
-            # `partition` groups the nodes by their rejection reason, and caches the result under `key`. So
-            # the key must have every field of the shape that a node filter reads. Orchestra's nodes differ in
-            # their abilities, so it has more node filters than Kubernetes. They read these fields:
-            # - `isolation`: the features that the pod needs from the container runtime, such as "privileged".
-            # - `needs_pod_network`: set if the pod cannot run on a node that gives pods no IPs of their own.
-            # - `policy`: the name of a NetworkPolicy that selects the pod. Not every node can enforce one.
+            # The result is cached under `key`, so the key must have every field of the shape that a node
+            # filter reads. `isolation`, `needs_pod_network` and `policy` are read by the node filters that
+            # only Orchestra has.
             needs = shape.isolation, shape.needs_pod_network, shape.policy
             key = "node filters", shape.node_selector, shape.affinity_bytes, shape.tolerations, needs
             by_reason = nodes.partition(key, partial(_node_filter_reason, shape))
@@ -157,15 +153,14 @@ class SchedulingCycle:
     def potential_nodes(self, shape: PodShape) -> NodeSet:
         """Returns the nodes for preemption to try. It omits those where evicting pods cannot help."""
         nodes = self._nodes_by_reason(shape).get(None, 0)
-        # An exclusion is resolvable if evicting pods may lift it.
         return nodes & ~union(
             exclusion.nodes for exclusion in self.exclusions(shape) if not exclusion.is_resolvable
         )
 
     def exclusions(self, shape: PodShape) -> list[Exclusion]:
         """Returns the affinity and spread rules that exclude at least one node."""
-        # `shape.rules` are the pod's own affinity and spread rules. Without any, only the affinity and
-        # anti-affinity terms of the pods that are already placed (`has_terms`) can affect it.
+        # Without rules of its own, a pod is affected only by the affinity and anti-affinity terms of placed
+        # pods.
         if shape.rules is NO_RULES and not self.view.topology.has_terms:
             return []
         return [
@@ -181,7 +176,6 @@ class SchedulingCycle:
         if nodes:
             for exclusion in self.exclusions(shape):
                 nodes &= ~exclusion.nodes
-        # `full` has the nodes that are already known to lack room for the pod.
         if capacity.full:
             nodes &= ~capacity.full
         return Candidates(self.view, shape, nodes, capacity.find_node)
@@ -229,15 +223,13 @@ class SchedulingCycle:
         found = []
         for exclusion in self.exclusions(shape):
             if exclusion.nodes & node.bit:
-                # For each topology domain, such as a zone, `counter` has the number of pods that match the
-                # rule's selector, `counter.query`. There is no counter if the pod has an invalid selector.
+                # There is no counter if the pod has an invalid selector.
                 counter = exclusion.counter
                 topology_key = exclusion.key
                 domain = node.labels.get(topology_key)
                 if counter is None or not counter.count_at(node):
                     found.append(RuleViolation(exclusion, domain, 0, ()))
                     continue
-                # `nodes_with_pods_near` yields the nodes in the same domain that have matching pods.
                 uids = (
                     uid
                     for node_in_domain in counter.nodes_with_pods_near(node)

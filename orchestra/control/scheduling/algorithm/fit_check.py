@@ -1,11 +1,7 @@
 """Checks with the scheduler's filters whether a set of pods would fit on a given node together.
 
 Unlike Kubernetes, Orchestra can move a local PersistentVolume to another node, and the volume's pods have to
-follow. The controller that moves volumes calls this check, through `Scheduler.why_unplaced`, to choose the
-target node.
-
-A "shape" has the fields of a pod that affect scheduling, and a ClusterView has nodes and the pods on them.
-A SchedulingCycle runs the scheduler's plugins against one ClusterView.
+follow. This check helps to choose the target node.
 """
 
 from collections.abc import Sequence
@@ -30,8 +26,6 @@ def why_unplaced(
     """Returns the name of a pod that would not fit on `node` and the reason, or "" if all `pods` fit.
 
     present: the pods that are on the node now. One is ignored if each of `pods` could preempt it.
-    policies: finds the NetworkPolicies that select a pod. In Orchestra, a pod that a NetworkPolicy selects
-        fits only on a node that can enforce NetworkPolicies.
     cluster: a cycle whose ClusterView has all nodes. Without it, pod affinity and spread are not checked.
     """
     # Terminating pods need no room, and are left out. But if all of `pods` are terminating, they are checked
@@ -50,7 +44,6 @@ def why_unplaced(
         ):
             view.place(pod.metadata.uid, name, shape_of(pod))
     for pod in to_place:
-        # The name of one policy that selects the pod, or "".
         policy_name = "" if policies is None else policies.first_of(pod)
         # Pod affinity and spread depend on other nodes, which `view` lacks. `_why_excluded` checks them.
         shape = without_inter_pod_rules(shape_of(pod, policy_name))
@@ -75,8 +68,6 @@ def _why_excluded(
         remaining = [(pod.metadata.name, replace(shape_of(pod), is_terminating=False)) for pod in to_place]
         while remaining:
             # A pod may have an affinity to another one of these, so any pod that fits is added next.
-            # `exclusions` returns the affinity and spread constraints that forbid a node. `each.nodes` is a
-            # bitmask of the forbidden nodes, in which `target.bit` stands for the target node.
             reasons = [
                 next((each.reason for each in cycle.exclusions(shape) if each.nodes & target.bit), "")
                 for _, shape in remaining

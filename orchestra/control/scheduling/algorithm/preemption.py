@@ -1,20 +1,6 @@
 """Chooses a node and the lower-priority pods to evict from it, so that a pending pod fits.
 
-This follows kube-scheduler's DefaultPreemption; see Kubernetes, "Pod Priority and Preemption". The scheduler
-evicts the chosen pods. The command `orchestra why`, which explains why a pod is pending, only reports them.
-
-- A "shape" has the fields of a pod that affect scheduling.
-- A set of nodes is a bitmask, in which each node has its own `bit`.
-- The "view" is the scheduler's model of the cluster. Its `count` and a node's `count_pod` add a pod to the
-  totals (sign=1) or subtract it (sign=-1). `view.without` subtracts pods during a `with` block.
-- The "cycle" runs the scheduler's filters on the view. Its `potential_nodes` are the nodes where evicting
-  pods might help. `fits_beside_pods` runs the filters for capacity, affinity and spread on one node.
-- An "exclusion" says which `nodes` one affinity, anti-affinity or spread rule forbids for the pending pod.
-  Such a rule selects other pods, such as those with app=web. `counter` counts them in each topology domain,
-  and `counter.query` is the selector. If the selector is invalid, `counter` is None. `is_resolvable` is False
-  if no eviction can satisfy the rule.
-- A "budget" is a PodDisruptionBudget.
-- `Steps` is a generator that yields wherever its work may be paused. `finish` runs it and returns its result.
+This follows kube-scheduler's DefaultPreemption; see Kubernetes, "Pod Priority and Preemption".
 """
 
 from collections import Counter
@@ -157,8 +143,7 @@ def _select_victims_on_node(
     important first. The rest are the victims.
     """
     view = cycle.view
-    # For each required pod affinity term, the label selector and namespaces ("scope") of the pods that the
-    # pending pod must be near. Anti-affinity terms have a negative weight.
+    # The scopes of the pods that the pending pod must be near. Anti-affinity terms have a negative weight.
     affinity_scopes = [term.scope for term in shape.rules.terms if term.is_required and term.weight > 0]
     # The selector of each rule that excludes this node must match an occupant, or no eviction can help.
     queries = [

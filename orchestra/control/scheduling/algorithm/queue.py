@@ -96,8 +96,8 @@ class SchedulingQueue:
         if self._entries.pop(key, None) is None:
             return
         self._unschedulable.pop(key, None)
-        # With several control plane servers, only one schedules pods. The others fill their queues too, but
-        # never call `pop`, so items with an old stamp have to be purged here.
+        # Only the leader schedules pods. The other masters fill their queues too, but never call `pop`, so
+        # items with an old stamp have to be purged here.
         if len(self._active) > 2 * len(self._entries) + 64:
             self._active = [item for item in self._active if self._is_current(*item[2:])]
             heapq.heapify(self._active)
@@ -215,7 +215,6 @@ class SchedulingQueue:
             else:
                 # Its retry is already set for the end of its back-off, so the rate limit need not count it.
                 continue
-            # `spend` counts this retry against the rate limit, and returns how long the next one has to wait.
             self._next_retry_ns = now_ns + self._retry_limiter.spend(now_ns)
 
     def retry(self, key: str) -> None:

@@ -1,8 +1,7 @@
 """Finds pods that the scheduler would place better if they were recreated, like Kubernetes' descheduler.
 
-The rebalancing controller and the command `orchestra rebalance` carry out the result. A "move" is the
-eviction of one pod whose replacement is expected on a better node. A move is planned for one of these
-reasons:
+A "move" is the eviction of one pod whose replacement is expected on a better node. A move is planned for one
+of these reasons:
 
 1. The pod violates a required spread or anti-affinity rule where it is.
 2. The pod is spread better. Each of its spread and anti-affinity rules counts the matching pods in a node's
@@ -11,11 +10,6 @@ reasons:
 4. The number of siblings is equal too, and the new node is clearly less loaded.
 
 Every move has to be a strict improvement of one of these kinds, so that pods do not move back and forth.
-
-A "shape" has the fields of a pod that affect scheduling, and a "counter" counts pods by topology domain. The
-"view" is a model of the nodes and their pods, and a `SchedulingCycle` runs the scheduler's filters and scores
-on it. Sets of nodes are bitmasks, in which each node has its `bit`. A `Workload` is a pod controller
-(`owner`), such as a ReplicaSet, together with its pods.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -77,8 +71,8 @@ class Move:
 def rebooting_node(nodes: Iterable[core.Node]) -> str:
     """Returns the name of a node that Orchestra is rebooting, or "".
 
-    A reboot is UNDER_WAY from the node's drain until the evicted workloads are ready again. Rebalancing
-    pauses during that time, because the reboot moves pods too.
+    Rebalancing pauses from the node's drain until the evicted workloads are ready again, because the reboot
+    moves pods too.
     """
     for node in nodes:
         reboot = reboot_of(node)
@@ -112,8 +106,6 @@ def plan_moves(
         yield None
     for pod in pods:
         if pod.status.phase not in FINISHED:
-            # In Orchestra, a pod that a NetworkPolicy selects is scheduled only to nodes that can enforce
-            # policies. `first_of` returns the name of the first policy that selects the pod, or "".
             shape = shape_of(pod, selections.first_of(pod))
             view.place(pod.metadata.uid, pod.spec.nodeName, shape)
             owned.setdefault(shape.owner, []).append(pod.SerializeToString())
@@ -137,7 +129,6 @@ def _movable_pods(
     spec = workload.owner.spec.template.spec
     if spec.nodeName or not is_for_this_scheduler(spec):
         return []
-    # A workload can spare a pod if it has several replicas, and all of them are ready.
     if not workload.can_spare_one:
         return []
     protected = {
@@ -201,15 +192,13 @@ def _rule_counters(view: ClusterView, shape: PodShape) -> list[DomainCounter]:
         for is_required in (True, False)
         for _, _, counter in spread_counters(view, shape, is_required=is_required)
     ]
-    # `terms` has the pod's affinity terms (positive `weight`) and anti-affinity terms (negative `weight`). A
-    # term's `scope` says which pods it matches, and `key` is its topologyKey.
+    # Anti-affinity terms have a negative `weight`.
     found += [
         view.topology.counter(PodQuery((term.scope,)), term.key)
         for term in shape.rules.terms
         if term.weight < 0
     ]
-    # By default, the scheduler spreads siblings over the zones. `spreads_by_zone` is false if the pod's own
-    # rules replace that default. EACH_ZONE makes the counter count per zone instead of per node.
+    # By default, the scheduler spreads siblings over the zones, unless the pod's own rules replace that.
     return [*found, sibling_counter(view, shape, EACH_ZONE)] if spreads_by_zone(view, shape) else found
 
 
@@ -219,7 +208,6 @@ def _crowding_on(view: ClusterView, shape: PodShape, nodes: Iterable[NodeView]) 
     siblings = sibling_counter(view, shape)
     found = []
     for node in nodes:
-        # `scored_*` are the resource requests. A pod without a request counts with a default amount.
         cpu = (node.scored_cpu_millis + shape.scored_cpu_millis) / (node.allocatable.get("cpu") or 1)
         memory = (node.scored_memory_bytes + shape.scored_memory_bytes) / (
             node.allocatable.get("memory") or 1
@@ -262,15 +250,14 @@ def _move_from(
     uid = pod.metadata.uid
     source = cycle.view.nodes[pod.spec.nodeName]
     # The replacement may be scheduled while the pod is terminating, or after it is gone. Both cases are tried
-    # in the view, from which `release` removes the pod. `best_nodes` are those that tie for the best score.
+    # in the view.
     view.place(uid, source.name, replace(shape, is_terminating=True))
     while_terminating = cycle.best_nodes(shape)
     view.release(uid)
     once_gone = cycle.best_nodes(shape)
     rejections = cycle.rejection_reasons(shape, source)
-    # Find the required anti-affinity and maxSkew rules that the pod violates on its node. An exclusion is the
-    # set of `nodes` that one rule forbids. It `is_resolvable` if evicting pods can lift it, which is true for
-    # those two kinds of rule, but not for pod affinity or a missing topology label.
+    # Find the required anti-affinity and maxSkew rules that the pod violates on its node. Their exclusions
+    # are resolvable, unlike those for pod affinity or a missing topology label.
     violated = [
         exclusion.reason
         for exclusion in cycle.exclusions(shape)
@@ -283,7 +270,6 @@ def _move_from(
     if not while_terminating or not once_gone or source in targets or set(rejections) - set(violated):
         return None
     if violated:
-        # SKEWED is the reason for a violated topology spread constraint.
         rule = "spread" if SKEWED in violated else "anti-affinity"
         reason = f"on {source.name} it breaks a rule of {rule}"
     elif not all(_is_better(each, old) for each in new):

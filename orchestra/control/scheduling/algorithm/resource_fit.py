@@ -1,18 +1,7 @@
 """Runs the scheduler's capacity filters (resources and host ports), and caches their results.
 
-`SchedulingCycle`, which chooses the node for a pod, calls it. A node has "room" for a pod if it passes these
-filters. A "shape" has the fields of a pod that affect scheduling, and a pod's "size" is its requests and host
-ports.
-
-The ClusterView is the scheduler's model of all nodes and their pods. Its `node_index` numbers the nodes. A
-NodeSet is a bitmask of these numbers, and `node.bit` is the set of only that node. The caches catch up from
-two logs of the view: `changes` has every node that changed or gained or lost a pod, and `openings` has only
-the changes that may have made room. A log's `position` is its current end. Its `changed_since` returns the
-numbers of the nodes logged after a position, or None if all nodes have to be treated as changed.
-
-The "work budget" limits how long the scheduler computes without yielding to the event loop. Its `spend` takes
-the cost of a step in `units`, which are estimated microseconds. When the budget runs out, `spend` raises
-DecisionPaused, and the scheduler resumes later.
+A node has "room" for a pod if it passes these filters. A pod's "size" is its requests and host ports. The
+caches catch up from the view's logs `changes` and `openings`.
 """
 
 from collections import OrderedDict

@@ -1,14 +1,11 @@
 """Finds the node with the highest total score for a pod, without adding up scores node by node.
 
-Each node has a number, which is its bit in a bitmask (NodeSet), and a `NodeView`, the scheduler's record of
-it. `Candidates` has the pod, the `nodes` that have passed the filters, and a `view` of the whole cluster.
-
 Each score plugin divides the candidate nodes into a few sets of equal score. Sorted by descending score,
 these sets are the plugin's "ranking". All nodes in an intersection of one set from each ranking have the same
 total. A branch-and-bound search tries these intersections, the highest scores first, and prunes those that
 cannot beat the best total so far. At depth N, it chooses a set from the ranking with index N.
 
-Whether a node has "room" (free resources and host ports) is checked last, only for nodes that would win.
+Whether a node has room is checked last, only for nodes that would win.
 """
 
 from itertools import accumulate
@@ -29,7 +26,7 @@ def _rankings(candidates: Candidates) -> list[list[tuple[int, NodeSet]]]:
     all_nodes_of_cluster = candidates.view.node_index.all
     is_whole_cluster = all_candidates == all_nodes_of_cluster
     for plugin, weight in SCORES:
-        # `score` returns a set of nodes for each score. A node that is in no set scores 0.
+        # A node that is in no set scores 0.
         if by_score := plugin.score(candidates):
             ranking = []
             unscored = all_candidates
@@ -74,7 +71,6 @@ class BestNodeSearch:
     def _descend(self, depth: int, among: NodeSet, total: int) -> None:
         """Searches `among`, whose nodes all score `total` in the first `depth` rankings."""
         if depth == len(self._rankings):
-            # `find_node` returns a node of the set that has room, or None.
             if (node := self._candidates.find_node(among, self._start)) is not None:
                 self.tied = self.tied | among if total == self._best_total else among
                 self.node = node

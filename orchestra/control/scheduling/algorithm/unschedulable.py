@@ -1,18 +1,12 @@
 """Decides which unschedulable pods the scheduler should retry after the cluster has changed.
 
 This serves the purpose of kube-scheduler's queueing hints. The pods stay in the SchedulingQueue meanwhile.
-Here they are grouped by "shape" (the fields that affect scheduling), and after a change each group is checked
-once, instead of each pod. If a group fits a node, only its first pod is "released": returned for a retry. The
-next one follows if the group still fits afterwards. So room for one pod does not cause a retry of them all.
+Here they are grouped by shape, and after a change each group is checked once, instead of each pod. If a group
+fits a node, only its first pod is "released": returned for a retry. The next one follows if the group still
+fits afterwards. So room for one pod does not cause a retry of them all.
 
-A pod's "key" is its namespace/name. A "pass" checks all groups that some changes may have helped. It may take
-several calls of `pods_to_retry`, which the scheduler makes between its scheduling attempts.
-
-The `SchedulingCycle` runs the filters and scores. Its `fits` says whether any node passes all filters, and
-its `choose` picks a node or reports the `reasons` why none fits. Its `view` is the scheduler's model of the
-cluster. `view.version` grows with each change that may affect a filter. An "opening" is a change that may
-free capacity: any change of a node or its pods, except a new pod. `view.openings.position` counts openings.
-"Rules" are pod affinity, anti-affinity and topology spread; `view.topology` counts the pods that match them.
+A "pass" checks all groups that some changes may have helped. It may take several calls of `pods_to_retry`,
+which the scheduler makes between its scheduling attempts.
 """
 
 from collections.abc import Callable, Iterator
@@ -157,7 +151,6 @@ class UnschedulablePods:
             self._spent_ns = 0
 
     def _check(self, group: _ShapeGroup) -> Iterator[tuple[str, bool]]:
-        # `anti_affinity_keys` are the label keys in the required anti-affinity terms of scheduled pods.
         if any(label in self._cycle.view.topology.anti_affinity_keys for label in group.dropped_label_keys):
             # A new anti-affinity rule tells the pods apart. Their next attempts put them into new groups.
             for key in list(group.pods):

@@ -1,8 +1,8 @@
 """Searches for the devices that satisfy a pod's ResourceClaims on one node.
 
-This is the counterpart of Kubernetes' structured allocator, and `constraints.py` calls it for each node. The
-search is depth-first over the requests of all claims, and returns the first solution. It tries a request's
-alternatives in their order, and devices in the order of their slices.
+This is the counterpart of Kubernetes' structured allocator. The search is depth-first over the requests of
+all claims, and returns the first solution. It tries a request's alternatives in their order, and devices in
+the order of their slices.
 
 In general the problem is NP-hard, so a search gives up after SEARCH_UNITS_MAX. A unit of work is about a
 microsecond. A "candidate" is a device that suits one alternative, if the other requests are disregarded.
@@ -36,8 +36,6 @@ _DEVICE_UNITS: Final = 3
 
 
 class SearchResult(NamedTuple):
-    """The outcome of the search on one node."""
-
     # For each claim, the choice for each of its requests. None if the search has failed.
     choices: Sequence[Sequence[Choice]] | None
     # Why the search has failed, or "".

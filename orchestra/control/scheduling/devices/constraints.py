@@ -1,14 +1,13 @@
 """Computes on which nodes a pod's ResourceClaims allow it to run, and which devices they would get there.
 
-This is the PreFilter and Filter of kube-scheduler's DynamicResources plugin. The scheduler, the node
-autoscaler and `orchestra why` call `find_claims` and `DevicePlanner.restrict`, and add the resulting sets of
-nodes to the pod's shape (`PodShape.volume_nodes`).
+This is the PreFilter and Filter of kube-scheduler's DynamicResources plugin. Callers use `find_claims` and
+`DevicePlanner.restrict`, and add the resulting sets of nodes to the pod's shape (`PodShape.volume_nodes`).
 
 An "attempt" is the search for one pod on all nodes. Its results are cached, and the pods of one template
 share them, so that after an allocation only the node that has changed is searched again. An attempt may be
-interrupted by DecisionPaused (see `model/work_budget.py`), and is then repeated with the work so far in
-`DeviceNeeds.units`. It ends after ATTEMPT_UNITS_MAX in total, so that other pods get their turn. The nodes
-that it has not reached count as unsuitable, and the next attempt continues with them.
+interrupted by DecisionPaused, and is then repeated with the work so far in `DeviceNeeds.units`. It ends after
+ATTEMPT_UNITS_MAX in total, so that other pods get their turn. The nodes that it has not reached count as
+unsuitable, and the next attempt continues with them.
 """
 
 from collections import OrderedDict

@@ -1,9 +1,7 @@
 """Limits how much of the scheduler's time the searches for devices take (dynamic resource allocation).
 
-`../device_claims.py` tells `SearchPacing` the work of each "attempt", which is the search for one pod on all
-nodes. A unit of work is about a microsecond. A pod is "slow" if its last attempt has taken much work and
-found no node. After such an attempt, all slow pods pause, so that together they get a fifth of the
-scheduler's time.
+A unit of work is about a microsecond. A pod is "slow" if its last attempt has taken much work and found no
+node. After such an attempt, all slow pods pause, so that together they get a fifth of the scheduler's time.
 """
 
 from typing import Final

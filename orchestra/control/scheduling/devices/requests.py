@@ -1,7 +1,7 @@
 """The requests of a ResourceClaim, combined with their DeviceClasses, and the allocation that answers them.
 
-`constraints.py` parses a claim here once, and `allocator.py` then searches for its devices on each node. An
-"alternative" is one way to satisfy a request: its field `exactly`, or an item of its list `firstAvailable`.
+An "alternative" is one way to satisfy a request: its field `exactly`, or an item of its list
+`firstAvailable`.
 """
 
 from collections.abc import Mapping, Sequence

@@ -1,8 +1,8 @@
 """Allocates and frees devices hypothetically, for `orchestra why` and the node autoscaler.
 
-Both place pods in a model of the cluster. `SimulatedDevices` does for those pods what the ResourceClaim
-controller and the scheduler would do: it generates claims from templates, allocates and reserves them, and
-frees them when their last pod leaves. It never modifies the objects that it is given.
+`SimulatedDevices` does for simulated pods what the ResourceClaim controller and the scheduler would do: it
+generates claims from templates, allocates and reserves them, and frees them when their last pod leaves. It
+never modifies the objects that it is given.
 """
 
 from collections.abc import Iterable

@@ -1,16 +1,10 @@
 """The state that the scheduler decides on: the nodes, and the pods that use their resources.
 
 This corresponds to kube-scheduler's cache of NodeInfos. The scheduler keeps one ClusterView current from its
-informers, and plugins read it. Other components that simulate scheduling, such as the node autoscaler, build
-their own.
+informers. Other components that simulate scheduling, such as the node autoscaler, build their own.
 
-A pod is represented by its "shape" (PodShape): the fields that affect scheduling. A pod is "placed" if it is
-bound to a node, or has been given a node and awaits its binding. An "owner" is the uid of a pod's controller.
-
-A `NodeView` is the state of one node. `NumberedNodes` gives each node a `number`, so that a set of nodes can
-be stored as a bitmask; a node's `bit` is `1 << number`. `toggle_nodes(masks, key, bit)` adds the node to the
-set `masks[key]`, or removes it if it is there. A `ChangeLog` lists the numbers of changed nodes, so that a
-cache of per-node results can recompute only the results for those nodes.
+A pod is "placed" if it is bound to a node, or has been given a node and awaits its binding. An "owner" is the
+uid of a pod's controller.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -34,10 +28,8 @@ class ClusterView:
     def __init__(self) -> None:
         self.node_index = NumberedNodes()
         self.nodes: Mapping[str, NodeView] = self.node_index.by_name
-        # Counts pods by topology domain, for inter-pod affinity and topology spread.
         self.topology = TopologyIndex(self.node_index)
-        # Bitmasks of nodes, by `NodeView.free_percent`: the mean of the percentages of cpu and of memory that
-        # no pod requests. The score LeastAllocated reads it.
+        # The nodes by `NodeView.free_percent`.
         self.nodes_by_free_percent: NodesByValue = {}
         # Logs a node whenever it is added or updated, or gains or loses a pod.
         self.changes = ChangeLog()
@@ -71,13 +63,12 @@ class ClusterView:
         if not is_new:
             for shape in moving:
                 self.count(view, shape, sign=-1)
-        # `update` returns whether a field that filters read has changed.
         has_changed = self.node_index.update(view, node) or is_new
         if changes_domains:
             self.topology.domains_changed()
         elif view.taints != taints:
-            # A "partial counter" caches the pod counts for a subset of the nodes, such as those whose taints
-            # a pod tolerates. New taints may change that subset, so stop maintaining the old counters.
+            # New taints may change which nodes a partial counter has to cover, so stop maintaining the old
+            # counters.
             self.topology.drop_partial_counters()
         for shape in moving:
             self.count(view, shape, sign=1)

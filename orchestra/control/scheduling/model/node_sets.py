@@ -29,7 +29,6 @@ def node_numbers(nodes: NodeSet) -> Iterator[int]:
 
 
 def union(sets: Iterable[NodeSet]) -> NodeSet:
-    """Returns the nodes that are in any of the sets."""
     nodes = 0
     for each in sets:
         nodes |= each
@@ -82,7 +81,6 @@ class ChangeLog:
         self._numbers: list[int] = []
 
     def record(self, number: int) -> None:
-        """Records that the node with this number has changed."""
         self.position += 1
         self._numbers.append(number)
         if len(self._numbers) > 2 * CHANGES_KEPT:

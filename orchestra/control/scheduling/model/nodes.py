@@ -1,9 +1,9 @@
-"""The scheduler's representation of nodes, as part of a ClusterView (its cache of nodes and their pods).
+"""The scheduler's representation of nodes.
 
-A NodeView corresponds to kube-scheduler's NodeInfo. NumberedNodes gives each node a number, so that a set of
-nodes is a bitmask (NodeSet). It also caches "partitions": groupings of all nodes by the result of a function,
-such as a label's value or a filter's verdict. The nodes with the same result form a "class". Plugins use
-partitions to avoid evaluating every node for every pod.
+A NodeView corresponds to kube-scheduler's NodeInfo. NumberedNodes gives each node its number in a NodeSet. It
+also caches "partitions": groupings of all nodes by the result of a function, such as a label's value or a
+filter's verdict. The nodes with the same result form a "class". Plugins use partitions to avoid evaluating
+every node for every pod.
 """
 
 from collections import Counter, OrderedDict
@@ -118,7 +118,7 @@ class NodeView:
         return duplicate
 
     def count_pod(self, shape: PodShape, sign: int) -> None:
-        """Adds (sign 1) or removes (sign -1) a pod. Its `shape` has the fields that affect scheduling."""
+        """Adds (sign 1) or removes (sign -1) a pod."""
         for resource, amount in shape.requests:
             self.requested[resource] += sign * amount
         self.scored_cpu_millis += sign * shape.scored_cpu_millis
@@ -167,8 +167,6 @@ class NumberedNodes:
         self.all: NodeSet = 0
         # Which nodes have each image: {image name: {size in bytes: the nodes that report this size}}.
         self.images: dict[str, NodesByValue] = {}
-        # Limits the CPU time spent on one attempt to schedule a pod. When the budget is used up, its `spend`
-        # raises the exception DecisionPaused, and the scheduler tries that pod again later.
         self.work_budget = WorkBudget()
         # The numbers of the nodes that were added, removed or updated. Changes of a node's pods are left out.
         self._changes = ChangeLog()
@@ -204,7 +202,6 @@ class NumberedNodes:
     def _toggle_images(self, node: NodeView, images: Iterable[tuple[str, int]]) -> None:
         """Adds the node to `self.images` for each (name, size), or removes it if it is there already."""
         for name, size in images:
-            # Flips the node's bit in the NodeSet under `size`, and deletes that key if the set becomes empty.
             toggle_nodes(self.images.setdefault(name, {}), size, node.bit)
             if not self.images[name]:
                 del self.images[name]
@@ -229,8 +226,7 @@ class NumberedNodes:
             self._partitions.move_to_end(key)
             if cached.position == position and not cached.unclassified:
                 return cached.classes
-        # `changed_since` returns None if the log has dropped entries that the partition has not read yet.
-        # The partition is then rebuilt.
+        # If the log has dropped entries that the partition has not read yet, the partition is rebuilt.
         changed = None if cached is None else self._changes.changed_since(cached.position)
         if cached is None or changed is None:
             cached = self._partitions[key] = _Partition({}, [], position, [])
@@ -244,13 +240,11 @@ class NumberedNodes:
         while cached.unclassified:
             number = cached.unclassified.pop()
             if values[number] is not _ABSENT:
-                # Removes the node from its former class, and deletes that class if it becomes empty.
                 toggle_nodes(classes, values[number], 1 << number)
                 values[number] = _ABSENT
             if (node := self.by_number[number]) is not None:
                 value = values[number] = class_of(node)
                 classes[value] = classes.get(value, 0) | node.bit
-                # The budget counts in units of about a microsecond.
                 self.work_budget.spend(5)
         return classes
 

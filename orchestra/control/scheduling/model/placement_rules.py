@@ -1,9 +1,6 @@
 """Parses a pod's inter-pod rules for the scheduler: pod affinity, anti-affinity and topology spread.
 
-The scheduler plugins InterPodAffinity and PodTopologySpread evaluate the parsed rules.
-
-NOTHING is the selector that never matches. It stands for a LabelSelector that is unset or invalid.
-The boolean `selector.nothing` says whether a selector is such a never-matching one.
+A LabelSelector that is unset or invalid becomes NOTHING, the selector that never matches.
 
 A rule's "scope" is the set of pods that it selects, by labels and namespaces. To avoid testing every pod
 against every scope, `topology_counts.py` indexes both by "tags": a pod can be in a scope only if the two

@@ -2,7 +2,7 @@
 
 The filter and score plugins take a PodShape instead of a Pod. The replicas of a workload have equal shapes,
 so they share one object in memory, and results can be cached by shape. Shapes are themselves cached by the
-pod's "excerpt": its serialized form without the fields that scheduling ignores (see `shape_keys.py`).
+pod's excerpt (`shape_keys.py`).
 
 Repeated protobuf fields are read through `[:]`, because a slice is faster to iterate than the field itself.
 """
@@ -42,8 +42,6 @@ _decode_affinity = lru_cache(256)(core.NodeAffinity.FromString)
 
 
 class Taint(NamedTuple):
-    """One taint of a node."""
-
     key: str
     value: str
     effect: str
@@ -112,7 +110,6 @@ class PodShape:
         return _decode_affinity(self.affinity_bytes) if self.affinity_bytes else None
 
     def tolerates(self, taint: Taint) -> bool:
-        """Whether the pod tolerates the taint."""
         return any(toleration.tolerates(taint) for toleration in self.tolerations)
 
 
@@ -124,9 +121,6 @@ _MEMORY_PRESSURE = Toleration(
 
 def requests_of(pod: core.Pod) -> dict[str, int]:
     """Returns the pod's effective requests by resource, including init containers and the pod's overhead.
-
-    `pod_amounts` computes them from a spec. An "amount" is a quantity as an integer, in millicores for cpu.
-    A Quantity message has its text, such as "250m", in the field `string`.
 
     During an in-place resize, a container counts with the larger of its old and its new request. If the
     resize is infeasible, only the old request counts. Source: Kubernetes' PodRequests.
@@ -140,7 +134,6 @@ def requests_of(pod: core.Pod) -> dict[str, int]:
     statuses = {each.name: each for each in status.containerStatuses[:] + status.initContainerStatuses[:]}
     spec = core.PodSpec()
     spec.CopyFrom(pod.spec)
-    # The regular containers and the sidecars.
     for container in long_running_containers(spec):
         container_status = statuses.get(container.name)
         if container_status is None or not (
@@ -157,7 +150,7 @@ def requests_of(pod: core.Pod) -> dict[str, int]:
     return pod_amounts(spec)
 
 
-# Builds a Toleration. The cache lets pods share equal tolerations in memory.
+# The cache lets pods share equal tolerations in memory.
 _toleration = lru_cache(256)(Toleration)
 
 
@@ -181,7 +174,6 @@ def read_shape(pod: core.Pod, policy: str = "") -> PodShape:
     tolerations = [_toleration(t.key, t.operator == "Exists", t.value, t.effect) for t in spec.tolerations[:]]
     if pod.status.qosClass not in ("", "BestEffort"):
         tolerations.append(_MEMORY_PRESSURE)
-    # The host ports of the regular containers and the sidecars.
     ports = [port for port in long_running_ports(spec) if port.hostPort]
     has_affinity = spec.HasField("affinity") and spec.affinity.HasField("nodeAffinity")
     # No placement rule sees such a pod. It keeps its resources, because its node may return.

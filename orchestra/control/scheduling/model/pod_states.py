@@ -31,7 +31,6 @@ def affects_scheduling(old: core.Pod, new: core.Pod, *, is_only_status: bool = F
     """
     return (
         not old.spec.nodeName
-        # FINISHED has the phases Succeeded and Failed.
         or (old.status.phase in FINISHED) != (new.status.phase in FINISHED)
         or is_silent_original(old) != is_silent_original(new)
         # During an in-place resize, `requests_of` also counts the old requests, which are in the status. A

@@ -1,4 +1,4 @@
-"""Computes the key under which `pod_shape.py` caches a PodShape, the scheduler's summary of a pod's needs.
+"""Computes the key under which a PodShape is cached.
 
 The key is the pod's "excerpt": the serialized Pod without the fields that differ between replicas and do not
 affect scheduling. To drop those fields, this module defines protobuf message types that lack them, parses

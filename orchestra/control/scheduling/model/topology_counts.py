@@ -1,24 +1,15 @@
 """Counts pods by topology domain, for the scheduler's inter-pod affinity and topology spread plugins.
 
 kube-scheduler recounts the matching pods for every pod that it schedules. Here the counts are cached, and
-updated as pods come and go. The terms:
+updated as pods come and go.
 
-- A "shape" (PodShape) has the fields of a pod that affect scheduling. Its `rules` are its affinity and
-  anti-affinity `terms` and its topology spread constraints (`spreads`). Its `owner` is its controller's uid.
-- A "placed" pod is bound, or assumed: the scheduler has chosen its node, and not yet bound it.
-- A NodeView is the scheduler's record of one node. NumberedNodes holds them all, and gives each one its own
-  `bit`. A NodeSet is a bitmask of such bits.
-- A "domain" is the set of nodes with the same value of a topology key.
-- A "scope" is the label selector and the namespaces of an affinity term or a spread constraint.
 - A "group" is the placed pods with equal namespace, labels, owner and rules, all terminating or all not.
 - A "counter" counts, for each domain, the pods of all groups that match one PodQuery.
-- "Tags" are the dictionary keys under which groups and queries are indexed, such as `(namespace,)` or
-  `(namespace, label key, label value)`. A group is tested against a query only if the two share a tag.
-- The "work budget" is the CPU time that the scheduler may use before it yields to the event loop. When it
-  runs out, `work_budget.spend` raises DecisionPaused. The scheduler calls again later, and counting resumes.
+- Groups and queries are indexed by tags. A group is tested against a query only if the two share a tag.
 
 Each group is linked to the counters whose queries it matches. Placing a pod therefore updates only the
-counters that count it, and a new counter visits only the nodes of the groups that it counts.
+counters that count it, and a new counter visits only the nodes of the groups that it counts. Counting that
+DecisionPaused has interrupted resumes with the next call.
 """
 
 from collections import Counter, OrderedDict
@@ -134,8 +125,7 @@ class DomainCounter:
         # The nodes of each domain, and under None the nodes that are in no domain.
         self._domains: Mapping[str | None, NodeSet] = {}
         if self.key == EACH_ZONE:
-            # EACH_ZONE is not a real label, so group the nodes by `domain_of`. `partition` caches its result
-            # under `key`.
+            # EACH_ZONE is not a real label, so group the nodes by `domain_of`.
             self._domains = self._nodes.partition(key=self.key, class_of=self.domain_of)
         elif self.key != EACH_NODE:
             self._domains = self._nodes.domains(self.key)
@@ -189,8 +179,7 @@ class DomainCounter:
         if self.is_stale:
             return
         nodes = node.bit if self.key == EACH_NODE else self._domains[domain]
-        # Move the domain's nodes from the old count to the new one. `toggle_nodes` removes the nodes from an
-        # entry that has them, and adds them to one that does not.
+        # Move the domain's nodes from the old count to the new one.
         if before:
             toggle_nodes(self.nodes_by_count, before, nodes)
         if after:
@@ -206,7 +195,6 @@ class DomainCounter:
 
 def _anti_affinity_keys(term: AffinityTerm) -> list[str]:
     """Returns the label keys that a required anti-affinity term selects by, and none for other terms."""
-    # A negative weight marks anti-affinity.
     excludes = term.is_required and term.weight < 0
     return [each.key for each in term.scope.selector.requirements] if excludes else []
 
@@ -378,8 +366,7 @@ class TopologyIndex:
 
         `is_required` restricts them to required (True) or preferred (False) terms.
         """
-        # NO_NAMESPACE is an invalid namespace name. The scheduler gives it to a copy of a shape to ask "would
-        # this pod fit if there were no inter-pod affinity?", so no term may select such a shape.
+        # NO_NAMESPACE marks a shape from `without_inter_pod_rules`, which no term may select.
         if self.has_terms and shape.namespace != NO_NAMESPACE:
             for term in self._term_index.find(tags_of(shape.namespace, shape.labels)):
                 if is_required in (None, term.is_required) and self.is_in_scopes(shape, term.scope):

@@ -1,14 +1,8 @@
 """The interfaces of scheduler plugins. `registry.py` lists the plugins.
 
-SchedulingCycle, which chooses a node for a pod, calls them. A ClusterView is the scheduler's model of all
-nodes and their pods, and a NodeView is one node with its resources and what its pods request of them.
-
 kube-scheduler has one Filter extension point. Here there are three, by what a filter depends on: the Node
-object (NodeFilter), the node's pods (CapacityFilter), or the pods of its topology domain (InterPodFilter).
-
-A "shape" (PodShape) has the fields of a pod that affect scheduling. A NodeSet is a set of nodes, stored as a
-bitmask with one bit per node. NodesByValue maps values, such as scores, to disjoint NodeSets. A node has
-"room" for a pod if it passes the capacity filters.
+object (NodeFilter), the node's pods (CapacityFilter), or the pods of its topology domain (InterPodFilter). A
+node has "room" for a pod if it passes the capacity filters.
 """
 
 from collections.abc import Callable, Iterable
@@ -103,7 +97,7 @@ class ScorePlugin(Protocol):
 
     @property
     def name(self) -> str:
-        """The name of the score in `orchestra why`, the command that explains where a pod is placed."""
+        """The name of the score in `orchestra why`."""
         ...
 
     def score(self, candidates: Candidates) -> NodesByValue:

@@ -1,9 +1,6 @@
 """A score plugin of the scheduler that prefers nodes which already have a pod's images.
 
-It is based on kube-scheduler's ImageLocality. Sets of nodes are bitmasks, and a pod's "owner" is its
-controller. A `NodesByValue` maps a number, such as a score, to the set of nodes that have it. `add_to_values`
-adds amounts to the numbers of some nodes, and `map_values` applies a function to every node's number. See
-`contract.py` for the plugin interfaces.
+It is based on kube-scheduler's ImageLocality.
 """
 
 from functools import lru_cache
@@ -34,10 +31,7 @@ class ImageLocality:
 
     def score(self, candidates: Candidates) -> NodesByValue:
         """Returns scores that grow with the bytes that a node need not pull. Omitted nodes score 0."""
-        # `view` is the scheduler's model of the cluster, `shape` has the parts of the pod's spec that matter
-        # for scheduling, and `nodes` is the set of nodes to choose from.
         view, shape, nodes, _find_node = candidates
-        # By image name and then by the image's size: the nodes that have the image.
         nodes_by_image = view.node_index.images
         if not nodes_by_image:
             return {}
@@ -55,7 +49,6 @@ class ImageLocality:
         if len(by_bytes) == 1:
             # All candidates have the same number of bytes, so none is preferred.
             return {}
-        # "Siblings" are the pods of the same owner, and `occupied` is the set of nodes that have one.
         with_sibling = sibling_counter(view, shape).occupied if shape.owner else 0
         bytes_max = _BYTES_MAX_PER_IMAGE * len(shape.images)
         return map_values(

@@ -1,9 +1,7 @@
 """A filter plugin of the scheduler for the isolation that a pod's security context requires.
 
 Unlike in Kubernetes, not every node can run every pod: some nodes run containers without Linux namespaces,
-and a node's agent (Orchestra's kubelet) may run without root. Agents publish their abilities as node labels.
-A PodShape has the fields of a pod that affect scheduling, and its `isolation` lists the required features. A
-NodeView is the scheduler's model of a node.
+and a node's agent may run without root. Agents publish their abilities as node labels.
 """
 
 from orchestra.control.scheduling.model.nodes import NodeView

@@ -1,8 +1,7 @@
 """The scheduler's plugins for pods that need a pod network, NetworkPolicies, or the machine's network.
 
 Unlike in Kubernetes, a node may have no pod network. All its pods then run in the host's network namespace,
-even without `hostNetwork`. A node may also be unable to enforce NetworkPolicies. A PodShape has the fields of
-a pod that affect scheduling, and a NodeView is the scheduler's record of one node.
+even without `hostNetwork`. A node may also be unable to enforce NetworkPolicies.
 """
 
 from orchestra.control.scheduling.model.node_sets import NodesByValue
@@ -21,8 +20,6 @@ class NodePodNetwork:
     """
 
     def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
-        """Returns a reason if the pod needs a pod network and the node has none."""
-        # `needs_pod_network` is the reason as text, such as "net.* sysctls", or "" if there is none.
         if shape.needs_pod_network and not node.has_pod_network:
             return f"node(s) had no pod network for {shape.needs_pod_network}"
         return None
@@ -33,8 +30,6 @@ class NodePolicies:
 
     def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
         """Returns a reason if a policy would not be enforced. It includes the cause that the node reports."""
-        # `shape.policy` is the name of a NetworkPolicy that selects the pod, or "". `why_no_policies` says
-        # why the node cannot enforce NetworkPolicies, and is "" if it can.
         if shape.policy and node.why_no_policies:
             return f'node(s) could not enforce NetworkPolicy "{shape.policy}" ({node.why_no_policies[:200]})'
         return None

@@ -1,20 +1,6 @@
 """The scheduler's filter and score plugin for affinity and anti-affinity between pods.
 
-Source: kube-scheduler's InterPodAffinity. See `contract.py` for the plugin interfaces.
-
-A `PodShape` has the fields of a pod that affect scheduling. A "placed" pod is bound to a node, or has been
-given a node and awaits its binding. The `view` has all nodes and placed pods. Sets of nodes are bitmasks.
-
-An affinity term's `scope` is its label selector and namespaces, and `key` is its topology key. Its `weight`
-is negative for anti-affinity, and is 1 or -1 if the term is required.
-
-`topology.counter(query, key)` has the number of placed pods that match the query in each topology domain. Its
-`occupied` is the set of nodes whose domain has any. `PodQuery(scopes)` matches the pods that every one of the
-scopes selects, and `PodQuery(term=...)` the pods that declare that term themselves.
-
-An `Exclusion` has the nodes that one term forbids, the reason for the FailedScheduling message, and the term
-itself as `rule`. It is resolvable if evicting pods may remove it, and its `counter` tells preemption which
-pods those are. A `NodesByValue` maps a number, such as a score, to the set of nodes that have it.
+Source: kube-scheduler's InterPodAffinity.
 """
 
 from collections.abc import Iterator
@@ -57,7 +43,6 @@ class InterPodAffinity:
                 yield Exclusion(
                     counter.occupied, ANTI_AFFINITY, is_resolvable=True, rule=term, counter=counter
                 )
-        # The terms of placed pods that select the incoming pod.
         for term in topology.terms_matching(shape, is_required=True):
             if term.weight < 0:
                 counter = topology.counter(PodQuery(term=term), term.key)
@@ -69,7 +54,6 @@ class InterPodAffinity:
         """Adds a term's weight for each matching pod in a node's domain, and scales the sums to 0-100."""
         topology = candidates.view.topology
         shape = candidates.shape
-        # There is nothing to score if neither this pod nor any placed pod has an affinity term.
         if not shape.rules.terms and not topology.has_terms:
             return {}
         counted = [(term, PodQuery((term.scope,))) for term in shape.rules.terms if not term.is_required]
@@ -77,15 +61,12 @@ class InterPodAffinity:
         counted += [
             (t, PodQuery(term=t)) for t in topology.terms_matching(shape) if t.weight > 0 or not t.is_required
         ]
-        # A NodesByValue of the summed weights, in which all candidates start at 0.
         sums = {0: candidates.nodes}
         for term, query in counted:
             by_count = topology.counter(query, term.key).nodes_by_count
             gains = [(count * term.weight, nodes) for count, nodes in by_count.items()]
-            # Each (amount, nodes) raises the sums of those nodes by that amount.
             sums = add_to_values(sums, gains)
-        # Unlike in kube-scheduler, resources are checked lazily, so some candidates may lack room for the
-        # pod. `value_range` skips those, and returns the lowest and the highest sum among the others.
+        # Unlike in kube-scheduler, resources are checked lazily, so the range skips candidates without room.
         low, high = candidates.value_range(sums) if len(sums) > 1 else (0, 0)
         return map_values(sums, lambda total: MAX_SCORE * (total - low) // (high - low)) if high > low else {}
 

@@ -1,8 +1,4 @@
-"""The scheduler's filter plugin for hostPort conflicts, like kube-scheduler's NodePorts.
-
-A PodShape has the fields of a pod that affect scheduling. A NodeView is the scheduler's record of a node, and
-its `host_ports` are those of the node's pods. See `contract.py` for the plugin interfaces.
-"""
+"""The scheduler's filter plugin for hostPort conflicts, like kube-scheduler's NodePorts."""
 
 from collections.abc import Iterable, Iterator
 

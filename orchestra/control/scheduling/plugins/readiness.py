@@ -1,8 +1,4 @@
-"""The scheduler's filter plugins that reject cordoned nodes and nodes that are not ready.
-
-A PodShape has the fields of a pod that affect scheduling, and a NodeView is the scheduler's model of a node.
-See `contract.py` for the plugin interfaces.
-"""
+"""The scheduler's filter plugins that reject cordoned nodes and nodes that are not ready."""
 
 from orchestra.control.scheduling.model.nodes import NodeView
 from orchestra.control.scheduling.model.pod_shape import PodShape, Taint
@@ -14,7 +10,6 @@ class NodeUnschedulable:
     _taint = Taint(key="node.kubernetes.io/unschedulable", value="", effect="NoSchedule")
 
     def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
-        """Returns why the node is rejected, or None if it passes."""
         if node.unschedulable and not shape.tolerates(self._taint):
             return "node(s) were unschedulable"
         return None
@@ -24,5 +19,4 @@ class NodeReady:
     """Rejects a node whose Ready condition is not True."""
 
     def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
-        """Returns why the node is rejected, or None if it passes."""
         return None if node.ready else "node(s) were not ready"

@@ -1,9 +1,5 @@
-"""The scheduler's plugins for resource requests: the filter NodeResourcesFit, and the score LeastAllocated.
-
-A "shape" (PodShape) has the fields of a pod that affect scheduling. A set of nodes is an integer with one bit
-for each node. A score plugin returns a `NodesByValue`, which maps each score to the set of nodes that get it.
-Nodes that it leaves out score 0. The plugin's input, `Candidates`, has the incoming pod's `shape`, and the
-scheduler's `view` of all nodes and their pods.
+"""The scheduler's plugins for resource requests: the filter NodeResourcesFit, and the score
+LeastAllocated.
 """
 
 from orchestra.control.scheduling.model.node_sets import NodesByValue
@@ -46,12 +42,10 @@ class ShareTaken:
 
     def score(self, candidates: Candidates) -> NodesByValue:
         """Returns negative scores: a pod that takes 10 % of a node's cpu and 30 % of its memory gets -20."""
-        # The set of nodes for each result of `_rounded_size`. The index caches this dictionary under `key`.
         sizes = candidates.view.node_index.partition(key="size", class_of=_rounded_size)
         if len(sizes) <= 1:
             # All nodes would get the same score.
             return {}
-        # The pod's requests. For scoring, a missing request counts as 100m of cpu or 200Mi of memory.
         cpu = candidates.shape.scored_cpu_millis
         memory = candidates.shape.scored_memory_bytes
         scores: NodesByValue = {}

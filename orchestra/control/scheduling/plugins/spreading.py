@@ -1,23 +1,7 @@
 """The scheduler's plugins that spread pods over nodes and zones.
 
 PodTopologySpread applies a pod's topologySpreadConstraints. For a pod without any, OwnerSpread and ZoneSpread
-spread the pods of the same "owner" (controller), which are called "siblings".
-
-A `PodShape` ("shape") is a copy of those fields of a pod that affect scheduling. Its `rules.spreads` are the
-spread constraints. A constraint's `key` is its topology key, and its `scope` is the label selector and the
-namespace of the pods that it counts. See `contract.py` for the plugin interfaces.
-
-Sets of nodes are bitmasks. A `DomainCounter` ("counter") counts the matching pods in each topology domain.
-For n > 0, its `nodes_by_count[n]` is the set of nodes whose domain has n such pods. `occupied` is the union
-of these sets.
-
-The `ClusterView` is the scheduler's model of all nodes and their pods. `Candidates` are a pod's shape with
-the nodes that have passed the filters. A `NodesByValue` maps each number, such as a score, to the set of
-nodes that have it. `map_values` applies a function to those numbers, and `add_to_values` increases them for
-the given sets of nodes.
-
-ZONE is the standard zone label. EACH_NODE is a pseudo topology key that makes each node a domain of its own.
-EACH_ZONE is like ZONE, except that the nodes without a zone form one more domain.
+spread the pods of the same owner, which are called "siblings".
 """
 
 from collections.abc import Iterator, Sequence
@@ -69,8 +53,7 @@ def spread_counters(
     for spread in spreads:
         within = labelled
         if spread.honors_affinity and (shape.node_selector or shape.affinity_bytes):
-            # `partition` groups all nodes by a function's result, here the reason for rejecting the node. So
-            # the group under None has the accepted nodes. `affinity_bytes` is the serialized node affinity.
+            # The nodes are grouped by their rejection reason, so the accepted ones are under None.
             cache_key = "selected", shape.node_selector, shape.affinity_bytes
             selected = nodes.partition(cache_key, lambda node: NodeAffinity().rejection_reason(shape, node))
             within &= selected.get(None, 0)
@@ -97,9 +80,6 @@ class PodTopologySpread:
         if not shape.rules.spreads:
             return
         for spread, eligible, counter in spread_counters(view, shape, is_required=True):
-            # `domains` groups the nodes by their value for the topology key, under None if they lack that
-            # label. `is_resolvable` means that evicting pods may help. `rule`, `counter` and `min_count` are
-            # for preemption, and for explaining to the user why the pod is pending.
             unlabelled = view.node_index.domains(spread.key).get(None, 0)
             yield Exclusion(unlabelled, UNLABELLED, is_resolvable=False, rule=spread, counter=counter)
             has_too_few_domains = spread.min_domains > 1 and counter.domain_count < spread.min_domains
@@ -134,8 +114,6 @@ class PodTopologySpread:
             sums = add_to_values(
                 sums, [(count * weight, nodes) for count, nodes in counter.nodes_by_count.items()]
             )
-        # The lowest and the highest sum among the candidates that have enough free resources for the pod.
-        # Others may be among the candidates, because free resources are checked only on demand.
         low, high = candidates.value_range(sums)
         return map_values(sums, lambda total: MAX_SCORE * (high + low - total) // high if high else MAX_SCORE)
 
@@ -166,7 +144,6 @@ class OwnerSpread:
     name = "OwnerSpread"
 
     def score(self, candidates: Candidates) -> NodesByValue:
-        """Scores the nodes with the fewest pods of the same owner highest."""
         view = candidates.view
         shape = candidates.shape
         if not shape.owner or shape.rules.spreads:
@@ -180,7 +157,6 @@ class ZoneSpread:
     name = "ZoneSpread"
 
     def score(self, candidates: Candidates) -> NodesByValue:
-        """Scores the zones with the fewest pods of the same owner highest."""
         view = candidates.view
         shape = candidates.shape
         if not spreads_by_zone(view, shape):
@@ -199,9 +175,8 @@ def spreads_by_zone(view: ClusterView, shape: PodShape) -> bool:
     zone_count = len(zones) - 1 if None in zones else len(zones)
     if zone_count < 2 or not shape.owner or shape.rules.spreads:
         return False
-    # `shape.affinity` is the node affinity.
     prefers_nodes = (
         shape.affinity is not None and shape.affinity.preferredDuringSchedulingIgnoredDuringExecution
     )
-    # `terms` has the pod's inter-pod terms, required and preferred. A negative weight marks anti-affinity.
+    # A negative weight marks anti-affinity.
     return not prefers_nodes and all(term.weight < 0 for term in shape.rules.terms)

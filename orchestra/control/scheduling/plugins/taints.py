@@ -1,7 +1,5 @@
-"""The scheduler's filter and score plugin for taints and tolerations, like kube-scheduler's TaintToleration.
-
-A PodShape has the fields of a pod that affect scheduling. Sets of nodes are bitmasks, and a score is returned
-as a mapping from points to the set of nodes that get them. See `contract.py` for the plugin interfaces.
+"""The scheduler's filter and score plugin for taints and tolerations, like kube-scheduler's
+TaintToleration.
 """
 
 from orchestra.control.scheduling.model.node_sets import NodesByValue, map_values
@@ -24,21 +22,15 @@ class TaintToleration:
 
     def score(self, candidates: Candidates) -> NodesByValue:
         """Scores 100 for no untolerated PreferNoSchedule taint, and 0 for as many as the worst node has."""
-        # `view` is the scheduler's model of the cluster. `nodes` have passed the filters, but have not been
-        # checked for capacity (free resources) yet.
         view = candidates.view
         shape = candidates.shape
         nodes = candidates.nodes
-        # Groups all nodes by their number of untolerated PreferNoSchedule taints. The first argument is the
-        # key under which the result is cached.
         by_count = view.node_index.partition(
             ("PreferNoSchedule", shape.tolerations),
             lambda node: sum(t.effect == "PreferNoSchedule" and not shape.tolerates(t) for t in node.taints),
         )
         if not any(by_count):
-            # The only key is the count 0, so no node is preferred. Nodes that a result leaves out score 0.
+            # The only key is the count 0, so no node is preferred.
             return {}
-        # `value_range` returns the lowest and the highest count among the nodes with capacity for the pod.
         _, highest = candidates.value_range({count: group & nodes for count, group in by_count.items()})
-        # `map_values` converts the keys from counts to points.
         return map_values(by_count, lambda count: MAX_SCORE - MAX_SCORE * count // highest) if highest else {}

@@ -1,10 +1,6 @@
 """The scheduler's filter that keeps a pod on nodes where its persistent volumes exist or can be provisioned.
 
-`volume_constraints.py` computes the constraints from the pod's claims, and the scheduler stores them in
-`PodShape.volume_nodes`, each as (names of the allowed nodes, rejection reason for all other nodes).
-
-A `PodShape` has the fields of a pod that affect scheduling. `NumberedNodes` has all nodes, and gives each a
-number. A `NodeSet` is a bitmask of nodes, and a node's attribute `bit` is its own mask, `1 << number`.
+It applies the constraints in `PodShape.volume_nodes`.
 """
 
 from collections.abc import Iterator

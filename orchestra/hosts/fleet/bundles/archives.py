@@ -1,7 +1,7 @@
 """Writes the .tar.gz archives in which `orchestra fleet` sends Orchestra and its libraries to hosts.
 
-That command installs Orchestra on a cluster's machines (the hosts) over SSH. The archives include bytecode if
-the host has the same Python version as this computer, so that a slow host need not compile the sources.
+The archives include bytecode if the host has the same Python version as this computer, so that a slow host
+need not compile the sources.
 """
 
 import hashlib

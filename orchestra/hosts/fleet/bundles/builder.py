@@ -1,10 +1,6 @@
 """Builds the bundles that install Orchestra on hosts, and caches them on the user's computer.
 
-The command `orchestra fleet`, which sets up a cluster on several hosts, sends the bundles to them. A
-"release" is one build of Orchestra's own code. A "bundle" is a release with the libraries for one platform,
-and with a Python if the host has no suitable one, so that the host needs no network, pip or venv. The code,
-the libraries and the Python are each a "part": a .tar.gz file whose name identifies its content. HAProxy,
-with which nodes serve Ingresses and Gateways, and wireguard-go are supplied as parts too.
+HAProxy and wireguard-go are supplied as parts too.
 """
 
 import asyncio
@@ -61,8 +57,6 @@ class BundleBuilder:
 
     async def for_host(self, facts: MachineFacts) -> Bundle:
         """Returns the bundle for a host with these facts. It is built once for each platform."""
-        # `facts.python` is the path of the newest Python on the host, or "". OLDEST_PYTHON is the oldest
-        # version that Orchestra supports.
         has_python = bool(facts.python) and facts.python_version >= pythons.OLDEST_PYTHON
         platform = _platform_of(facts, has_python)
         key = platform, has_python
@@ -75,7 +69,6 @@ class BundleBuilder:
         built = self._built[key]
         if isinstance(built, OrchestraError):
             raise built
-        # A bundle's `python` is either the path of the host's own Python or the part with a downloaded one.
         return replace(built, python=facts.python) if has_python else built
 
     async def program(self, program: DebianProgram, arch: str, *, may_be_old: bool) -> BundlePart:
@@ -116,15 +109,13 @@ class BundleBuilder:
             # If the host has its own Python, `for_host` replaces the "" with its path.
             python = "" if has_python else await pythons.python_for(platform, orchestra_version, workspace)
             libraries = await wheels.pack_libraries(source, platform, workspace)
-            # The archive of Orchestra's code includes .pyc files if the host's Python can use those that this
-            # process compiles. Without them, one archive serves all versions of Python.
+            # Without .pyc files, one archive serves all versions of Python.
             with_bytecode = platform.runs_local_bytecode
             cache_key = (source.release, platform.python if with_bytecode else False)
             code = workspace.cache_path(kind="releases", key=cache_key)
             if not code.exists():
                 scratch_file = workspace.new_path()
                 await asyncio.to_thread(pack, scratch_file, source.files, with_bytecode)
-                # The cache keeps at most CACHED_ARCHIVES_MAX archives of Orchestra's code.
                 workspace.add_to_cache(scratch_file, code, CACHED_ARCHIVES_MAX)
         return Bundle(platform, BundlePart(source.release, code), libraries, python)
 
@@ -148,7 +139,5 @@ def _platform_of(facts: MachineFacts, has_python: bool) -> HostPlatform:
             f"and conda-forge has none for {facts.user_arch} with "
             f"{facts.libc} {format_version(facts.libc_version)}: install one on the host"
         )
-    # A host without a suitable Python gets a downloaded one, whose version is DOWNLOADED_PYTHON.
     python = facts.python_version[:2] if has_python else pythons.DOWNLOADED_PYTHON
-    # `user_arch` is the architecture of the user space, which may be 32-bit under a 64-bit kernel.
     return HostPlatform(facts.user_arch, facts.libc, facts.libc_version[:2], python)

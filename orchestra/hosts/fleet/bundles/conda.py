@@ -1,8 +1,7 @@
 """A helper program that downloads Python and its dependencies from a conda channel, for any architecture.
 
-`orchestra fleet` installs Orchestra on hosts over SSH. When a host needs a Python interpreter, `pythons.py`
-runs this module with `python -m`. It is a separate process for two reasons: the conda library py-rattler is
-installed on demand into a folder outside the normal import path, and its threads cannot be cancelled.
+It runs with `python -m`, as a separate process for two reasons: the conda library py-rattler is installed on
+demand into a folder outside the normal import path, and its threads cannot be cancelled.
 
 Its arguments are those of `_download`, followed by folders to add to the import path.
 """

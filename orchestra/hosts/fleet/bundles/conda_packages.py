@@ -1,8 +1,7 @@
 """Reads the files of a conda package into memory, and adapts them to the folder where they will be installed.
 
-`orchestra fleet`, which installs a cluster on hosts over SSH, uses this to repack conda-forge's Python for
-hosts that have no suitable Python. A conda package contains a "placeholder" wherever a file has to name the
-installation's path, its "prefix". Source: conda's documentation, "Package specification".
+A conda package contains a "placeholder" wherever a file has to name the installation's path, its "prefix".
+Source: conda's documentation, "Package specification".
 
 The files are never unpacked on the user's computer, whose file system (on Windows, for example) may lose
 symbolic links and permission bits, or confuse two names that differ only in case.

@@ -1,7 +1,6 @@
 """Describes a host's platform: its architecture, its C library and its Python version.
 
-`orchestra fleet` installs Orchestra on other machines (hosts) over SSH. It sends each host the Python wheels
-for that host's platform, which need not be the platform of the computer that runs the command.
+It need not be the platform of the computer that runs `orchestra fleet`.
 """
 
 import sys

@@ -1,12 +1,6 @@
 """Downloads and repacks a Python from conda-forge, for hosts whose own Python is missing or too old.
 
-`orchestra fleet`, the command that installs a cluster over SSH, sends the resulting archive to such hosts
-along with Orchestra. A `BundlePart` is such an archive, with the name of the folder to unpack it into.
-
-The parameter `platform` has the hosts' architecture and C library, and the version of Python to download. As
-a string, it reads like "Python 3.13 on x86_64 with glibc 2.31". `workspace` provides temporary paths
-(`new_path`), messages to the user (`report`), and a download cache, which keeps at most `count_max` entries
-in each of its subfolders.
+The parameter `platform` has the hosts' architecture and C library, and the version of Python to download.
 """
 
 import asyncio
@@ -27,7 +21,7 @@ from orchestra.hosts.fleet.bundles.platform import HostPlatform, format_version
 from orchestra.hosts.fleet.bundles.releases import PARTS
 from orchestra.images.workspace import BuildWorkspace
 
-# The oldest version of Python that Orchestra runs on, and the version that `builder.py` asks to download.
+# The oldest version of Python that Orchestra runs on, and the version to download.
 OLDEST_PYTHON: Final = (3, 11)
 DOWNLOADED_PYTHON: Final = (3, 13)
 _CHANNEL: Final = "https://conda.anaconda.org/conda-forge"
@@ -68,7 +62,6 @@ async def python_for(platform: HostPlatform, version: str, workspace: BuildWorks
         folder = workspace.new_path()
         scratch_path = workspace.new_path()
         await _fetch(channel, platform, folder, workspace)
-        # PARTS is the folder on each host under which all archives are unpacked.
         path_on_hosts = f"{PARTS}/{name}"
         await asyncio.to_thread(_pack, folder / "packages", path_on_hosts, scratch_path)
         workspace.add_to_cache(scratch_path, archive, count_max=CACHED_ARCHIVES_MAX)
@@ -86,7 +79,6 @@ async def _fetch(channel: str, platform: HostPlatform, folder: Path, workspace: 
     arguments += [str(folder), *await _ensure_rattler(workspace)]
     try:
         async with asyncio.timeout(_DOWNLOAD_SECONDS):
-            # Like `run_pip`, this returns "" on success, and otherwise the end of the program's output.
             failure = await run_python("-m", "orchestra.hosts.fleet.bundles.conda", *arguments)
     except TimeoutError:
         failure = f"it takes more than {_DOWNLOAD_SECONDS // 60} minutes"
@@ -109,7 +101,6 @@ async def _ensure_rattler(workspace: BuildWorkspace) -> list[str]:
     if not folder.exists():
         scratch_path = workspace.new_path()
         arguments = "--only-binary=:all:", f"--target={scratch_path}", _RATTLER
-        # If pip is missing, the error message is "<needed_by> needs pip".
         if failure := await run_pip("install", *arguments, needed_by="a Python for hosts"):
             raise OrchestraError(f"pip cannot install py-rattler, which downloads a Python:\n{failure}")
         workspace.add_to_cache(scratch_path, folder, count_max=2)

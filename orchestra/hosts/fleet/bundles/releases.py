@@ -1,8 +1,6 @@
 """Installs, switches and removes releases of Orchestra on a host, with shell scripts that run over SSH.
 
-The caller is `orchestra fleet`, the command that sets up a cluster on a list of hosts. All functions raise
-OrchestraError. HAProxy is the proxy with which a node serves Ingresses. A host has this layout in
-/opt/orchestra (ROOT):
+All functions raise OrchestraError. A host has this layout in /opt/orchestra (ROOT):
 
     releases/NAME       a "release": one build of Orchestra's own code, as a virtual environment
     parts/NAME          a "part" that releases share: "libraries" (third-party packages), a Python, a program
@@ -10,8 +8,6 @@ OrchestraError. HAProxy is the proxy with which a node serves Ingresses. A host 
     haproxy             a link to the newest HAProxy part; absent if the host's own HAProxy is suitable
     wireguard           a link to the newest wireguard-go part; absent unless the host needs one
     restic              a link to the newest restic part, likewise
-
-A `BundlePart` has the .tar.gz `archive` of one release or part, and its `name`, which is NAME above.
 
 The scripts create a release's virtual environment themselves, because a host may lack Python's venv module.
 The `#!` line of a release's `bin/orchestra` names releases/NAME/bin/python, not a path through `current`. So
@@ -42,8 +38,7 @@ PROGRAM: Final = f"{CURRENT}/bin/orchestra"
 # The time limit of a script. Tens of megabytes may have to go over a Raspberry Pi's Wi-Fi onto its SD card.
 _SCRIPT_SECONDS: Final = 1200.0
 
-# Every script below runs after this prelude of variables and functions. BUNDLE_LINK is the name of the link
-# to the HAProxy part, and HAPROXY is the program's path within that part.
+# Every script below runs after this prelude of variables and functions.
 _PRELUDE: Final = (
     f"""set -eu
 root={ROOT} program={PROGRAM} command=/usr/local/bin/orchestra haproxy={BUNDLE_LINK} haproxy_program={HAPROXY}
@@ -257,7 +252,7 @@ async def find_haproxies(shell: RemoteShell) -> tuple[str, list[str]]:
     """Looks for HAProxy on a host.
 
     Returns the name of its HAProxy part or "", and the output of `haproxy -vv` for each HAProxy in
-    SYSTEM_FOLDERS, the folders in which distributions install it, such as /usr/sbin.
+    SYSTEM_FOLDERS.
     """
     part_name, *reports, _ = (await _run(shell, "look for HAProxy", _LIST_HAPROXIES, *SYSTEM_FOLDERS)).split(
         "\0"

@@ -1,11 +1,7 @@
-"""Collects Orchestra's own files, which the command `orchestra fleet` installs on hosts over SSH.
+"""Collects Orchestra's own files, which `orchestra fleet` installs on hosts.
 
 They come from the Orchestra that runs this code, from a wheel, or from a checkout. Together they form a
-"release", which is named by Orchestra's version and a hash of the files.
-
-A `PackedFile` has a path within the release's archive, and the content. Its `local_copy` is the path of the
-same file in the running Orchestra. The code that writes the archive adds bytecode for the modules, and reuses
-the local copy's cached bytecode if the content is the same.
+release, which is named by Orchestra's version and a hash of the files.
 """
 
 import asyncio
@@ -58,8 +54,6 @@ class ReleaseSource:
 
 async def read_source(source: str, workspace: BuildWorkspace) -> ReleaseSource:
     """Reads Orchestra's files from a wheel or a checkout, or with `running_source` if `source` is empty.
-
-    `workspace` provides scratch paths (`new_path`) for building a checkout, and prints progress (`report`).
 
     Raises: OrchestraError, OSError.
     """
@@ -149,7 +143,6 @@ async def _build_wheel(checkout: Path, workspace: BuildWorkspace) -> Path:
     workspace.report(f"pip builds a wheel of {checkout}")
     folder = workspace.new_path()
     arguments = "--no-deps", f"--wheel-dir={folder}", str(checkout)
-    # If pip is missing, the error message is "<needed_by> needs pip".
     if failure := await run_pip("wheel", *arguments, needed_by=str(checkout)):
         raise OrchestraError(f"pip cannot build a wheel of {checkout}:\n{failure}")
     (wheel,) = folder.glob("*.whl")

@@ -1,11 +1,7 @@
-"""Collects the Python libraries that Orchestra needs on a host, for `orchestra fleet` to send there.
+"""Builds the archive with the Python libraries that Orchestra needs on a host.
 
-`orchestra fleet` installs a cluster on hosts over SSH. It sends each host a "bundle", a set of archives. This
-module builds the archive with the libraries. If the copies that are installed on the user's computer all suit
-the host's platform, those are packed. Otherwise pip downloads wheels for that platform.
-
-The parameter `workspace` provides a download cache, unused scratch paths (`new_path`), and a callback for
-messages to the user (`report`).
+If the copies that are installed on the user's computer all suit the host's platform, those are packed.
+Otherwise pip downloads wheels for that platform.
 """
 
 import asyncio
@@ -55,8 +51,6 @@ async def pack_libraries(
 ) -> BundlePart:
     """Returns an archive of the libraries that a release of Orchestra needs on a platform.
 
-    `source` has the release's version and its requirements.
-
     Raises: OrchestraError, OSError.
     """
     found, missing = await asyncio.to_thread(_resolve_installed, source.requirements, platform)
@@ -67,7 +61,6 @@ async def pack_libraries(
         key = source.version, source.requirements, platform, pip_variables, extra_indexes(platform)
         folder = workspace.cache_path("wheels", key)
         if not folder.exists():
-            # The cache keeps at most CACHED_ARCHIVES_MAX entries of each kind, such as "wheels".
             workspace.add_to_cache(
                 await _download(source.requirements, platform, workspace), folder, CACHED_ARCHIVES_MAX
             )
@@ -76,7 +69,6 @@ async def pack_libraries(
             raise OrchestraError(f"{folder} lacks {missing[0]}: remove this folder of the cache")
     content = sorted((each.name, each.version, sorted(map(str, _tags_of(each)))) for each in found)
     name = f"libraries-{short_hash((content, platform.python))}"
-    # The archive includes bytecode if the host's Python can run what this process compiles.
     archive = workspace.cache_path("libraries", (name, platform.runs_local_bytecode))
     if not archive.exists():
         scratch_file = workspace.new_path()
@@ -98,7 +90,6 @@ def _resolve_installed(
     requirements: Sequence[str], platform: HostPlatform
 ) -> tuple[list[Distribution], list[str]]:
     """Resolves requirements against the libraries on this computer. Returns the suitable, and the missing."""
-    # The compatibility tags (PEP 425) of the wheels that run on the host.
     tags = platform.tags()
     if libc_ver() != (platform.libc, format_version(platform.libc_version)):
         # A wheel with a plain linux_* tag was compiled locally, and may need this computer's C library.
@@ -177,7 +168,6 @@ def _files(found: Iterable[Distribution]) -> Iterator[PackedFile]:
             if not path.is_dir():
                 # These folders of an unpacked wheel belong directly in site-packages.
                 name = re.sub(r"^[^/]+\.data/(purelib|platlib)/", "", str(file))
-                # `pack` reuses the bytecode that Python has cached for `local_copy`, instead of compiling.
                 yield PackedFile(name, path.read_bytes(), local_copy=path)
 
 
@@ -195,8 +185,6 @@ async def _download(requirements: Sequence[str], platform: HostPlatform, workspa
     wheels = workspace.new_path()
     folder = workspace.new_path()
     arguments = (f"--dest={wheels}", *options, *wanted)
-    # `run_pip` returns "" on success, or else the end of pip's output. `markers` makes pip evaluate
-    # environment markers as on the host. `needed_by` appears in the error that is raised if pip is missing.
     needed_by = f"a bundle for {platform}"
     if failure := await run_pip("download", *arguments, needed_by=needed_by, markers=platform.markers()):
         raise OrchestraError(_explain_failure(failure, platform))

@@ -1,13 +1,7 @@
-"""Reads Ansible inventories for `orchestra fleet`, which manages a cluster on a list of hosts over SSH.
+"""Reads Ansible inventories.
 
 It supports the INI and the YAML format, with the folders group_vars and host_vars beside the file. Groups
-with well-known names give hosts their roles: "master" (control plane) and "agent" (node). Only the variables
-in `_KEYS` are read. A host's `target` is the name or address to which ssh connects.
-
-A `TreeNode` is a parsed YAML value with its line number. If it is a mapping, `members` maps each key to the
-TreeNode of its value, and `line_at` gives the line of a key. `mapping_entries` returns `members`, or raises
-InventoryError if the node is not a mapping or has a key that is not among the optional `known` keys.
-`with locate_errors(path)` adds the file's path and the line to the errors raised inside it.
+with well-known names give hosts their roles. Only the variables in `_KEYS` are read.
 """
 
 import graphlib
@@ -105,7 +99,6 @@ class AnsibleInventory:
                     self._groups[name].variables |= _supported(self._path, {key: value})
 
     def read_ini(self, text: str) -> Inventory:
-        """Reads an inventory in the INI format."""
         group = "ungrouped"
         part = "hosts"
         defined = {"all", "ungrouped"}
@@ -178,7 +171,6 @@ class AnsibleInventory:
         left_out = defaultdict(list)
         for host, variables, member in found:
             if host.roles or "orchestra_roles" in variables or not has_roles:
-                # `add_host` uses a key that identifies the machine, and raises an error for a duplicate.
                 add_host(hosts, _with_variables(host, variables), member.line)
             else:
                 left_out[", ".join(sorted(member.parents))].append(host.target)
@@ -252,6 +244,5 @@ def _with_variables(host: InventoryHost, variables: _Variables) -> InventoryHost
                 # Replace the path by the ssh option `-i PATH`.
                 key_file = text_of(node, what=name)
                 node = TreeNode(node.line, shlex.join(["-i", key_file]))
-            # This returns a copy of the host with the node's value applied to this key.
             host = with_setting(host, _KEYS[name], node)
     return host

@@ -1,15 +1,7 @@
-"""Reads and writes the inventory: the hosts on which `orchestra fleet` installs a cluster over SSH.
+"""Reads and writes the inventory of `orchestra fleet`.
 
 The hosts come from command-line arguments, from a YAML file in Orchestra's own format, or from an Ansible
-inventory, which `ansible.py` reads. `docs/reference/inventory.md` describes the formats. A host's `target` is
-the name or address that ssh connects to, and its `address` is where other hosts reach it. Its `name` names
-its Node object, and its `roles` say whether it runs a "master" (control plane), an "agent" (node daemon) or
-both.
-
-A `TreeNode` here is a parsed YAML value with its line number, not a Kubernetes Node. Its `members` are the
-entries of a mapping, and its `items` are the elements of a list. `mapping_entries` returns the members and
-refuses unknown keys. `text_of` returns a scalar as it is written, and `name_of` also requires the scalar to
-be a DNS subdomain. The line number 0 means that an error concerns no particular line.
+inventory. `docs/reference/inventory.md` describes the formats.
 """
 
 import re
@@ -40,8 +32,8 @@ from orchestra.objects.syntax.tree import TreeNode
 from orchestra.objects.syntax.yaml_writer import yaml_text
 
 # In Orchestra's own format, these keys may be set at the top for all hosts, and also for a single host.
-# "master" and "agent" hold command-line flags for the host's control plane process and for its node agent.
-# "labels" holds the labels of the host's Node. They are stored as the agent's flag --labels.
+# "master" and "agent" hold those roles' flags. The "labels" of the host's Node are stored as the agent's flag
+# --labels.
 _SHARED_KEYS = ("user", "port", "ssh-options", "master", "agent", "labels")
 _HOST_KEYS = ("name", "address", "public-address", "site", "roles", "connection", *_SHARED_KEYS)
 # Matches a first line that begins a YAML document, as opposed to Ansible's INI format.
@@ -50,7 +42,6 @@ _YAML_START = re.compile(r"---|\{|- |[^\s=]*[^\s=:]:(\s|$)")
 
 def parse_hosts(patterns: Iterable[str]) -> tuple[InventoryHost, ...]:
     """Returns the hosts named by arguments of the form [user@]host[:port]. Raises: UsageError."""
-    # `add_host` stores each host under (target, port, ssh options), and refuses a duplicate.
     hosts: dict[tuple[object, ...], InventoryHost] = {}
     try:
         for pattern in patterns:
@@ -63,7 +54,6 @@ def parse_hosts(patterns: Iterable[str]) -> tuple[InventoryHost, ...]:
 
 def load_inventory(path: Path) -> Inventory:
     """Reads an inventory file in any supported format. Raises: OrchestraError, with the file and the line."""
-    # This puts the file's path and the line number before the message of any error.
     with locate_errors(path):
         text = read_text(path)
         # Refuses Ansible's dynamic inventories, which are scripts, and files encrypted with Ansible Vault.
@@ -83,7 +73,6 @@ def load_inventory(path: Path) -> Inventory:
 
 def inventory_text(inventory: Inventory) -> str:
     """Returns YAML that `load_inventory` reads as the same inventory."""
-    # An inventory may have a name of its own, apart from the names of its hosts.
     name = {"name": inventory.name} if inventory.name else {}
     return yaml_text({**name, "hosts": [_entry(host) for host in inventory.hosts]})
 
@@ -100,7 +89,6 @@ def _entry(host: InventoryHost) -> object:
         "agent": dict(host.agent),
     }
     given = {key: value for key, value in settings.items() if value}
-    # `str(host)` is [user@]target[:port].
     return {"host": str(host), **given} if given else str(host)
 
 

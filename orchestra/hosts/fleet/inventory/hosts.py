@@ -1,6 +1,5 @@
 """The data classes of an inventory, and the parser of host patterns such as `admin@node[1:6]:22`.
 
-An inventory is a file that lists the hosts of a "fleet": a cluster that `orchestra fleet` manages over SSH.
 The parameter `line` is a line number in that file, for error messages, or 0 if there is none.
 """
 
@@ -35,13 +34,12 @@ class InventoryHost:
     name: str = ""
     # The address at which other hosts reach it. If it is empty, it is detected.
     address: str = ""
-    # Its roles: "master" (control plane), "agent" (runs pods), or both. If the inventory gives none, it is
-    # empty until `plans.assign_roles` has chosen them.
+    # If the inventory gives no roles, it is empty until `plans.assign_roles` has chosen them.
     roles: frozenset[str] = frozenset()
     # Further arguments for ssh.
     ssh_options: tuple[str, ...] = ()
-    # The command-line flags for the master and for the node agent on this host, as {flag name: value},
-    # including those that the inventory sets for all hosts. `agent["labels"]` is a dict of node labels.
+    # The command-line flags for the master and for the agent on this host, as {flag name: value}, including
+    # those that the inventory sets for all hosts. `agent["labels"]` is a dict of node labels.
     master: Mapping[str, object] = field(default_factory=dict, hash=False)
     agent: Mapping[str, object] = field(default_factory=dict, hash=False)
     # Whether the host is the machine on which the command runs, and is reached without SSH. `target` is then
@@ -57,8 +55,6 @@ class InventoryHost:
 
 @dataclass(frozen=True)
 class Inventory:
-    """The hosts of a fleet."""
-
     # The fleet's name, or "" if none is given.
     name: str = ""
     hosts: tuple[InventoryHost, ...] = ()

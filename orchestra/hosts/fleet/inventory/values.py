@@ -1,13 +1,7 @@
-"""Reads and validates the values in an inventory, the file that lists the hosts for `orchestra fleet`.
+"""Reads and validates the values in an inventory of any format.
 
-A fleet is a group of machines on which that command installs and manages a cluster over ssh. The readers of
-Orchestra's own format (`files.py`) and of Ansible's (`ansible.py`) share these functions. The parameter
-`what` names the value in error messages. An `InventoryError` has a line number, or 0 if no line is to blame.
-
-A `TreeNode` here is a parsed YAML value with its line number, not a Kubernetes Node. Its `members` are the
-children of a mapping, and its `items` are those of a list. `line_at((key,))` returns the line of one key. For
-an unquoted scalar, `text` is the source text, such as "1.10" where `value` is 1.1. Otherwise it is "". The
-parser raises `Unreadable` for a syntax error.
+The parameter `what` names the value in error messages. A `TreeNode` is a parsed YAML value, not a Kubernetes
+Node.
 """
 
 import shlex
@@ -60,7 +54,7 @@ def read_tree(text: str) -> TreeNode:
     # The parser rejects Ansible's YAML tags !vault and !unsafe, so they are removed. A value that was
     # encrypted with Ansible Vault is not decrypted.
     text = text.replace(": !vault |", ": |").replace(": !unsafe ", ": ")
-    # The budget limits the document's size, also after its YAML aliases are expanded.
+    # The budget also limits the document's size after its YAML aliases are expanded.
     for document in read_documents(text.encode(), Budget()):
         if document.problems:
             raise InventoryError(document.problems[0].line, document.problems[0].message)
@@ -97,7 +91,6 @@ def text_of(node: TreeNode, what: str) -> str:
 def name_of(node: TreeNode) -> str:
     """Returns a scalar that names a fleet or a Kubernetes Node, and so has to be a DNS subdomain."""
     name = text_of(node, "name")
-    # The checks in `names` return an error message, or None if the text is valid.
     if names.dns_subdomain(name):
         raise InventoryError(node.line, f'"{name}" cannot be a name: use lower-case letters, digits and "-"')
     return name
@@ -115,8 +108,6 @@ def with_setting(host: InventoryHost, key: str, node: TreeNode) -> InventoryHost
 
     Flags, labels and ssh options are added to the ones that the host already has. These keys need a remark:
 
-    - `roles`: whether the host runs a control plane server ("master"), a node agent ("agent"), or both.
-    - `master` and `agent`: the command-line flags of those two processes, by name.
     - `target`: the name or address that ssh connects to.
     - `address`: the one at which the other hosts reach this host. It has the same syntax as `target`.
     - `public-address` and `site`: short forms of the agent's flag of that name, and of a node label.

@@ -1,8 +1,8 @@
 """Chooses the addresses at which the user's computer calls the masters of a fleet that spans several sites.
 
-A master may advertise an address that only the mesh reaches, or a private one behind NAT. The context (as in
-a kubeconfig) that `saved.py` writes has each master's own address and its public one instead. A client dials
-them in order, a quarter of a second apart, and the computer may move between the sites.
+A master may advertise an address that only the mesh reaches, or a private one behind NAT. The fleet's context
+has each master's own address and its public one instead. A client dials them in order, a quarter of a second
+apart, and the computer may move between the sites.
 """
 
 import asyncio

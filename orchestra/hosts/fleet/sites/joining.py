@@ -1,8 +1,8 @@
 """Joins the agents of a fleet that may span several sites, for `orchestra fleet up` and `fleet add`.
 
-The agents run the mesh, the WireGuard network between the sites. So they join before any further master,
-which may be reachable only through the mesh. An agent that reaches no master without the mesh first gets an
-"invitation": the list of the mesh's members, which the fleet carries from a master to the host over SSH.
+The agents run the mesh, so they join before any further master, which may be reachable only through the mesh.
+An agent that reaches no master without the mesh first gets an "invitation": the list of the mesh's members,
+which the fleet carries from a master to the host over SSH.
 
 A host's "mesh address" is its address inside the mesh. A master advertises it if another site uses the same
 private range, because the machine's own address is ambiguous then.

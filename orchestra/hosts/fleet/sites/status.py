@@ -1,6 +1,6 @@
 """Reads the state of a cluster's mesh for `orchestra fleet`, and finds the hosts whose paths do not work.
 
-The mesh is the WireGuard network between the sites. A "path" is how one member of the mesh reaches another.
+A "path" is how one member of the mesh reaches another.
 """
 
 import json

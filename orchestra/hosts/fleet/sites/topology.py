@@ -3,8 +3,8 @@
 Hosts on one LAN are recognized by their facts alone. If there are several LANs, `survey.py` sends the packets
 that `plan_probes` lists, and `locate` evaluates the answers. Hosts are identified by their index in the list.
 
-A "member" is a host whose agent can run the mesh, the WireGuard network between the sites. A "hub" is a
-member whose WireGuard port can be reached from other sites. Every mesh needs one.
+A "member" is a host whose agent can run the mesh. A "hub" is a member whose WireGuard port can be reached
+from other sites. Every mesh needs one.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence

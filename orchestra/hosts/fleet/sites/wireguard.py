@@ -1,8 +1,7 @@
 """Installs wireguard-go over SSH on members of the mesh whose kernel has no WireGuard.
 
-The mesh is the WireGuard network that connects the sites of a cluster. `orchestra fleet up`, `fleet add` and
-`fleet upgrade` call this module, and only for a cluster that needs a mesh. As with HAProxy, the user's
-computer downloads the program from Debian's package repository.
+Only a cluster that needs a mesh gets it. As with HAProxy, the user's computer downloads the program from
+Debian's package repository.
 """
 
 from orchestra.base.errors import OrchestraError

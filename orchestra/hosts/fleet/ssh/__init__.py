@@ -1,6 +1,5 @@
 """Runs shell scripts on remote hosts with the system's OpenSSH client, for `orchestra fleet`.
 
-The `orchestra fleet` commands install and manage a cluster on a list of machines. This package reuses one SSH
-connection for each host (ControlMaster), and handles sudo and its passwords, time limits, and error messages.
-Start at `shell.py`.
+It reuses one SSH connection for each host (ControlMaster), and handles sudo and its passwords, time limits,
+and error messages. Start at `shell.py`.
 """

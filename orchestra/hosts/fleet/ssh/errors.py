@@ -1,8 +1,4 @@
-"""Translates the error output of ssh and sudo into a message with a remedy.
-
-It serves `orchestra fleet`, which installs and upgrades a cluster by running shell scripts on hosts over SSH.
-An `InventoryHost` is an entry in the list of those hosts. Its `target` is the name or address for ssh.
-"""
+"""Translates the error output of ssh and sudo into a message with a remedy."""
 
 import re
 

@@ -1,8 +1,7 @@
 """Asks the user for sudo passwords during an `orchestra fleet` command, and reuses them across hosts.
 
-`orchestra fleet` installs and manages Orchestra on remote hosts over SSH. Most hosts usually share one
-password, so the user should have to type it only once, even if some hosts differ or the first attempt has a
-typo. Passwords are kept only in memory.
+Most hosts usually share one password, so the user should have to type it only once, even if some hosts differ
+or the first attempt has a typo. Passwords are kept only in memory.
 """
 
 import asyncio
@@ -13,10 +12,7 @@ from orchestra.base.errors import OrchestraError
 
 
 class SudoPasswords:
-    """Asks the user for sudo passwords, one question at a time, and reuses the answers across hosts.
-
-    `ask` returns the answer to a prompt, and may block.
-    """
+    """Asks one question at a time. `ask` returns the answer to a prompt, and may block."""
 
     def __init__(self, ask: Callable[[str], str]) -> None:
         self._ask = ask

@@ -1,8 +1,6 @@
 """Runs one `ssh` subprocess, and buffers its output up to a limit.
 
-It is part of `orchestra fleet`, the command that installs and upgrades Orchestra on hosts over SSH.
-`shell.py` uses it both for a host's shared connection (OpenSSH's ControlMaster) and for each command. For a
-host that is this machine itself, the subprocess is a shell instead.
+For a host that is this machine itself, the subprocess is a shell instead.
 """
 
 import asyncio

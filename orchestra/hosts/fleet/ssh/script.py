@@ -1,7 +1,6 @@
 """The protocol by which `shell.py` runs a script on a host over SSH.
 
-`orchestra fleet`, the command that installs and manages a cluster on a set of hosts, uses it. The protocol
-has to work with any login shell, with login banners, and with sudo's password prompt:
+It has to work with any login shell, with login banners, and with sudo's password prompt:
 
 1. The login shell gets a fixed command, which starts sh, through sudo if necessary.
 2. If sudo needs a password, it prints the marker PROMPT. A password is sent only in answer to that.

@@ -1,18 +1,8 @@
 """Runs shell scripts on hosts with the system's ssh, over one shared connection for each host.
 
-The `orchestra fleet` commands, which install and manage a cluster on a list of machines (the inventory),
-reach these hosts through this module. `SshPool` owns the connections, and gives out a `RemoteShell` for each
-host. A "session" is SSH's term for one command on a connection. A host that is this machine itself
-(`is_local`) gets the same scripts in a subprocess, without SSH.
-
-The host reports its progress by printing "markers", unique strings that `script.py` defines:
-
-1. `login_command` starts sh, through sudo if necessary. If sudo needs a password, it prints the marker
-   PROMPT.
-2. That sh prints the marker READY to both stdout and stderr. It then reads one line, the `script_line`, with
-   the script and its arguments.
-3. After the script, sh prints a final marker to both streams. `exit_code` reads the script's exit code from
-   the one in stdout, or returns None if it is missing. `script_output` returns the text before the marker.
+`SshPool` owns the connections, and gives out a `RemoteShell` for each host. A "session" here is SSH's term
+for one command on a connection. A host that is this machine itself (`is_local`) gets the same scripts in a
+subprocess, without SSH. `script.py` describes the protocol.
 """
 
 import asyncio
@@ -150,7 +140,6 @@ class _Connection:
 
     async def _ssh(self, first_option: str, command: str) -> SshProcess:
         options = [first_option, *self._options, *(self._default_overrides or ())]
-        # `target` is the host name, alias or address that ssh connects to.
         return await SshProcess.start([*options, "--", self._host.target, command])
 
     async def _open(self, control_master_option: str, command: str) -> SshProcess:
@@ -268,7 +257,6 @@ class RemoteShell:
 
     async def _try_passwords(self, passwords: SudoPasswords) -> SshProcess:
         while len(self._refused) < _PASSWORD_TRIES:
-            # This returns a password that the user typed earlier, as for another host, or else prompts.
             password = await passwords.next_for(str(self.host), self._refused)
             # If the user types a refused password again, that counts as a try, but it is not sent.
             if password not in self._refused:
@@ -278,7 +266,6 @@ class RemoteShell:
                     pass
                 else:
                     self._password = password
-                    # Other hosts that need a password may then try this one without prompting.
                     passwords.record_accepted(password)
                     return process
             self._refused.append(password)
@@ -308,14 +295,13 @@ class RemoteShell:
         def has_answered() -> bool:
             return PROMPT in err.data or (READY in out.data and READY in err.data)
 
-        # `wait_until` returns False if ssh exits before the condition holds.
         answered = await process.wait_until(has_answered)
         if PROMPT in err.data and password is not None:
             err.clear()
             await process.write(password.encode(errors="surrogateescape") + b"\n")
             answered = await process.wait_until(has_answered)
         # PROMPT is in the output now if there was no password to send, or if sudo asked again after a wrong
-        # one. sudo may also exit with an error about the password, which `wants_password` recognizes.
+        # one. sudo may also exit with an error about the password.
         if PROMPT in err.data or (not answered and wants_password(err.text())):
             raise _PasswordNeeded(
                 f"sudo on {self.host} needs a password: run this in a terminal, use --sudo-password-stdin, "
@@ -334,7 +320,6 @@ class RemoteShell:
         try:
             async with asyncio.timeout(seconds):
                 chunk = line
-                # `write` returns False once ssh's standard input is closed.
                 while chunk and await process.write(chunk):
                     chunk = source.read(_CHUNK_BYTES)
                 process.end_input()
@@ -386,7 +371,6 @@ class SshPool:
         """Returns a host's shell. Hosts with the same user, target, port and ssh options share one."""
         if host.is_local:
             return RemoteShell(host, _LocalConnection(), self._passwords)
-        # `str(host)` is [user@]target[:port].
         key = (str(host), *host.ssh_options)
         if key not in self._shells:
             connection = _Connection(

@@ -1,9 +1,8 @@
 """Serves the files of one restic repository, and enforces what the restic that asks for them may do.
 
-`repository.py` passes each request of restic's REST protocol to a `Gateway`, which reads and writes the
-backups' destination. A node is not trusted: it can add to its own volume's repository, but can neither delete
-nor change a file there, and cannot name any other repository. In restic's format, the name of each file but
-`config` is the SHA-256 of its content, so the gateway can verify an upload without the password.
+A node is not trusted: it can add to its own volume's repository, but can neither delete nor change a file
+there, and cannot name any other repository. In restic's format, the name of each file but `config` is the
+SHA-256 of its content, so the gateway can verify an upload without the password.
 """
 
 import asyncio

@@ -1,6 +1,6 @@
 """Names the restic repositories in the backups' destination, and reads and writes the references to them.
 
-A series is the set of backups of one cluster. Its repositories are in these folders of the destination:
+The repositories of a series are in these folders of the destination:
 
     orchestra-SERIES-restic/keys                        the cluster's keys, as the file KEYS_FILE
     orchestra-SERIES-restic/volumes/NAMESPACE/CLAIM     a volume's files, in the folder `data`
@@ -99,7 +99,6 @@ def reference_item(saved: SavedVolume) -> str:
 
 
 def encode_reference(reference: SnapshotReference) -> bytes:
-    """Returns the content of a reference's item."""
     return json.dumps(reference._asdict()).encode()
 
 

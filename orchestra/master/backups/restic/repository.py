@@ -1,8 +1,8 @@
 """Runs restic on one repository in the backups' destination, either on this machine or on a volume's node.
 
-The callers are a master's backup process (`saving.py`), and the commands that restore. In both cases a
-`Gateway` in this process serves the repository's files, so only this process needs the destination's
-credentials and the user's password. A node gets a random password, whose key file exists only in memory.
+In both cases a `Gateway` in this process serves the repository's files, so only this process needs the
+destination's credentials and the user's password. A node gets a random password, whose key file exists only
+in memory.
 """
 
 import asyncio
@@ -60,7 +60,6 @@ class Repository:
         return await self.destination.size(f"{self.path}/config") is not None
 
     async def create_if_missing(self) -> None:
-        """Creates the repository."""
         if await self.exists():
             return
         if await self.destination.sizes_below(f"{self.path}/data"):

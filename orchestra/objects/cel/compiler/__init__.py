@@ -1,8 +1,6 @@
 """Compiles a CEL expression to a Python function. `Environment.compile` calls the stages in this order:
 
-1. `parser` builds the syntax tree, whose classes are in `tree`. The parsing library limits the depth of
-   nesting, so a long expression such as `a + b + c + ...` is parsed in pieces. The module `chains` finds
-   where to cut it.
+1. `parser` builds the syntax tree, whose classes are in `tree`.
 2. `checker` infers and checks the types.
 3. `literals` finds errors in constants, such as an invalid regular expression.
 4. `estimator` computes the worst-case cost.

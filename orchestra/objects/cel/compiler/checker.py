@@ -1,14 +1,10 @@
 """The type checker of CEL: annotates each node of a syntax tree with its type and its possible overloads.
 
-`Environment.compile` calls `check` after parsing. Generic functions and empty literals have type variables
-(types of the kind "parameter"), which are inferred by unification. A "fold" is the loop to which a macro such
-as `all` or `map` expands; `tree.py` describes the kinds of nodes.
+Generic functions and empty literals have type variables (types of the kind "parameter"), which are inferred
+by unification.
 
-A `CelType` has a `kind`, a `name`, and its type arguments in `params`. It `is_generic` if it is or contains a
-type variable, and its `size` counts the types that it consists of. The kind "opaque" is for types without
-fields, such as `net.IP` and `optional(T)`, and "type" is the type of a type. An `Issue` is an error's
-character offset and its message. A node whose error has been reported gets the type ERROR, which matches
-every type, so that it causes no further errors.
+A node whose error has been reported gets the type ERROR, which matches every type, so that it causes no
+further errors.
 
 Source: https://github.com/google/cel-spec/blob/v0.24.0/doc/langdef.md#gradual-type-checking
 """
@@ -232,7 +228,7 @@ class _Checker:
         return node.type
 
     def _report_undeclared(self, node: ExprNode) -> CelType:
-        # The wording is that of cel-go. A "container" is a CEL namespace, and is always empty here.
+        # The wording is that of cel-go. The container (a CEL namespace) is always empty here.
         self.issues.append((node.offset, f"undeclared reference to '{node.name}' (in container '')"))
         return ERROR
 
@@ -255,7 +251,6 @@ class _Checker:
     def _check_field(self, node: ExprNode, name: str, *, optional: bool = False) -> CelType:
         """Checks a field selection, and returns the field's type. `optional` is for `a.?b`."""
         operand = self.check(node.args[0])
-        # OPTIONAL_NAME is the `name` of every type `optional(T)`.
         if operand.name == OPTIONAL_NAME:
             operand = operand.params[0]
             optional = True
@@ -278,7 +273,6 @@ class _Checker:
         if node.name == "_?._":
             self.check(node.args[1])
             return self._check_field(node, node.args[1].value, optional=True)
-        # A call node's `value` is true for the form `a.f(b)`, whose receiver `a` is the first of `args`.
         is_method_call = node.value
         if is_method_call:
             # `sets.contains(a, b)` is parsed as a method of `sets`, but is a function with a dotted name.
@@ -335,7 +329,6 @@ class _Checker:
         for position in positions:
             item = literal.args[position]
             item_type = self.check(item)
-            # `literal.value` has the positions of optional elements, as in `[?x]`.
             if position in literal.value:
                 if item_type.name == OPTIONAL_NAME:
                     item_type = item_type.params[0]
@@ -351,7 +344,6 @@ class _Checker:
         return common_type or self.bindings.new_variable()
 
     def _check_fold(self, node: ExprNode) -> CelType:
-        # `node.name` is the name of the accumulator, and `node.value` has the names of the loop's variables.
         iterated, initial_value, condition, step, result = node.args
         range_type = self.check(iterated)
         accumulator_type = self.check(initial_value)

@@ -1,21 +1,8 @@
 """Estimates the worst-case cost of a type-checked CEL expression, exactly as Kubernetes does.
 
-A CustomResourceDefinition is refused if the estimates of its rules are too high (`schemas/checks/costs.py`).
-Every definition that Kubernetes accepts must be accepted here, so the formulas and constants are those of
-Kubernetes and cel-go, even where they underestimate.
-
-What a node of the syntax tree (`ExprNode`) holds depends on its `kind`. A "const" has its `value`. An "ident"
-has a variable's `name`. A "select" (`a.b`) and a "has" have the field's `name`, and the operand in `args`.
-The `args` of a "list" are its items, and those of a "map" are keys and values in turn. A "call" has the
-function's `name`, such as `_+_` or `@in` for an operator, its `args` with any receiver first, and the
-`overloads` (signatures) that match them. A "fold" is the loop to which a macro such as `all` expands.
-
-A type has a `kind` too, such as "string", "list" or "object". The `params` of a type are its type parameters,
-such as a list's item type, and those of an overload are the types of its parameters. A `SchemaType` is a type
-that is derived from the definition's schema, and its `max_size` is the largest size that the schema allows.
-`scan_cost_of` is the cost of reading a string of a given length once, `pattern_cost` that of searching it
-with a regular expression, and `selector_cost` that of parsing it as a label or field selector. LIST_COST and
-MAP_COST are the costs of creating a list and a map.
+A CustomResourceDefinition is refused if the estimates of its rules are too high. Every definition that
+Kubernetes accepts must be accepted here, so the formulas and constants are those of Kubernetes and cel-go,
+even where they underestimate.
 
 Source: https://kubernetes.io/docs/reference/using-api/cel/#resource-constraints
 """
@@ -195,9 +182,6 @@ class _Estimator:
         return self._estimate_call(node, parts, cost)
 
     def _estimate_fold(self, node: ExprNode) -> _Estimate:
-        # `node.name` is the name of the accumulator, and `node.value` has the names of the loop's variables.
-        # The accumulator begins as `start`. For each element of `source`, while `condition` holds, it is
-        # replaced with `step`. The fold's value is `result`.
         source, start, condition, step, result = node.args
         range_estimate = self.estimate(source)
         start_estimate = self.estimate(start)

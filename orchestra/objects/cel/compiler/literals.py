@@ -2,10 +2,7 @@
 
 They are invalid regular expressions ("patterns"), list or map literals with mixed types, format strings that
 do not match their arguments, and failing conversions such as `duration('x')`. These checks run after the type
-check. An `Issue` is an error's offset in the expression, and its message.
-
-`tree.py` describes the nodes. The `args` of a method call begin with its receiver, and those of a map literal
-alternate between keys and values. A call's `overloads` are the implementations that match its arguments.
+check.
 """
 
 from collections.abc import Iterator
@@ -38,9 +35,7 @@ def literal_issues(tree: ExprNode) -> Iterator[Issue]:
             yield from _format_issues(node)
         elif node.kind == "call" and node.name in _CONVERSIONS and node.args[0].kind == "const":
             try:
-                # Run the conversion now, only to see whether it fails. An `EvalRun` is the state of one
-                # evaluation. This one has no variables (`slots`) and no compiled patterns. `cost` is its
-                # budget in Kubernetes' cost units, and `work` is Orchestra's own limit on time and memory.
+                # Run the conversion now, only to see whether it fails.
                 run = EvalRun(slots=[], cost=CALL_COST_MAX, work=CALL_COST_MAX, patterns={})
                 node.overloads[0].function(run, node.args[0].value)
             except EvalError as error:
@@ -70,8 +65,7 @@ def _mixed_type_issues(literal: ExprNode) -> Iterator[Issue]:
     # The type of the first item of a list (at 0), or of the first key (at 0) and value (at 1) of a map.
     first_types: dict[int, CelType] = {}
     for position, part in enumerate(literal.args):
-        # In `[a, ?b]`, `b` is marked as optional: it has the type optional(T), but adds a T to the list. For
-        # a list or map node, `value` has the positions in `args` that are marked like this.
+        # In `[a, ?b]`, `b` is marked as optional: it has the type optional(T), but adds a T to the list.
         is_unwrapped = position in literal.value and part.type.name == OPTIONAL_NAME
         part_type = part.type.params[0] if is_unwrapped else part.type
         first = first_types.setdefault(position % 2 if literal.kind == "map" else 0, part_type)
@@ -89,8 +83,7 @@ def _format_issues(call: ExprNode) -> Iterator[Issue]:
     used = 0
     try:
         for piece in formatting.parse_template(template.value, len(arguments.args)):
-            # A clause is a placeholder such as %d. `check_kind` raises EvalError if it cannot format values
-            # of the argument's type. `value_kind` is the name of that type at run time.
+            # `check_kind` raises EvalError if the clause cannot format values of the argument's type.
             if isinstance(piece, formatting.Clause):
                 argument = arguments.args[used]
                 offset = argument.offset

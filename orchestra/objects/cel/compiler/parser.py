@@ -1,4 +1,4 @@
-"""Parses a CEL expression to a syntax tree (`tree.py`), which is the first step of compiling it.
+"""Parses a CEL expression to a syntax tree.
 
 "The library" here is Google's cel-cpp, which does the parsing and expands macros. It returns its tree as a
 serialized protobuf message. No Python package has the classes for that message, so this module decodes the
@@ -6,11 +6,7 @@ wire format itself; the numbers in the code are the field numbers of syntax.prot
 
 The library refuses more than 32 levels of nesting, and counts each operator of `a + b + c` as a level. Such
 an expression is parsed in "pieces": `find_pieces` cuts it into complete subexpressions, which are parsed
-separately, and their trees are joined. A `Span` is the start and the end offset of a piece.
-
-An `ExprNode` has a kind, an offset in the text, and the fields `name`, `value` and `args`, whose meaning for
-each kind is in `tree.py`. The kind "fold" is a comprehension: the loop to which a macro such as `all` or
-`map` expands.
+separately, and their trees are joined.
 
 Source: https://github.com/google/cel-spec/blob/v0.24.0/proto/cel/expr/syntax.proto
 """
@@ -56,7 +52,7 @@ def parse(text: str) -> ExprNode:
     """Returns the syntax tree of an expression. Raises: CompileError."""
     if len(text) > LENGTH_MAX:
         raise CompileError(f"expression code point size exceeds limit: size: {len(text)}, limit {LENGTH_MAX}")
-    # `utf8` encodes the text, and replaces lone surrogates with "?".
+    # Replaces lone surrogates with "?".
     text = utf8(text).decode()
     try:
         return _Reader(text, spans=[]).read((0, len(text)), depth=0)

@@ -1,17 +1,11 @@
 """Turns the type-checked syntax tree of a CEL expression into nested closures that evaluate it.
 
-This is the last stage of `Environment.compile`. Each node becomes a "step": a function that takes the state
-of the evaluation (`run`) and returns the node's value. Variables live in numbered "slots" of the run. A
-"fold" is the loop to which a macro such as `all` or `map` expands; `tree.py` describes the kinds of nodes.
+Each node becomes a "step": a function that takes the state of the evaluation (`run`) and returns the node's
+value. Variables live in numbered "slots" of the run.
 
-An evaluation has two budgets, and fails when either runs out: "cost" is counted as in Kubernetes, and "work"
-is Orchestra's additional measure of time and memory (see `budget.py`). Most nodes have a fixed cost, known at
-compile time. For speed, the fixed costs of nodes that always run together, such as one branch of `?:` or the
-body of a loop, are added up, and subtracted ("charged") in one operation each time that they run.
-
-NONE is CEL's empty optional, and ABSENT stands for a missing key or value. `kind_of` returns the name of a
-value's CEL type. `get_element` implements `container[key]` and `container.key`; if the container is an
-Optional, so is the result. ACCUMULATOR names the hidden variable in which a macro collects its result.
+Most nodes have a fixed cost, known at compile time. For speed, the fixed costs of nodes that always run
+together, such as one branch of `?:` or the body of a loop, are added up, and subtracted ("charged") in one
+operation each time that they run.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -97,7 +91,6 @@ class _Planner:
         parts = [self.plan(child) for child in node.args]
         steps = [child.step for child in parts]
         cost = sum(child.cost for child in parts)
-        # For a list or a map, `node.value` is the set of the indexes in `args` of optional elements (`[?x]`).
         match node.kind:
             case "select":
                 return _Planned(_select_step(steps[0], node.name), cost + 1)
@@ -133,9 +126,6 @@ class _Planner:
         return -self.local_slot_count
 
     def _plan_fold(self, node: ExprNode) -> _Planned:
-        # `node.name` is the name of the accumulator, and `node.value` has the names of the loop's variables.
-        # The child nodes are the collection, the accumulator's first value, the condition for going on, the
-        # expression for the accumulator's next value, and the fold's result.
         source, start, condition, update, result = node.args
         planned_source = self.plan(source)
         planned_start = self.plan(start)
@@ -327,7 +317,6 @@ def _map_step(steps: list[Step], optional: set[int]) -> Step:
                 value = _unwrap_optional(value)
                 if value is ABSENT:
                     continue
-            # `insert` sets the entry, but raises EvalError if CEL does not allow keys of that type.
             insert(entries, key, value)
         return entries
 
@@ -336,8 +325,7 @@ def _map_step(steps: list[Step], optional: set[int]) -> Step:
 
 def _plan_special_operator(node: ExprNode, parts: list[_Planned]) -> _Planned | None:
     """Plans the operators that short-circuit or have a fast path. Returns None for an ordinary call."""
-    # In an operator's name, "_" stands for an operand: "_?._" is `a.?b`, and "_[?_]" is `a[?b]`. The name of
-    # the operator `in` is "@in".
+    # In an operator's name, "_" stands for an operand: "_?._" is `a.?b`, and "_[?_]" is `a[?b]`.
     match node.name:
         case "_&&_" | "_||_":
             return _Planned(
@@ -439,8 +427,6 @@ def _fallback_step(optional: Step, otherwise: Step, unwraps: bool) -> Step:
 
 def _call_step(node: ExprNode, steps: list[Step]) -> Step:
     """Returns the step of an ordinary call, which picks the overload by the arguments' run-time types."""
-    # `functions` is a dict that caches implementations by the Python types of the arguments. On a miss, its
-    # method `choose` picks one of the function's overloads, and caches it.
     functions = dispatcher(tuple(node.overloads))
     if len(steps) == 2:
         # The most common case avoids building a list.

@@ -1,4 +1,4 @@
-"""The syntax tree of a CEL expression, which `parser.py` builds and the other stages of the compiler read.
+"""The syntax tree of a CEL expression.
 
 Macros such as `all` and `map` are already expanded to "folds", which the CEL specification calls
 comprehensions. A fold sets an accumulator to `start`. For each element of `range`, while `condition` holds,

@@ -42,11 +42,10 @@ FUNCTIONS: Final = _by_name(
 )  # fmt: skip
 
 # The types that an expression can name, as in `type(self) == string`. They are keyed by `value_kind`, the
-# type's name at run time. `kind_of(value)` returns the same name for a value of that type.
+# type's name at run time.
 TYPE_NAMES: Final = {
     of_type.value_kind: of_type
     for of_type in (
-        # The scalar types that `<` can order.
         *operators.COMPARABLE,
         types.NULL,
         types.CelType("type"),
@@ -79,10 +78,7 @@ class Dispatcher(dict[tuple[type, ...], Function]):
         ]
 
     def choose(self, *values: Any) -> Function:
-        """Returns the implementation for these arguments, and caches it.
-
-        `with_cost` wraps the implementation, so that its calls count toward Kubernetes' CEL cost limit.
-        """
+        """Returns the implementation for these arguments, and caches it."""
         kinds = [kind_of(value) for value in values]
         function = next(
             (overload.with_cost() for overload in self._overloads if overload.accepts(kinds)),

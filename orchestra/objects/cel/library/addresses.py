@@ -1,7 +1,6 @@
 """Kubernetes' CEL library for IP addresses and CIDRs: `ip()`, `cidr()` and their methods.
 
 As in Kubernetes, addresses with a zone (`fe80::1%eth0`) and IPv4-mapped IPv6 addresses are refused.
-Both types are `Opaque`: an expression can inspect their values only through this library's functions.
 """
 
 import re
@@ -102,14 +101,8 @@ def _cidr_from_string(text: str) -> Cidr:
     return Cidr(parsed_address, int(prefix))
 
 
-# `as_cel_parser` makes a CEL function of a parser that raises ValueError. `as_cel_predicate` makes one that
-# returns whether the string parses.
 _cel_ip: Final = as_cel_parser(_ip_from_string)
 _cel_cidr: Final = as_cel_parser(_cidr_from_string)
-# Each entry has the CEL name, the parameter types, the result type and the implementation. An implementation
-# receives the state of the current evaluation (`run` or `_`), and then the CEL arguments. An optional last
-# item computes the call's cost from the CEL arguments, for the expression's cost limit. Scanning 10
-# characters costs 1.
 OVERLOADS: Final = (
     function("ip", (STRING,), IP, _cel_ip, first_argument_scan_cost),
     function("isIP", (STRING,), BOOL, as_cel_predicate(_ip_from_string), first_argument_scan_cost),

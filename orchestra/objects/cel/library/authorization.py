@@ -1,18 +1,7 @@
 """The CEL methods of the admission variable `authorizer`.
 
 A chain such as `authorizer.group('').resource('pods').check('get')` builds an AccessCheck, and `check` passes
-it to the authorizer's `decide` callback. An authorizer's `service_account` is the (namespace, name) of the
-account to authorize, or None for the user who made the request.
-
-Classes such as `PathCheck` are the values in such a chain, and constants such as PATH_CHECK are their CEL
-types. `CheckBuilder` is the base class of the values that hold an incomplete AccessCheck. `method` declares a
-CEL method by its name, parameter types (the receiver first), result type and implementation, and optionally a
-function that computes its CEL cost, as Kubernetes counts it.
-
-An implementation's first argument, an `EvalRun`, is the state of the current evaluation. Its `charge_work`
-deducts from a budget of "work", and aborts the evaluation when that runs out. Work is Orchestra's estimate of
-CPU time and memory. It is counted separately from CEL cost, which underestimates some operations.
-PARSING_WORK is a small fixed amount of work, about that of parsing a short string.
+it to the authorizer's `decide` callback.
 """
 
 from dataclasses import replace
@@ -60,7 +49,6 @@ def _group(_: EvalRun, authorizer: Authorizer, group: str) -> GroupCheck:
 
 def _service_account(run: EvalRun, authorizer: Authorizer, namespace: str, name: str) -> Authorizer:
     run.charge_work(PARSING_WORK + len(namespace) + len(name))
-    # The functions of `names` return an error message, or None for a valid name.
     if names.dns_subdomain(name):
         raise EvalError("Invalid service account name")
     if names.dns_label(namespace):

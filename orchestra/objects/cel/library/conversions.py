@@ -1,13 +1,6 @@
 """CEL's type conversions: `int()`, `uint()`, `double()`, `bool()`, `bytes()`, `string()`, `dyn()`, `type()`.
 
-The conversions to timestamps and durations are in `times.py`. Each `function(...)` at the end declares one
-overload: its name, its parameter types, its result type, its implementation and optionally a function that
-computes its Kubernetes CEL cost. `first_argument_scan_cost` is proportional to the argument's length. The
-type `A` stands for any CEL type. COMPARABLE lists the scalar types, including timestamps and durations.
-
-Besides Kubernetes' cost limit, Orchestra gives each evaluation a budget of CPU time and memory, called
-"work". `run` is the current evaluation: `run.charge_work(n)` spends n units of its work, and
-`run.charge_string(n)` the amount for a string of n characters. Both raise an error once none is left.
+The conversions to timestamps and durations are in `times.py`.
 """
 
 import math
@@ -71,7 +64,6 @@ def to_string(run: EvalRun, value: Any) -> str:
         case Duration(ns):
             return f"{Decimal(repr(ns / NS_PER_SECOND)).normalize():f}s"
         case Timestamp(ns, offset):
-            # `ns` counts from the Unix epoch, and `offset` is the time zone's offset in minutes.
             seconds, nanos = divmod(ns, NS_PER_SECOND)
             sign = "-" if offset < 0 else "+"
             zone = f"{sign}{abs(offset) // 60:02d}:{abs(offset) % 60:02d}" if offset else "Z"
@@ -120,7 +112,6 @@ def _string_to_bytes(run: EvalRun, text: str) -> bytes:
 OVERLOADS: Final = (
     *(function(of_type.name, (of_type,), of_type, lambda _, value: value) for of_type in COMPARABLE),
     function("dyn", (A,), DYN, lambda _, value: value),
-    # `kind_of` returns the name of a value's CEL type.
     function("type", (A,), CelType("type", params=(A,)), lambda _, value: TypeValue(kind_of(value))),
     function("int", (UINT,), INT, lambda _, number: checked_int(number)),
     # `checked_int` and `checked_uint` raise an overflow error. To get that error for a double that is out of

@@ -1,11 +1,7 @@
 """Kubernetes' cost formulas for CEL, shared by the compile-time estimate and by the evaluation.
 
-Kubernetes assigns almost no cost to some slow operations, such as parsing a URL. So Orchestra also limits a
-second counter, called "work", in which one unit is about the effort of visiting one value. The two wrappers
-at the end turn a parser into a CEL function that adds to this counter in each call.
-
-A Function implements a CEL function, and is called as `function(run, *cel_arguments)`. `run` is an EvalRun:
-the state of one evaluation, including the cost and the work that it may still spend.
+Kubernetes assigns almost no cost to some slow operations, such as parsing a URL, so the two wrappers for
+parsers charge work in each call.
 """
 
 from collections.abc import Callable, Sized

@@ -1,12 +1,6 @@
 """CEL's string method `format`, as in `"%s of %d".format([a, b])`, in the version that Kubernetes uses.
 
-As in Go, a "clause" is a placeholder such as `%.2f`, and its "verb" is the final letter. A value's "kind" is
-the name of its CEL type, such as "int" or "list".
-
-`run` is the state of one evaluation. Besides Kubernetes' limit on CEL cost, it has Orchestra's own limit on
-"work", which covers time and memory that the cost leaves out. `run.charge_work(units)` spends work directly,
-and `run.charge_string(characters)` spends the work of creating a string of that length. Both raise an
-exception when the limit is exceeded.
+As in Go, a "clause" is a placeholder such as `%.2f`, and its "verb" is the final letter.
 """
 
 import math
@@ -29,7 +23,6 @@ from orchestra.objects.cel.values import Duration, Timestamp, TypeValue, kind_of
 _PIECE: Final = re.compile(r"([^%]+)|%(?:\.([0-9]*))?(.?)", re.DOTALL)
 _PRECISION_MAX: Final = 999
 _WORK_PER_ELEMENT: Final = 4
-# int, uint, double, bool, string, bytes, duration and timestamp. These are also the types that `<` accepts.
 _SCALARS: Final = tuple(cel_type.value_kind for cel_type in COMPARABLE)
 _INTEGERS: Final = ("int", "uint")
 _HEX: Final = (
@@ -166,7 +159,6 @@ def _format_element(run: EvalRun, value: Any) -> str:
     return _format_as_string(run, value)
 
 
-# Declares `string.format(list(dyn)) -> string`. A call's CEL cost grows with the length of the template.
 OVERLOADS: Final = (
     method("format", (STRING, list_of(DYN)), STRING, implementation=_format, cost=first_argument_scan_cost),
 )

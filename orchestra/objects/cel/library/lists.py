@@ -1,10 +1,4 @@
-"""Kubernetes' CEL functions on lists (`isSorted`, `min`, `max`, `sum`, `indexOf`), and `sets.*`.
-
-Each function gets `run`, the current evaluation, which has two budgets and fails once either is used up.
-"Cost" is counted as in Kubernetes. "Work" is Orchestra's addition, and here counts the items visited.
-`function` and `method` declare a CEL function by its name, parameter types (a method's receiver first),
-result type and implementation, and optionally a function that computes its cost.
-"""
+"""Kubernetes' CEL functions on lists (`isSorted`, `min`, `max`, `sum`, `indexOf`), and `sets.*`."""
 
 from collections.abc import Callable, Iterator, Sequence
 from itertools import pairwise
@@ -17,8 +11,6 @@ from orchestra.objects.cel.library.overloads import A, Function, Overload, funct
 from orchestra.objects.cel.types import BOOL, DOUBLE, DURATION, INT, UINT, list_of
 from orchestra.objects.cel.values import NUMBER_KINDS, Duration, Uint, contains, index_of, kind_of
 
-# COMPARABLE has the CEL types whose values can be ordered with `<`. A "kind" is the name of a CEL type, such
-# as "int". It is a type's attribute `value_kind`, and the result of `kind_of(value)`.
 _COMPARABLE_KINDS: Final = frozenset(of_type.value_kind for of_type in COMPARABLE)
 # The item types that `sum` accepts, each with the sum of an empty list.
 _ZEROS: Final = {INT: 0, UINT: Uint(0), DOUBLE: 0.0, DURATION: Duration(0)}
@@ -58,7 +50,6 @@ def _sum_function(zero: Any) -> Function:
     def total(run: EvalRun, items: Sequence[Any]) -> Any:
         values = _traverse(run, items)
         item_types = set(map(type, values))
-        # `checked_int` and `checked_uint` raise EvalError if the sum does not fit in 64 bits.
         if item_types == {Duration}:
             return Duration(checked_int(sum(item.ns for item in values)))
         for number_type, to_result in ((int, checked_int), (Uint, checked_uint), (float, float)):
@@ -100,7 +91,6 @@ def _ordering_overloads() -> Iterator[Overload]:
         yield method("max", (items,), item, _min_or_max(max))
 
 
-# `A` is a type variable: the list's items may have any type.
 _LIST: Final = list_of(A)
 _TWO_LISTS: Final = (_LIST, _LIST)
 OVERLOADS: Final = (

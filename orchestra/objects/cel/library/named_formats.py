@@ -1,10 +1,4 @@
-"""Kubernetes' CEL library of named string formats, as in `format.dns1123Label().validate(text)`.
-
-OVERLOADS lists the library's functions. The imported helpers `function` and `method` declare each by its
-name, parameter types, result type and implementation, and optionally by a function that computes its cost as
-Kubernetes counts it. An implementation's first argument, `run`, is the state of the evaluation. `Optional` is
-a CEL optional with a value, and NONE is the empty one.
-"""
+"""Kubernetes' CEL library of named string formats, as in `format.dns1123Label().validate(text)`."""
 
 import re
 from collections.abc import Callable
@@ -30,7 +24,7 @@ _BASE64: Final = re.compile(r"[A-Za-z0-9+/]++={0,2}")
 
 @dataclass(frozen=True, slots=True)
 class NamedFormat(Opaque):
-    """The result of `format.<name>()`. `Opaque` is the base class of CEL values without visible fields."""
+    """The result of `format.<name>()`."""
 
     type_name = FORMAT.name
     check: Check
@@ -80,8 +74,6 @@ _FORMATS: Final = {
 
 
 def _validate(run: EvalRun, named_format: NamedFormat, text: str) -> Optional:
-    # Besides Kubernetes' cost limit, Orchestra gives each evaluation a budget of CPU time, called "work".
-    # This spends the fixed estimate for parsing one string, and raises if the budget is used up.
     run.charge_work(PARSING_WORK)
     problem = named_format.check(text)
     return NONE if problem is None else Optional([problem])

@@ -1,17 +1,8 @@
 """CEL's operators (arithmetic, comparison, indexing, `in`), `size`, and the functions of optional values.
 
 Operators are named as in cel-go, where `_` marks an operand: `_+_`, `-_`, `_[_]`. Names with `@` are
-internal, and cannot be written in an expression. `function` declares `name(a, b)` or an operator, and
-`method` declares `a.name(b)`. Both take the name, the argument types, the result type, the implementation,
-and optionally a function that computes the cost. A and B are type variables.
-
-`run` is the state of one evaluation, which has two limits. "Cost" is counted as in Kubernetes, where scanning
-a string costs a tenth of its length (`scan_cost_of`). Some slow operations have almost no cost, so Orchestra
-also counts "work": about one unit for each list item or map entry that an operation handles
-(`run.charge_work`), and one for every eight characters of a string that it creates (`run.charge_string`).
-
-NONE is the empty optional, ABSENT is the result of looking up a missing key, and `kind_of` returns the name
-of a value's CEL type.
+internal, and cannot be written in an expression. Work is charged at about one unit for each list item or map
+entry that an operation handles.
 """
 
 import math
@@ -137,8 +128,7 @@ def _concatenate_strings(run: EvalRun, left: Any, right: Any) -> Any:
 
 def _concatenate_lists(run: EvalRun, left: Sequence[Any], right: Sequence[Any]) -> Sequence[Any]:
     run.charge_work(len(left) + len(right))
-    # A ListView wraps a list in an API object. If that list has the x-kubernetes-list-type `set` or `map`,
-    # `plus` merges: an item of `right` replaces one with the same value or key. Otherwise it concatenates.
+    # If the list has the x-kubernetes-list-type `set` or `map`, `plus` merges instead of concatenating.
     return left.plus(run, right) if isinstance(left, ListView) else [*left, *right]
 
 
@@ -232,7 +222,7 @@ def _unwrap_optionals(run: EvalRun, items: Sequence[Any]) -> list[Any]:
 def _implemented_by_planner(*_: Any) -> Any:
     """A placeholder for operators that need only a signature here, for the type checker.
 
-    `compiler/planner.py`, which turns an expression into Python functions, has its own code for them.
+    The planner has its own code for them.
     """
     raise no_overload_error()
 

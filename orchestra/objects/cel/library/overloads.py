@@ -3,9 +3,7 @@
 Each module has a tuple `OVERLOADS`, built with `function` and `method`. Their arguments are the CEL name, the
 parameter types, the result type, the Python implementation, and optionally a function that computes the cost.
 
-An implementation's first argument, `run`, is the state of the evaluation. It has two budgets, and exceeding
-either aborts the evaluation. "Cost" is Kubernetes' CEL cost. "Work" is Orchestra's own estimate of the time
-and memory that are used (see `cel/budget.py`).
+An implementation's first argument, `run`, is the state of the evaluation.
 """
 
 from collections.abc import Callable, Sequence
@@ -44,8 +42,7 @@ class Overload:
         The elements of lists and maps are not considered: the implementation must check those.
         """
         pairs = zip(self.params, type_names, strict=True)
-        # `kind == "parameter"` identifies a type variable, such as A. Like `dyn`, it accepts every value.
-        # `value_kind` is a type's name at run time: "list" for `list(int)`, for example.
+        # A type variable, like `dyn`, accepts every value.
         return all(param.kind in ("parameter", "dyn") or param.value_kind == name for param, name in pairs)
 
     def with_cost(self) -> Function:

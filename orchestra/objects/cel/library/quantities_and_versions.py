@@ -1,7 +1,6 @@
 """Kubernetes' CEL libraries for resource quantities (`quantity()`) and semantic versions (`semver()`).
 
 They are in one module because both have the methods `isGreaterThan`, `isLessThan` and `compareTo`.
-`Opaque` is the base class of values that have no fields in CEL, so that only their methods can inspect them.
 """
 
 import re
@@ -129,10 +128,6 @@ def _comparisons() -> Iterator[Overload]:
         yield method("compareTo", pair, INT, lambda _, left, right: _compare(left, right))
 
 
-# `function` and `method` take a name, the parameter types (a method's receiver first), the result type, the
-# implementation, and optionally a function that computes a call's CEL cost. Every implementation first gets
-# the `EvalRun`, which is the state of the evaluation. `as_cel_parser` turns a parser into an implementation,
-# and `as_cel_predicate` into a test of whether a text parses.
 OVERLOADS: Final = (
     *_comparisons(),
     function("quantity", (STRING,), QUANTITY, as_cel_parser(parse_cel_quantity), first_argument_scan_cost),

@@ -1,16 +1,6 @@
 """CEL's string functions, including the searches with regular expressions ("patterns").
 
-Indexes count characters, not bytes. In the table `OVERLOADS`, `function` declares `name(a, b)` and `method`
-declares `a.name(b)`. Each takes the CEL name, the parameter types, the result type, the implementation and
-optionally a function that computes the cost from the CEL arguments.
-
-An implementation's first argument, `run`, is the state of the evaluation. It has two budgets, and aborts the
-evaluation when either is used up. `run.charge_cost` spends "cost", as Kubernetes defines it for CEL.
-`run.charge_work` spends "work", Orchestra's own measure of running time. Its amounts here, such as 8 for each
-search, are rough estimates. `run.charge_string` spends the work of creating a string of the given length.
-
-`scan_cost_of(length)` is Kubernetes' cost of reading a string once: a tenth of its length, rounded up.
-`first_argument_scan_cost` applies that to a call's first argument, which is `a` in `a.name(b)`.
+Indexes count characters, not bytes. The amounts of work, such as 8 for each search, are rough estimates.
 """
 
 from collections.abc import Sequence

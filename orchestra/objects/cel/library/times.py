@@ -1,12 +1,6 @@
 """CEL's functions and operators for timestamps and durations.
 
-Getters such as `getHours` use UTC unless they are given a time zone. Each implementation's first argument,
-`run`, is the current evaluation. Besides Kubernetes' cost limit, Orchestra limits an evaluation's "work", an
-estimate of its time and memory. `run.charge_work` subtracts from that budget, and raises if it runs out.
-
-`function` declares `name(a, b)` or an operator ("_+_" is `a + b`), and `method` declares `a.name(b)`. Both
-take the name, the argument types, the result type and the implementation. A type's `value_kind` is its CEL
-name, such as google.protobuf.Duration. `checked_int` raises EvalError unless a number fits in 64 bits.
+Getters such as `getHours` use UTC unless they are given a time zone.
 """
 
 import re

@@ -1,11 +1,7 @@
 """Kubernetes' CEL library for URLs: `url()`, `isURL()` and the getters.
 
 It accepts absolute URLs and absolute paths, and parses them as Go's net/url does, with the same error
-messages. `Opaque` is the base class of values that have no fields in CEL, but only methods.
-
-The first argument of each CEL function is the `EvalRun`, the state of the evaluation. Some functions take
-time that Kubernetes' CEL cost does not count. Orchestra counts that time separately, as "work". These
-functions call `charge_work`, which aborts the evaluation once it has done too much work.
+messages.
 """
 
 import re
@@ -22,7 +18,7 @@ from orchestra.objects.cel.values import Opaque, format_for_error
 
 URL: Final = object_type("kubernetes.URL", fields={})
 
-# A function passes this to `charge_work` for each call, plus one unit for each character that it processes.
+# The work of each call, besides one unit for each character that it processes.
 _WORK_PER_CALL: Final = 8
 
 _SCHEME: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*+:")
@@ -123,9 +119,6 @@ def _query(run: EvalRun, url: UrlValue) -> dict[str, list[str]]:
     return parameters
 
 
-# `function` and `method` take a name, the parameter types (a method's receiver first), the result type, the
-# implementation, and optionally a function that computes a call's CEL cost. `as_cel_parser` turns a parser
-# into an implementation, and `as_cel_predicate` into a test of whether a text parses.
 OVERLOADS: Final = (
     function("url", (STRING,), URL, as_cel_parser(_parse_url), first_argument_scan_cost),
     function("isURL", (STRING,), BOOL, as_cel_predicate(parse_request_uri)),

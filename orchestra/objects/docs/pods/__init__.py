@@ -1,1 +1,1 @@
-"""The texts that `orchestra explain` and the OpenAPI documents show for the fields of a pod."""
+"""Field documentation for pods."""

@@ -1,8 +1,4 @@
-"""Field documentation for the rules that control which node a pod is scheduled to.
-
-`orchestra explain` and the OpenAPI documents show these texts. The outer key is the name of an API type, and
-the inner key is the name of a field. The inner key "" describes the type itself.
-"""
+"""Field documentation for the rules that control which node a pod is scheduled to."""
 
 from collections.abc import Mapping
 

@@ -1,10 +1,6 @@
 """Field documentation for security contexts, ephemeral containers and resize policies.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of an API type and then
-a field name. The field name "" describes the type itself.
-
-"The agent" is the node agent, Orchestra's counterpart of the kubelet. Unlike in Kubernetes, a container may
-omit its image, and then runs programs from the node's file system.
+Unlike in Kubernetes, a container may omit its image, and then runs programs from the node's file system.
 """
 
 from collections.abc import Mapping

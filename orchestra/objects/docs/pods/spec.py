@@ -1,8 +1,5 @@
 """Field documentation for pod specs, containers and their status.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself. "The agent" is the node agent, Orchestra's kubelet.
-
 Unlike in Kubernetes, a container may have no image, and a node may have no pod network. All pods of such a
 node "share the node's network": they use its IP address, even without hostNetwork. To avoid collisions, the
 agent assigns a free port to each containerPort, and tells the program to listen there through the environment

@@ -1,9 +1,6 @@
 """Field documentation for a pod's status and the messages nested in it.
 
-`orchestra explain` and the OpenAPI documents show these texts. The outer keys name protobuf messages, which
-are the API's types. The inner keys name fields, and "" stands for the message itself. The fields of PodStatus
-and ContainerStatus that are missing here, such as `phase`, are in `spec.py`. `objects/generic/docs.py` has
-the fields that mean the same in every message, such as `reason`.
+The fields of PodStatus and ContainerStatus that are missing here, such as `phase`, are in `spec.py`.
 """
 
 from collections.abc import Mapping

@@ -1,8 +1,6 @@
 """Field documentation for the volume types that need a storage driver, such as `iscsi`, `rbd` and `csi`.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of a protobuf message
-(an API type) and then a field name. The field name "" describes the message itself. Manifests may use these
-volume types, but Orchestra's nodes can mount only `csi`.
+Manifests may use these volume types, but Orchestra's nodes can mount only `csi`.
 """
 
 from collections.abc import Mapping

@@ -1,8 +1,4 @@
-"""Field documentation for volumes, PVCs, and environment variables from ConfigMaps and Secrets.
-
-`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of a protobuf message
-(an API type) and then a field name. The field name "" describes the message itself.
-"""
+"""Field documentation for volumes, PVCs, and environment variables from ConfigMaps and Secrets."""
 
 from collections.abc import Mapping
 
@@ -20,8 +16,6 @@ VOLUME_DOCS: Mapping[str, Mapping[str, str]] = {
         "own mounts to the node.",
         "name": "The volume's name.",
         "readOnly": "Whether the mount is read-only.",
-        # Unlike Kubernetes, Orchestra can run a container without an image. Such a container runs a program
-        # that is installed on the node.
         "recursiveReadOnly": "Enabled or IfPossible makes the mounts below a read-only mount read-only too. "
         "In a container without an image, they always are.",
         "subPath": "A path in the volume to mount instead of its root. A file that is mounted this way does "

@@ -1,7 +1,7 @@
 """The ingress-nginx annotations and global settings for source ranges and basic authentication.
 
-`external_auth.py` and `limits.py` have the rest of access control. A restriction that is invalid, or whose
-Secret is missing, refuses the Ingress, because the application would otherwise be open.
+A restriction that is invalid, or whose Secret is missing, refuses the Ingress, because the application would
+otherwise be open.
 """
 
 import re
@@ -63,7 +63,7 @@ _TOTAL_BYTES_MAX: Final = 1024 * 1024
 
 
 def read(reader: AnnotationReader, settings: IngressSettings) -> None:
-    """Applies the annotations of this group. It runs after `external_auth.py` and `limits.py`."""
+    """Runs after the groups `external_auth` and `limits`."""
     # Only a field that is set may be touched, because a rule with `access` is withheld from older nodes.
     rule = settings.rule
     if sources := _source_rules(reader):

@@ -1,4 +1,4 @@
-"""The ingress-nginx annotations proxy-ssl-*, for TLS to backends. `tls.py` calls this module."""
+"""The ingress-nginx annotations proxy-ssl-*, for TLS to backends."""
 
 from typing import Final
 
@@ -62,7 +62,6 @@ def _parse_switch(value: str) -> bool:
 
 
 def read(reader: AnnotationReader, settings: IngressSettings) -> None:
-    """Applies these annotations."""
     is_verified = reader.parse("proxy-ssl-verify", _parse_switch, False, is_essential=True)
     name = reader.parse("proxy-ssl-name", _parse_name, "", is_essential=is_verified)
     tls = routes.BackendTls(

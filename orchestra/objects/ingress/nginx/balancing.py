@@ -64,7 +64,6 @@ _parse_seconds: Final = integer_parser(-(2**31), 2**31 - 1)
 
 
 def read(reader: AnnotationReader, settings: IngressSettings) -> None:
-    """Applies the annotations of this group."""
     balancing = routes.Balancing()
     if _with_global_default(reader, "load-balance", choice_parser("round_robin", "ewma")) == "ewma":
         balancing.algorithm = routes.Balancing.LEAST_REQUESTS

@@ -32,7 +32,6 @@ _parse_weight: Final = integer_parser(0, 2**31 - 1)
 
 
 def read(reader: AnnotationReader, settings: IngressSettings) -> None:
-    """Applies the annotations of this group."""
     if not reader.boolean("canary"):
         unused = [key for name, key in reader.keys.items() if name.startswith("canary-")]
         if unused and not reader.text("canary"):

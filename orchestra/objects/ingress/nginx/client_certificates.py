@@ -1,4 +1,4 @@
-"""The ingress-nginx annotations auth-tls-*, for client certificates. `tls.py` calls this module."""
+"""The ingress-nginx annotations auth-tls-*, for client certificates."""
 
 from typing import Final
 
@@ -44,7 +44,6 @@ _parse_subject = pattern_parser(r"CN=[^\x00-\x1f\x7f]+", 'a regular expression t
 
 
 def read(reader: AnnotationReader, settings: IngressSettings) -> None:
-    """Applies these annotations."""
     if not is_set(reader, "auth-tls-secret"):
         for name in ("auth-tls-verify-client", "auth-tls-match-cn"):
             if is_set(reader, name):

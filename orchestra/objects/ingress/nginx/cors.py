@@ -36,7 +36,6 @@ _LIST_LENGTH_MAX: Final = 2048
 
 
 def read(reader: AnnotationReader, settings: IngressSettings) -> None:
-    """Applies the annotations of this group."""
     if not reader.boolean("enable-cors"):
         return
     cors = settings.rule.filters.cors

@@ -36,7 +36,6 @@ _parse_service: Final = pattern_parser(r"[-a-z0-9]{1,63}/[-a-z0-9]{1,63}", "NAME
 
 
 def read(reader: AnnotationReader, settings: IngressSettings) -> None:
-    """Applies the annotations of this group."""
     global_settings = reader.global_settings
     global_statuses = global_settings.parse("custom-http-errors", _parse_statuses, list[int]())
     statuses = reader.parse("custom-http-errors", _parse_statuses, global_statuses)

@@ -106,7 +106,6 @@ class _Options:
 
 
 def read(reader: AnnotationReader, settings: IngressSettings) -> None:
-    """Applies the annotations of this group."""
     has_own_url = is_set(reader, "auth-url")
     has_global_url = reader.global_settings.text("global-auth-url") and reader.boolean(
         "enable-global-auth", True, is_essential=True

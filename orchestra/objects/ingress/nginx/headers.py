@@ -42,7 +42,6 @@ _parse_reference: Final = pattern_parser(
 
 
 def read(reader: AnnotationReader, settings: IngressSettings) -> None:
-    """Applies the annotations of this group."""
     for name, template in _global_headers(reader, "proxy-set-headers").items():
         settings.rule.script.request_headers.add(name=name, value=template)
     for name, template in _global_headers(reader, "add-headers").items():

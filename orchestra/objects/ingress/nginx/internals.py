@@ -1,7 +1,7 @@
 """The global settings of ingress-nginx that tune nginx itself, or that enable modules which HAProxy lacks.
 
 Orchestra implements none of them. They are declared so that a ConfigMap can be copied from ingress-nginx, and
-its owner learns which settings matter. `parsing.py` reports the ignored settings.
+its owner learns which settings matter.
 """
 
 from typing import Final

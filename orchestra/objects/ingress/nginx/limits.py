@@ -49,7 +49,6 @@ _DEFAULT_STATUS: Final = 503
 
 
 def read(reader: AnnotationReader, settings: IngressSettings) -> None:
-    """Applies the annotations of this group."""
     if limits := _request_limits(reader):
         settings.rule.limits.requests.extend(limits)
     # The bandwidth refuses no request, so an invalid value only causes a warning.

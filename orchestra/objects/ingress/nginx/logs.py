@@ -93,7 +93,6 @@ SETTINGS: Final[dict[str, Declaration]] = {
 
 
 def read(reader: AnnotationReader, settings: IngressSettings) -> None:
-    """Applies the annotations of this group."""
     settings.access_log = reader.parse("enable-access-log", parse_boolean, None)
     key = access_logs.ACCESS_LOG_ANNOTATION
     if value := reader.ingress.metadata.annotations.get(key, "").strip():
@@ -109,7 +108,6 @@ def read(reader: AnnotationReader, settings: IngressSettings) -> None:
 
 
 def read_proxy_options(global_settings: GlobalSettings, options: routes.ProxyOptions) -> None:
-    """Applies the global settings of this group."""
     log = routes.AccessLog(
         format=global_settings.parse("log-format-upstream", _parse_format, ""),
         escapes_json=global_settings.boolean("log-format-escape-json"),

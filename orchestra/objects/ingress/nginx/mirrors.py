@@ -20,7 +20,6 @@ SETTINGS: Final[dict[str, Declaration]] = {}
 
 
 def read(reader: AnnotationReader, settings: IngressSettings) -> None:
-    """Applies the annotations of this group."""
     target = reader.parse("mirror-target", lambda url: _parse_target(reader, url), None)
     if target is None:
         return

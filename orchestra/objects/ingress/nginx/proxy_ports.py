@@ -1,7 +1,7 @@
 """The global settings of ingress-nginx that configure the proxy's ports, for Ingresses and Gateways alike.
 
 They say which load balancers and proxies in front of the proxy are trusted, how long clients may take, and
-which headers are added and removed. `parsing.parse_proxy_options` calls `read_proxy_options`.
+which headers are added and removed.
 """
 
 import ipaddress
@@ -100,7 +100,6 @@ def read(reader: AnnotationReader, settings: IngressSettings) -> None:
 
 
 def read_proxy_options(settings: GlobalSettings, options: routes.ProxyOptions) -> None:
-    """Applies the global settings of this group."""
     _read_trust(settings, options)
     _read_headers(settings, options)
     options.header_timeout_ms = settings.parse("client-header-timeout", parse_milliseconds, 0)

@@ -1,7 +1,4 @@
-"""The ingress-nginx annotations and global settings for paths, rewrites, redirects and aliases.
-
-`control.edge.ingress.paths` and `control.edge.ingress.redirects` apply the settings that this module reads.
-"""
+"""The ingress-nginx annotations and global settings for paths, rewrites, redirects and aliases."""
 
 import re
 from functools import partial
@@ -83,7 +80,6 @@ _parse_status: Final = choice_parser("301", "302", "303", "307", "308")
 
 
 def read(reader: AnnotationReader, settings: IngressSettings) -> None:
-    """Applies the annotations of this group."""
     settings.ingress_class = reader.ingress_class
     settings.use_regex = reader.boolean("use-regex")
     # Ignoring a rewrite or a redirect would serve other pages than the Ingress's author intended.
@@ -181,7 +177,6 @@ def _parse_redirect(reader: AnnotationReader, url: str) -> routes.Redirect:
     if plain is None:
         return routes.Redirect(location=location)
     scheme, host, port, request_uri, path = plain.groups()
-    # `dns_subdomain` returns error messages, so its result is empty for a valid host name.
     if names.dns_subdomain(host) or int(port or 0) >= 1 << 16:
         raise ValueError("a URL with a valid host name and port")
     redirect = routes.Redirect(scheme=scheme, host=host, port=int(port or 0))

@@ -56,7 +56,6 @@ _SNIPPET_SETTINGS: Final = ("http-snippet", "server-snippet", "location-snippet"
 
 
 def read(reader: AnnotationReader, settings: IngressSettings) -> None:
-    """Applies the annotations of this group."""
     _check_blocked_words(reader)
     if any(map(reader.text, _SNIPPET_ANNOTATIONS)) or any(
         map(reader.global_settings.text, _SNIPPET_SETTINGS)

@@ -78,7 +78,6 @@ _CURVES: Final = {
 
 
 def read(reader: AnnotationReader, settings: IngressSettings) -> None:
-    """Applies the annotations of this group."""
     if reader.boolean("ssl-passthrough"):
         settings.is_passthrough = True
         # These two are for plain HTTP, for other server names, and for agents that cannot pass TLS through.

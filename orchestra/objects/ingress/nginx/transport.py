@@ -92,7 +92,6 @@ _parse_redirect_prefix: Final = pattern_parser(
 
 
 def read(reader: AnnotationReader, settings: IngressSettings) -> None:
-    """Applies the annotations of this group."""
     default_protocol = "HTTPS" if reader.boolean("secure-backends") else ""
     settings.backend_protocol = reader.parse("backend-protocol", _parse_protocol, default_protocol)
     transport = routes.Transport()

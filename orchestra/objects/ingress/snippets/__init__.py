@@ -2,7 +2,7 @@
 
 The proxy is HAProxy, so it cannot run a snippet. Instead, each directive is translated into a part of a
 `Script` (see `routes_v1.proto`). A directive that has no exact translation raises `syntax.SnippetError`, and
-the Ingress is refused. `../nginx/snippets.py` imports this package only for an Ingress that has a snippet.
+the Ingress is refused.
 
 `reading` is the entry point. `syntax` parses the text, and `blocks` translates the result. It uses `steps`
 for the directives that run in order, such as `if` and `rewrite`, `header_edits` for headers, `compression`

@@ -1,9 +1,8 @@
 """Translates whole snippets, with nginx's rules for which directive may stand in which block.
 
-`reading.py` creates one `SnippetTranslator` for an Ingress, and gives it each snippet. ingress-nginx
-puts a server-snippet into nginx's `server` block for the host, and a configuration-snippet into the
-`location` block of each of the Ingress's paths. A `location` in a server-snippet is a sibling of those. It
-therefore has neither their backend nor their authentication, and it responds with 404 unless it has a
+ingress-nginx puts a server-snippet into nginx's `server` block for the host, and a configuration-snippet into
+the `location` block of each of the Ingress's paths. A `location` in a server-snippet is a sibling of those.
+It therefore has neither their backend nor their authentication, and it responds with 404 unless it has a
 `return`.
 """
 
@@ -90,7 +89,8 @@ class ImpliedAnnotation(NamedTuple):
 class SnippetTranslator:
     """Translates the snippets of one Ingress. Its methods raise `SnippetError`.
 
-    external_auth: the Ingress's authentication service, if it has one. Some directives change this message.
+    `external_auth` is the Ingress's authentication service, if it has one. Some directives change this
+    message.
     """
 
     def __init__(self, scope: Scope, external_auth: routes.ExternalAuth | None) -> None:

@@ -1,7 +1,6 @@
 """Translates nginx's directives `gzip`, `gzip_types` and `gzip_min_length` in the snippets of an Ingress.
 
-`blocks.py` collects these directives, and `reading.py` calls `apply_gzip` with them. As in nginx, they
-override the global settings use-gzip, gzip-types and gzip-min-length one by one.
+As in nginx, they override the global settings use-gzip, gzip-types and gzip-min-length one by one.
 """
 
 import re

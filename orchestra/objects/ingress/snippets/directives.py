@@ -1,7 +1,7 @@
 """Tables of the nginx directives that do not become a part of a script.
 
-Such a directive has no effect, is the same as an annotation, or refuses the Ingress. `blocks.py` uses the
-tables, and docs/how-to/ingress-snippets.md summarizes them.
+Such a directive has no effect, is the same as an annotation, or refuses the Ingress.
+docs/how-to/ingress-snippets.md summarizes the tables.
 """
 
 import re

@@ -1,6 +1,6 @@
 """Translates the directives of nginx and of its module headers-more that change headers.
 
-`blocks.py` calls these functions, and each of them raises `SnippetError`.
+The functions raise `SnippetError`.
 
 Source: nginx's documentation of ngx_http_headers_module and ngx_http_proxy_module, and headers-more's README.
 """

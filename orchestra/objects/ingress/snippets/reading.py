@@ -1,6 +1,6 @@
 """Translates all snippets that apply to one Ingress, its own and the global ones, into its settings.
 
-`../nginx/snippets.py` calls `read_snippets` after the other groups of annotations have filled the settings.
+`read_snippets` runs after the other groups of annotations have filled the settings.
 """
 
 import re

@@ -1,7 +1,6 @@
 """`Scope`: the variables that the snippets of one Ingress may use, and the limits that they share.
 
-The other modules of this package call it to convert a text with nginx's `$variables` into a template (see
-`objects/network/route_scripts.py`), and a regular expression into a condition.
+It converts a text with nginx's `$variables` into a template, and a regular expression into a condition.
 """
 
 import re
@@ -50,8 +49,8 @@ def _limit_instructions(instructions: int) -> None:
 class Scope:
     """The state that the directives of an Ingress's snippets share.
 
-    standard_template: converts the variables that every annotation has, and raises ValueError for any other.
-    checks_patterns: whether the syntax of regular expressions is checked.
+    `standard_template` converts the variables that every annotation has, and raises ValueError for any other.
+    With `checks_patterns`, the syntax of regular expressions is checked.
     """
 
     def __init__(self, standard_template: Callable[[str], str], *, checks_patterns: bool) -> None:

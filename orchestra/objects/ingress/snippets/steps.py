@@ -1,6 +1,6 @@
 """Translates nginx's directives that run in order: `if`, `set`, `rewrite` and `return`.
 
-`blocks.py` calls these functions, and each of them raises `SnippetError`.
+The functions raise `SnippetError`.
 
 Source: nginx's documentation of ngx_http_rewrite_module.
 """

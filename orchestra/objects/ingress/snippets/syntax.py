@@ -1,7 +1,7 @@
 """Parses the syntax of nginx's configuration files into a tree of directives, for the snippets of Ingresses.
 
 It splits words, quotes and comments exactly as nginx does, and knows nothing about what a directive means.
-`blocks.py` calls it. The size of the text, the number of directives and their nesting are limited.
+The size of the text, the number of directives and their nesting are limited.
 """
 
 import re

@@ -1,4 +1,4 @@
-"""Traefik's middlewares that restrict access. `middlewares.py` calls this module."""
+"""Traefik's middlewares that restrict access."""
 
 import base64
 import copy

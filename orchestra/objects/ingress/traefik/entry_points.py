@@ -2,7 +2,7 @@
 
 In Traefik, an entry point is a listening port. The proxy has only the ports 80 and 443, which are `web` and
 `websecure` in k3s and in Traefik's Helm chart. Any other entry point usually has an address that fewer
-clients can reach, so an administrator has to define what it stands for. `router.py` calls this module.
+clients can reach, so an administrator has to define what it stands for.
 """
 
 import re

@@ -1,4 +1,4 @@
-"""Traefik's middleware headers: custom headers, security headers and CORS. `middlewares.py` calls this.
+"""Traefik's middleware headers: custom headers, security headers and CORS.
 
 It becomes steps and header edits of the rule's script. The steps set variables that tell how far a request
 has come, and each edit requires one of these. So a response of an earlier middleware stays unchanged.

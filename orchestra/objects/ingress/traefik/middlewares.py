@@ -1,6 +1,6 @@
 """Applies the Middleware objects that an Ingress names, and declares which of their types are supported.
 
-`router.py` calls `apply_middlewares`. `chain.py` explains how their order is kept.
+`chain.py` explains how their order is kept.
 """
 
 from collections.abc import Callable, Iterator, Sequence

@@ -1,4 +1,4 @@
-"""Traefik's middlewares that change a request's path. `middlewares.py` calls this module.
+"""Traefik's middlewares that change a request's path.
 
 Each becomes a `Rewrite` that keeps the unmatched text, so the path keeps the client's percent-encoding.
 """

@@ -1,4 +1,4 @@
-"""Traefik's middlewares redirectScheme and redirectRegex. `middlewares.py` calls this module."""
+"""Traefik's middlewares redirectScheme and redirectRegex."""
 
 import re
 from typing import Final

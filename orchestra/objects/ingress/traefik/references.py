@@ -43,7 +43,6 @@ class Referenced(NamedTuple):
 
     @property
     def namespace(self) -> str:
-        """The object's namespace."""
         return self.obj.metadata.namespace
 
     def __str__(self) -> str:

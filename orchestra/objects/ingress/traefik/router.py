@@ -1,4 +1,4 @@
-"""Traefik's annotations of an Ingress. `../parsing.py` calls `read` after it has read ingress-nginx's.
+"""Traefik's annotations of an Ingress. They are read after ingress-nginx's.
 
 Traefik calls the rules of an Ingress "routers". It ignores the case of these annotations' names.
 """

@@ -1,7 +1,6 @@
 """Traefik's annotations of the Services behind an Ingress, and the ServersTransports that they name.
 
-`router.py` calls `read`. The result for each port is a partial rule, which the translation merges into the
-rules that lead there.
+The result for each port is a partial rule, which the translation merges into the rules that lead there.
 """
 
 import hashlib

@@ -1,4 +1,4 @@
-"""Applies the TLSOption of an Ingress, above all its client certificates. `router.py` calls this module."""
+"""Applies the TLSOption of an Ingress, above all its client certificates."""
 
 from typing import Final
 

@@ -1,7 +1,4 @@
-"""Traefik's middlewares for limits, compression, buffering, retries and error pages.
-
-`middlewares.py` calls this module.
-"""
+"""Traefik's middlewares for limits, compression, buffering, retries and error pages."""
 
 import re
 from typing import Final

@@ -1,4 +1,4 @@
-"""The annotations of Traefik 1, which old Helm charts still ship. `router.py` calls this module.
+"""The annotations of Traefik 1, which old Helm charts still ship.
 
 Traefik 2 and 3 ignore all of them, so a cluster from k3s has worked without them. Orchestra therefore honors
 only the annotations that restrict access or ask for HTTPS, and tells the user what replaces the others.

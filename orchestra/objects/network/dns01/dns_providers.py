@@ -1,8 +1,7 @@
 """The DNS providers through which the cluster can answer ACME DNS-01 challenges, and the options of each.
 
-The command line and `dns_zones.py` validate a zone's settings with this table, so that neither has to import
-the library dns-lexicon. All providers except RFC2136 and ROUTE53 are that library's, under its names. A test
-compares the table with the library.
+With this table, a zone's settings can be validated without importing the library dns-lexicon. All providers
+except RFC2136 and ROUTE53 are that library's, under its names. A test compares the table with the library.
 """
 
 from typing import Final

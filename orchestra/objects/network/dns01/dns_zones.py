@@ -1,8 +1,7 @@
 """The DNS zones in which the cluster may answer ACME DNS-01 challenges, and who may use them.
 
 An administrator describes each zone in a Secret of the type `https.DNS_ZONE_SECRET_TYPE` in kube-system,
-usually with `orchestra certificate dns add`. That command and the certificate controller
-(`control.edge.certificates`) both parse the Secret with `read_zone`. See docs/how-to/dns-challenges.md.
+usually with `orchestra certificate dns add`. See docs/how-to/dns-challenges.md.
 
 A DNS-01 challenge succeeds for any name in the zone, whether or not the name leads to the cluster. So a zone
 lists the namespaces that may use it.

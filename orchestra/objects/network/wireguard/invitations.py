@@ -1,4 +1,4 @@
-"""The two lines of text with which a machine is invited to the mesh, the WireGuard network between sites.
+"""The two lines of text with which a machine is invited to the mesh.
 
 `orchestra mesh request` prints a "request" on the new machine, with its name, addresses and public keys.
 `orchestra mesh invite` answers with an "invitation", which lists the members. Neither has a secret. Each is a

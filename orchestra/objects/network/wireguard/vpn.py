@@ -1,4 +1,4 @@
-"""Constants and address arithmetic of the VPN for laptops and phones, shared by masters, agents and commands.
+"""Constants and address arithmetic of the VPN for laptops and phones.
 
 One node is the VPN's gateway. Each client has an address in the VPN's IPv4 range, whose first host address
 belongs to the gateway. In a cluster with IPv6, each also has the address at the same offset in IPV6_CIDR.

@@ -1,7 +1,7 @@
-"""Finds the Docker options (see `../docker_options.py`) that the Pod Security levels forbid.
+"""Finds the Docker options that the Pod Security levels forbid.
 
-`pod_security.py` calls this when a pod is admitted. The node agent (Orchestra's kubelet) checks again,
-because a master of an earlier release admits the annotation without reading it.
+Admission checks them, and the agent checks again, because a master of an earlier release admits the
+annotation without reading it.
 """
 
 from collections.abc import Iterator

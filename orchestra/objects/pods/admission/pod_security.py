@@ -1,16 +1,9 @@
 """Pod Security admission: checks a pod against the level that its namespace's labels choose.
 
-The admission plugins call `level_of` and `violations`. Labels such as
-`pod-security.kubernetes.io/enforce-version` are ignored: the latest rules always apply.
+Labels such as `pod-security.kubernetes.io/enforce-version` are ignored: the latest rules always apply.
 
-Orchestra adds two pod annotations that give access to the host, and so need the level privileged:
-
-- DEVICES_ANNOTATION (`orchestra.dev/devices`) passes host devices to containers.
-- NODE_FILES (`orchestra.dev/node-files`) concerns containers without an image, which in Orchestra run a
-  program that is installed on the node. They normally see the node's files through an overlay. The value
-  "live" gives them the node's own `/` instead, read-only.
-
-Some options in a third annotation, DOCKER_OPTIONS, need that level too: see `docker_privileges.py`.
+Orchestra's own annotations that give access to the host need the level privileged: DEVICES_ANNOTATION,
+NODE_FILES with the value "live", and some options in DOCKER_OPTIONS.
 
 Source: Kubernetes, "Pod Security Standards".
 """
@@ -188,7 +181,6 @@ def _check_added_capabilities(
 ) -> Iterator[_CheckResult]:
     for container in _all_containers(spec):
         added = container.securityContext.capabilities.add
-        # Normalizing turns a name such as `cap_net_admin` into `NET_ADMIN`.
         forbidden = [f'"{name}"' for name in added if is_forbidden(normalize_capability(name))]
         if forbidden:
             detail = f"must not include {', '.join(forbidden)} in securityContext.capabilities.add"

@@ -1,7 +1,5 @@
 """Admission of new pods by PriorityClass: sets their priority and preemption policy.
 
-The API server's admission plugin for pods looks up the class and calls `admit`.
-
 Source: Kubernetes' plugin/pkg/admission/priority.
 """
 
@@ -26,7 +24,6 @@ def _system_class(name: str, value: int, description: str) -> scheduling.Priorit
 
 
 # The built-in classes, by name. Pods may use them even before the control plane has stored them as objects.
-# CRITICAL_PRIORITY is 2,000,000,000, as in Kubernetes.
 SYSTEM_CLASSES = {
     system_class.metadata.name: system_class
     for system_class in (

@@ -1,8 +1,7 @@
 """Admission of new pods by RuntimeClass: sets their overhead, node selector and tolerations.
 
 Nodes run every pod with Orchestra's built-in container runtime, whatever the class's handler is. So a pod is
-rejected if its handler promises stronger isolation than that runtime gives. The API server calls `admit`
-before it stores a new pod.
+rejected if its handler promises stronger isolation than that runtime gives.
 
 Source: Kubernetes' plugin/pkg/admission/runtimeclass.
 """

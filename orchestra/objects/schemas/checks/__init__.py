@@ -2,8 +2,7 @@
 
 The entry point is `check_schemas`, which runs three stages for each version of the definition. `structure.py`
 checks that the schema is structural, `defaults.py` checks its default values, and `costs.py` compiles its CEL
-rules and checks their estimated cost. `compile_node` turns a schema into a tree of `SchemaNode`s. The work is
-limited by a budget of "steps", each of which is about a microsecond of CPU time (see `work_limit.py`).
+rules and checks their estimated cost. The work is limited by a budget of steps.
 """
 
 import re
@@ -116,7 +115,6 @@ def _check_selectable_fields(errors: FieldErrors, version: Version, root: Schema
             errors.invalid(
                 json_path_field, text, f"must point to a field of type string, boolean or integer. {allowed}"
             )
-        # Reports a path that is in `seen` already, and adds it to `seen`.
         errors.unique(json_path_field, text, seen)
     errors.max_items(path, len(seen), _SELECTABLE_MAX)
 
@@ -133,5 +131,4 @@ def unknown_formats(versions: Iterable[Version]) -> list[str]:
             length = match[1][0]
             names.add(data[match.end() : match.end() + length])
     texts = (name.decode(errors="replace") for name in names)
-    # `format_check` returns the function that validates a format, or None if there is none.
     return sorted(text for text in texts if format_check(text) is None)[:_FORMATS_REPORTED_MAX]

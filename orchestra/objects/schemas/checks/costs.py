@@ -1,10 +1,9 @@
 """Checks that the CEL rules of a CustomResourceDefinition compile, and are within Kubernetes' cost limits.
 
-`check_schemas` calls it. A rule's estimated cost is multiplied by the number of times that it can run on one
-object. A `node` is the compiled schema of a value. The error messages follow Kubernetes' wording.
+A rule's estimated cost is multiplied by the number of times that it can run on one object. The error messages
+follow Kubernetes' wording.
 
-The argument `budget` is unrelated to those costs. It limits the CPU time that this check itself may take, in
-"steps" of about a microsecond.
+The argument `budget` is unrelated to those costs. It limits the CPU time that this check itself may take.
 """
 
 from typing import Final
@@ -34,7 +33,7 @@ _ADVICE: Final = (
 
 def check_rules(errors: FieldErrors, root: SchemaNode, path: str, budget: ValidationBudget) -> None:
     """Checks all rules of a structural schema."""
-    # Fail at once if compiling all rules would exceed the budget. `require` only compares, and uses up none.
+    # Fail at once if compiling all rules would exceed the budget.
     budget.require(steps_to_compile(root))
     check = _RuleChecker(errors, root, budget)
     check.visit(root, path, max_count=1, uncorrelatable_path="")
@@ -70,11 +69,11 @@ class _RuleChecker:
     ) -> None:
         """Checks the rules of a node and its descendants.
 
-        max_count: how often the node's value can occur in one object. None if an enclosing list or map has no
-            size limit.
-        uncorrelatable_path: the path of the outermost enclosing list whose x-kubernetes-list-type is not
-            "map", or "". The items of such a list cannot be matched with their old values, so no rule within
-            an item can use `oldSelf`.
+        `max_count` is how often the node's value can occur in one object, or None if an enclosing list or map
+        has no size limit.
+        `uncorrelatable_path` is the path of the outermost enclosing list whose x-kubernetes-list-type is not
+        "map", or "". The items of such a list cannot be matched with their old values, so no rule within an
+        item can use `oldSelf`.
         """
         # `has_rules` also covers the descendants, whereas `rules` are only the node's own.
         if node is None or not node.has_rules:
@@ -98,7 +97,6 @@ class _RuleChecker:
         self, node: SchemaNode, path: str, max_count: int | None, uncorrelatable_path: str
     ) -> None:
         is_root = node is self._root
-        # The CEL type of the rule's variable `self`.
         cel_type = self_type(node, is_root)
         if cel_type is None:
             self._errors.forbidden(
@@ -109,10 +107,7 @@ class _RuleChecker:
             # No size limit is declared, so use the worst case: how often the shortest JSON of this type, plus
             # a comma, fits into the largest allowed request.
             max_count = cel.REQUEST_BYTES_MAX // (cel_type.min_json_size + 1)
-        # `rule_path` is `path` with the rule's index, such as `x-kubernetes-validations[0]`.
         for rule_path, compiled in with_paths(path, compiled_rules(node, is_root, self._budget)):
-            # The entry of x-kubernetes-validations as the user wrote it. `compiled.program` is compiled from
-            # its `rule`, and `compiled.message` from its `messageExpression`.
             entry = compiled.rule
             self._check_field_path(node, entry.field_path, f"{rule_path}.fieldPath")
             self._check_program(compiled.program, entry.rule, rule_path, "rule", max_count)

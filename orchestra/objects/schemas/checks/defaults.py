@@ -1,11 +1,6 @@
 """Checks the `default` values in the schema of a CustomResourceDefinition, when that is created or updated.
 
-A default must have no unknown fields, and must satisfy its own schema and CEL rules. A `node` is the compiled
-schema of a value. An "embedded resource" is a value with `x-kubernetes-embedded-resource`. The `budget`
-limits CPU time, in steps of about a microsecond. A "fault" is a validation error that is not yet formatted.
-
-A `Validator` checks a value against its schema, and a `RuleRunner` evaluates the CEL rules. Each takes a
-`ChangeDetector`, which tells it whether a value differs from its old value in an update.
+A default must have no unknown fields, and must satisfy its own schema and CEL rules.
 """
 
 from typing import Any
@@ -38,7 +33,7 @@ def check_defaults(
     from that resource. Otherwise it is empty.
     """
     if node.default is not None:
-        # A rough cost of the checks below. `default_weight` approximates the default's size in JSON values.
+        # A rough cost of the checks below.
         budget.spend(steps=20 + 4 * node.default_weight)
         errors_before = len(errors.violations)
         if metadata_path:
@@ -47,7 +42,6 @@ def check_defaults(
             _check_no_unknown_fields(errors, node, path)
         if len(errors.violations) == errors_before:
             errors.extend(path, _validate_default(node, budget))
-    # `has_defaults` tells whether any descendant of the node has a default.
     if not node.has_defaults:
         return
     if node.items is not None:
@@ -71,7 +65,6 @@ def _check_metadata_default(errors: FieldErrors, default: Any, path: str, metada
 
 
 def _check_no_unknown_fields(errors: FieldErrors, node: SchemaNode, path: str) -> None:
-    # The pruner removes unknown fields in place, and records them in `problems` unless it is quiet.
     pruner = Pruner(quiet=False)
     # `normalized` returns a deep copy, so that pruning leaves the default itself unchanged.
     copy = normalized(node.default)
@@ -107,13 +100,11 @@ def _validate_default(node: SchemaNode, budget: ValidationBudget) -> list[Violat
     """Validates a default, both as a new value and as an unchanged one. The paths start with `default`."""
     validator = Validator(budget, ChangeDetector())
     validator.check(node, node.default, _DEFAULT_PATH)
-    # `embedded_errors` are about the apiVersion, kind and metadata of embedded resources.
     if validator.embedded_errors or validator.faults or not node.has_rules:
         return validator.embedded_errors or violations_of(validator.faults)
     runner = RuleRunner(budget, ChangeDetector())
     # The old value is first the default itself, and then missing, as in a create.
     for old in (node.default, ABSENT):
         runner.run(node, node.default, _DEFAULT_PATH, old)
-    # If a rule fails for a value that equals its old value, the runner puts the failure in `ratcheted`, since
-    # Kubernetes tolerates it in an update (validation ratcheting). A default must not have those either.
+    # A failure in `ratcheted` is tolerated in an update, but not in a default.
     return violations_of((*runner.faults, *runner.ratcheted))

@@ -1,8 +1,6 @@
 """Checks single keywords in the OpenAPI schema of a CustomResourceDefinition, with Kubernetes' messages.
 
-These rules apply wherever in the schema a keyword occurs. `structure.py` walks the schema, and calls
-`check_keyword` for each keyword that is set. `Props` is the protobuf message of a schema, JSONSchemaProps.
-FieldErrors collects the errors, like Kubernetes' field.ErrorList.
+These rules apply wherever in the schema a keyword occurs.
 """
 
 import math
@@ -43,7 +41,6 @@ def check_keyword(errors: FieldErrors, schema: Props, path: str, keyword: str, v
 def _is_json(raw: bytes) -> bool:
     """Whether the bytes are JSON with finite numbers and at most DEPTH_MAX levels of nesting."""
     try:
-        # `large_json.loads` is like `json.loads`, but lets other threads run while it parses a large text.
         level = [large_json.loads(raw or b"null")]
     except (ValueError, RecursionError):
         return False
@@ -61,7 +58,6 @@ def _is_json(raw: bytes) -> bool:
 
 
 def _check_type(errors: FieldErrors, schema: Props, path: str) -> None:
-    # PYTHON_TYPES is keyed by the names of the OpenAPI types, such as "string".
     if schema.type not in PYTHON_TYPES:
         errors.not_supported(f"{path}.type", schema.type, PYTHON_TYPES)
     if schema.type == "null":
@@ -157,7 +153,6 @@ def _check_map_list(errors: FieldErrors, schema: Props, path: str) -> None:
     required = set(item.required)
     for key in keys:
         field = item.properties[key]
-        # This is PATH.items.properties[KEY].
         key_path = property_path(f"{path}.items", key)
         prefix = "this property is in x-kubernetes-list-map-keys, so it"
         if field.type in ("array", "object"):
@@ -169,7 +164,6 @@ def _check_map_list(errors: FieldErrors, schema: Props, path: str) -> None:
 
 
 def _check_validations(errors: FieldErrors, schema: Props, path: str) -> None:
-    # `with_paths` pairs each item with its path, which ends with its index.
     for rule_path, rule in with_paths(f"{path}.x-kubernetes-validations", schema.xKubernetesValidations):
         check_not_empty(errors, f"{rule_path}.rule", rule.rule.strip(), "rule is not specified")
         if rule.message.isspace():

@@ -1,11 +1,9 @@
 """Checks that the schema of a CustomResourceDefinition is structural, with Kubernetes' messages.
 
 A structural schema declares every field and its type outside of allOf, anyOf, oneOf and not. The subschemas
-under those four keywords, called "alternatives" here, may only restrict values. `Props` is the message
-JSONSchemaProps, which holds one schema or subschema.
+under those four keywords, called "alternatives" here, may only restrict values.
 
-So that a huge schema cannot stall the server, the checks estimate their work in "steps" of about a
-microsecond. `budget.spend` subtracts steps from a fixed limit, and raises an exception when none are left.
+So that a huge schema cannot stall the server, the checks spend their estimated work from a budget.
 
 Source: https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/
 """
@@ -132,10 +130,10 @@ class _StructureChecker:
     ) -> None:
         """Checks the schema of a field, and its subschemas.
 
-        where: the end of the error message for a missing type, such as "at the root".
-        in_resource_meta: the field is, or is inside, the apiVersion, kind or metadata of the root or of an
-            embedded resource.
-        no_default_reason: if the field must not have a default, the end of the error message for that.
+        - `where`: the end of the error message for a missing type, such as "at the root".
+        - `in_resource_meta`: the field is, or is inside, the apiVersion, kind or metadata of the root or of
+          an embedded resource.
+        - `no_default_reason`: if the field must not have a default, the end of the error message for that.
         """
         errors = self._errors
         keywords = self._check_keywords(schema, path, depth)
@@ -218,7 +216,6 @@ class _StructureChecker:
         keywords = _keywords(schema)
         values_and_rules = len(keywords.get("enum", ())) + len(keywords.get("x-kubernetes-validations", ()))
         self._budget.spend(_STEPS_PER_SCHEMA + _STEPS_PER_ENUM_VALUE_OR_RULE * values_and_rules)
-        # This rejects unsupported keywords, and checks the values of the others.
         for keyword, value in keywords.items():
             check_keyword(self._errors, schema, path, keyword, value)
         if "pattern" in keywords and is_installed("re2"):
@@ -231,7 +228,6 @@ class _StructureChecker:
     def _pattern_problem(self, pattern: str) -> str:
         if pattern not in self._patterns:
             try:
-                # The callback charges the budget for the size of the compiled expression.
                 patterns.compile_pattern(pattern, self._budget.spend_on_pattern)
                 self._patterns[pattern] = ""
             except patterns.PatternError as problem:
@@ -322,7 +318,6 @@ def _check_completeness(
 
 def _check_embedded_resource(errors: FieldErrors, schema: Props, path: str) -> None:
     when = "x-kubernetes-embedded-resource is true"
-    # This reports an error unless the type is "object". `when` ends its message.
     require_value(errors, f"{path}.type", schema.type, "object", when)
     if schema.HasField("additionalProperties"):
         errors.forbidden(

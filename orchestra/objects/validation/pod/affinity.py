@@ -1,15 +1,4 @@
-"""Validates a pod's node affinity, pod (anti-)affinity and topology spread constraints.
-
-`spec.py` calls it for each pod spec. PersistentVolumes and ResourceSlices use `validate_node_selector`.
-
-`errors` collects the violations. `errors.check(path, value, function)` records one if the function, a syntax
-check from `names`, rejects the value. Two variants of `errors` have the same methods:
-
-- `errors.lenient` records violations that the old release Orchestra 0.4.0 accepted. The Kubernetes REST API
-  rejects them. Orchestra's own gRPC API only warns, so that manifests written for 0.4.0 keep working.
-- `errors.with_kubernetes_path(path, kubernetes_path)` shows REST clients `kubernetes_path` in place of
-  `path`. It is used where Kubernetes' message names a field that does not exist in the manifest.
-"""
+"""Validates a pod's node affinity, pod (anti-)affinity and topology spread constraints."""
 
 from collections import Counter
 
@@ -23,7 +12,6 @@ _WHEN_UNSATISFIABLE_ACTIONS = ("DoNotSchedule", "ScheduleAnyway")
 
 
 def validate_affinity(errors: FieldErrors, affinity: core.Affinity, path: str) -> None:
-    """Checks the affinity to nodes and to other pods."""
     node = affinity.nodeAffinity
     node_path = f"{path}.nodeAffinity"
     if node.HasField("requiredDuringSchedulingIgnoredDuringExecution"):

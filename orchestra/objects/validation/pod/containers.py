@@ -1,21 +1,6 @@
-"""Validates one container of a pod. `spec.py` and `ephemeral_containers.py` call it.
+"""Validates one container of a pod.
 
-The rules for commands, ports, mounts and resize policies are here, and the others in sibling modules. Unlike
-in Kubernetes, a container may have no image: it then runs a program from its node's file system.
-
-`FieldErrors` collects the errors, like Kubernetes' field.ErrorList. `one_of` checks that a value is among the
-allowed ones, or is "" unless `optional=False`. `check` tests a value's syntax with a function from `names`.
-Both return whether the value is valid. `check_required` also rejects an empty value. `unique` rejects a value
-that is already in the given set, and otherwise adds it to the set. `one_of_if_set` is `one_of` for an
-optional protobuf field. `require_fields` checks that none of the named fields is empty.
-
-An error added through `errors.lenient` is about a rule that Orchestra 0.4.0 did not enforce. Such an error
-fails only writes through Kubernetes' REST API. Writes through Orchestra's own gRPC API succeed with a
-warning, so that existing manifests keep working.
-
-For some errors, Kubernetes reports another field path than that of the offending value. Such an error is
-added through `errors.with_kubernetes_path(path, kubernetes_path)`. REST clients then see `kubernetes_path` in
-place of `path`, also at the start of a longer path.
+Unlike in Kubernetes, a container may have no image: it then runs a program from its node's file system.
 """
 
 from collections.abc import Mapping
@@ -146,7 +131,6 @@ def _validate_mounts(
         without_index = errors.with_kubernetes_path(item_path, f"{path}.volumeMounts")
         for field, sub_path in (("subPath", mount.subPath), ("subPathExpr", mount.subPathExpr)):
             if sub_path:
-                # A sub-path must be relative, and have no `..` component.
                 without_index.check(f"{item_path}.{field}", sub_path, names.local_path)
         if mount.subPath and mount.subPathExpr:
             why = "subPathExpr and subPath are mutually exclusive"
@@ -186,7 +170,6 @@ def _validate_volume_devices(
         elif device.name and volumes[device.name] not in ("persistentVolumeClaim", "ephemeral"):
             why = "can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode"
             errors.lenient.invalid(f"{item_path}.name", device.name, why)
-        # A "backstep" is a `..` component.
         errors.lenient.check(f"{item_path}.devicePath", device.devicePath, names.no_backsteps)
         for field, seen in used_values.items():
             if (value := getattr(device, field)) in seen:

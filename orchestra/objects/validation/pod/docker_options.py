@@ -1,7 +1,4 @@
-"""Validates the annotation with Docker options (see `objects/pods/docker_options.py`) against a pod's spec.
-
-`spec.py` calls this for pods and pod templates that have the annotation.
-"""
+"""Validates the annotation with Docker options against a pod's spec."""
 
 import posixpath
 from collections.abc import Iterator

@@ -1,10 +1,6 @@
 """Validates references to the downward API (fieldRef and resourceFieldRef) in variables and volumes.
 
 Source: Kubernetes, validateObjectFieldSelector and validateContainerResourceFieldSelector.
-
-`errors.lenient` reports a value that Kubernetes rejects, but that an earlier release of Orchestra (0.4.0)
-accepted. The REST API rejects such an object too. Orchestra's own gRPC API stores it and returns a warning,
-so that existing manifests keep working.
 """
 
 import re
@@ -50,7 +46,6 @@ def validate_field_ref(
     map_entry = _MAP_ENTRY_REFERENCE.fullmatch(selector.fieldPath)
     if map_entry is not None:
         map_name, key = map_entry.groups()
-        # `qualified_name` returns an error message, or None for a valid key.
         problem = names.qualified_name(key.lower() if map_name == "annotations" else key)
         if problem is not None:
             errors.invalid(item_path, selector.fieldPath, problem)
@@ -59,15 +54,12 @@ def validate_field_ref(
     field = "spec.nodeName" if selector.fieldPath == "spec.host" else selector.fieldPath
     # A volume's file may not refer to a field such as status.podIP, but Orchestra 0.4.0 accepted that.
     field_errors = errors.lenient if field in VARIABLE_FIELDS else errors
-    # `one_of` reports an unlisted field as "Unsupported value". Kubernetes calls it an "Invalid value", so
-    # REST clients get that error type (INVALID) instead.
     field_errors.with_kubernetes_reason(INVALID).one_of(
         item_path, field, _FILE_FIELDS if in_file else VARIABLE_FIELDS
     )
 
 
 def validate_resource_field_ref(errors: FieldErrors, selector: core.ResourceFieldSelector, path: str) -> None:
-    """Checks a resourceFieldRef."""
     section, _, name = selector.resource.partition(".")
     is_extended_resource = "/" in name
     if not selector.resource:
@@ -78,8 +70,6 @@ def validate_resource_field_ref(errors: FieldErrors, selector: core.ResourceFiel
         errors.not_supported(f"{path}.resource", selector.resource, _RESOURCE_FIELDS)
     elif is_extended_resource:
         errors.lenient.not_supported(f"{path}.resource", selector.resource, _RESOURCE_FIELDS)
-    # A Quantity message holds its text in `string`. `errors.quantity` parses that, or reports an error and
-    # returns None.
     divisor = errors.quantity(f"{path}.divisor", selector.divisor.string) if selector.divisor.string else None
     divisors = ("1m", "1") if name == "cpu" else _BYTE_DIVISORS
     if divisor and section in ("limits", "requests") and str(divisor) not in divisors:

@@ -1,13 +1,6 @@
-"""Validates a container's environment variables (env and envFrom), for `containers.py`.
+"""Validates a container's environment variables (env and envFrom).
 
 Source: Kubernetes' ValidateEnv and ValidateEnvFrom.
-
-A *lenient* error rejects a write through the Kubernetes REST API. A write through Orchestra's own gRPC API
-succeeds with a warning, so that manifests which Orchestra 0.4.0 accepted keep working.
-
-`errors.with_kubernetes_path(path, kubernetes_path)` makes REST clients see an error at the field path where
-Kubernetes reports it, instead of at the more exact `path`. The checks in `names` return an error message, or
-None if the text is valid.
 """
 
 from collections.abc import Mapping
@@ -86,7 +79,6 @@ def _validate_file_key_ref(
     errors: FieldErrors, file: core.FileKeySelector, path: str, volumes: Mapping[str, str]
 ) -> None:
     errors.require_fields(path, file, "volumeName", "path", "key")
-    # `local_path` returns an error message for a path that is absolute or has a ".." component.
     is_outside_volume = bool(names.local_path(file.path))
     if is_outside_volume:
         errors.invalid(f"{path}.path", file.path, "must be a path inside the volume")

@@ -1,7 +1,4 @@
-"""Validates ephemeral containers, which `orchestra debug` and `kubectl debug` add to a running pod.
-
-`spec.py` calls it to check the containers themselves. `strategies/pod.py` calls it to check writes to the
-`ephemeralcontainers` subresource, which may add containers but never change or remove them.
+"""Validates ephemeral containers, which may be added to a pod but never changed or removed.
 
 Source: Kubernetes' validateEphemeralContainers and ValidatePodEphemeralContainersUpdate.
 """
@@ -44,7 +41,6 @@ def validate_ephemeral_containers(
         container = core.Container.FromString(common.SerializeToString())
         validate_container(errors, container, item_path, spec, volumes, is_init=False)
         if common.name:
-            # This reports a duplicate if the name is in `names` already, and otherwise adds it.
             errors.unique(f"{item_path}.name", common.name, names)
         if ephemeral.targetContainerName and ephemeral.targetContainerName not in regular_names:
             errors.not_found(f"{item_path}.targetContainerName", ephemeral.targetContainerName)
@@ -59,7 +55,7 @@ def _copy_without_field(common: core.EphemeralContainerCommon, field: str) -> co
 
 def validate_ephemeral_update(errors: FieldErrors, new: core.Pod, old: core.Pod) -> None:
     """Checks that a write only adds containers."""
-    # MIRROR is the annotation kubernetes.io/config.mirror. The path is empty because no one field is wrong.
+    # The path is empty because no one field is wrong.
     if MIRROR in old.metadata.annotations:
         errors.forbidden(path="", detail="static pods do not support ephemeral containers")
         return

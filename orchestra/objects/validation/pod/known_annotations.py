@@ -12,7 +12,6 @@ from orchestra.objects.pods.restrictions import APP_ARMOR_ANNOTATION_PREFIX
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
-# Marks the mirror pod that represents a static pod in the API.
 MIRROR = "kubernetes.io/config.mirror"
 # The prefix of a container's seccomp annotation. The container's name follows it.
 CONTAINER_SECCOMP_PREFIX = "container.seccomp.security.alpha.kubernetes.io/"
@@ -44,7 +43,6 @@ def validate_pod_annotations(
             errors.invalid(item_path, value, "must be a 32bit integer")
         elif key == POD_SECCOMP or key.startswith(CONTAINER_SECCOMP_PREFIX):
             profile = (spec.securityContext if key == POD_SECCOMP else context).seccompProfile
-            # `check` records the message that `_seccomp_problem` returns, if any, as an error.
             is_valid = errors.check(item_path, value, _seccomp_problem)
             if is_valid:
                 _validate_matches_field(errors, item_path, value, profile)
@@ -59,7 +57,6 @@ def validate_pod_annotations(
 
 def _seccomp_problem(text: str) -> str | None:
     if text.startswith(_LOCALHOST):
-        # `local_path` returns an error message, or None for a valid relative path.
         return names.local_path(text.removeprefix(_LOCALHOST))
     return None if text in _PROFILE_TYPES else "must be a valid seccomp profile"
 

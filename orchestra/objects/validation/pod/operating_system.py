@@ -1,4 +1,4 @@
-"""Validates a pod's `spec.os` and its Windows options, as part of the validation of a PodSpec.
+"""Validates a pod's `spec.os` and its Windows options.
 
 Orchestra has no Windows nodes. The rules exist so that it accepts and rejects the same pods as Kubernetes.
 
@@ -27,8 +27,6 @@ def validate_operating_system(errors: FieldErrors, spec: core.PodSpec, path: str
     os_name = spec.os.name
     if spec.HasField("os"):
         name_path = f"{path}.os.name"
-        # Kubernetes reports an unsupported name at `os`, not at `os.name`. `with_kubernetes_path` makes the
-        # error have that path for clients of the Kubernetes REST API.
         name_errors = errors.with_kubernetes_path(name_path, f"{path}.os") if os_name else errors
         name_errors.one_of(name_path, os_name, ("linux", "windows"), optional=False)
     for context_path, context in _security_contexts(spec, path):
@@ -63,7 +61,6 @@ def _security_contexts(
 def _validate_windows_options(
     errors: FieldErrors, options: core.WindowsSecurityContextOptions, path: str
 ) -> None:
-    # Each call runs the function on the named field if it is set. The function returns the problem, or None.
     errors.check_if_set(path, options, "gmsaCredentialSpecName", names.dns_subdomain)
     errors.check_if_set(path, options, "gmsaCredentialSpec", _gmsa_spec_problem)
     errors.check_if_set(path, options, "runAsUserName", _user_problem)

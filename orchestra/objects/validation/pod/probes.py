@@ -1,12 +1,4 @@
-"""Validates a container's probes and lifecycle hooks, for `containers.py`.
-
-An error that is reported through `errors.lenient` is *lenient*, because Orchestra 0.4.0 accepted such
-objects. It fails a write through Kubernetes' REST API. For a write through Orchestra's own gRPC API or by a
-controller, it is only a warning.
-
-`errors.with_kubernetes_path(path, kubernetes_path)` returns a view of `errors` for a field whose errors
-Kubernetes reports under another path. REST clients get that path. A *port reference* is a number or a name.
-"""
+"""Validates a container's probes and lifecycle hooks."""
 
 from orchestra.objects import names
 from orchestra.objects.pods.signals import SIGNALS
@@ -18,7 +10,6 @@ _SCHEMES = ("HTTP", "HTTPS")
 
 
 def validate_probes(errors: FieldErrors, container: core.Container, path: str) -> None:
-    """Checks a container's probes."""
     for name, is_set, probe in (
         ("livenessProbe", container.HasField("livenessProbe"), container.livenessProbe),
         ("readinessProbe", container.HasField("readinessProbe"), container.readinessProbe),
@@ -63,7 +54,6 @@ def _validate_probe(errors: FieldErrors, probe: core.Probe, path: str, *, is_rea
 
 def validate_lifecycle(errors: FieldErrors, lifecycle: core.Lifecycle, path: str, grace_seconds: int) -> None:
     """Checks the hooks and the stop signal. A sleep hook may not exceed the pod's grace period."""
-    # SIGNALS has the names of Linux's signals, such as SIGTERM.
     if lifecycle.stopSignal and lifecycle.stopSignal not in SIGNALS:
         errors.not_supported(f"{path}.stopSignal", lifecycle.stopSignal, SIGNALS)
     for name, is_set, handler in (

@@ -1,7 +1,5 @@
 """Validates writes to a pod's `resize` subresource, which may change only containers' cpu and memory.
 
-The Pod strategy (the API server's rules for writes of pods) calls it.
-
 Source: Kubernetes' ValidatePodResize (pkg/apis/core/validation).
 """
 
@@ -15,8 +13,7 @@ _RESIZABLE = ("cpu", "memory")
 
 def validate_pod_resize(errors: FieldErrors, new: core.Pod, old: core.Pod) -> None:
     """Checks that only cpu and memory change, that no request or limit is removed, and that QoS is kept."""
-    # The annotation kubernetes.io/config.mirror marks the mirror pod of a static pod. An error with an empty
-    # path is about the whole pod.
+    # An error with an empty path is about the whole pod.
     if MIRROR in old.metadata.annotations:
         errors.forbidden(path="", detail="static pods cannot be resized")
         return
@@ -82,5 +79,4 @@ def _changes_resize_policy(new: core.Container, old: core.Container) -> bool:
 
 
 def _resources_needing_restart(container: core.Container) -> set[str]:
-    """Returns the resources whose resize restarts the container."""
     return {each.resourceName for each in container.resizePolicy if each.restartPolicy != "NotRequired"}

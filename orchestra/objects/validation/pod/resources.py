@@ -1,12 +1,6 @@
 """Validates the resource requests, limits and claims of containers and of whole pods.
 
-It is called by `containers.py` and `spec.py`, and by the validators of LimitRanges and RuntimeClasses.
 Source: Kubernetes' validateResourceRequirements and validatePodResources.
-
-FieldErrors collects the errors. `errors.lenient` is for the rules that Orchestra 0.4.0 did not enforce yet.
-Breaking one fails a request to the Kubernetes REST API. For compatibility, it is only a warning in a write by
-a controller or through Orchestra's own gRPC API. After `errors.with_kubernetes_path(path, kubernetes_path)`,
-REST clients see an error at `path` under the field path that Kubernetes would report.
 """
 
 from collections.abc import Mapping
@@ -57,12 +51,10 @@ def validate_resource_list(
     for name, quantity in sorted(amounts.items()):
         item_path = f"{path}[{name}]"
         validate_resource_name(errors, name, item_path)
-        # This parses the quantity. If it is malformed or negative, it adds an error and returns None.
         amount = errors.quantity(item_path, quantity.string)
         if amount is None:
             continue
         valid[name] = amount
-        # `nanos` is the amount in billionths, and NANO is one whole unit.
         if is_extended(name) and amount.nanos % NANO:
             errors.invalid(item_path, quantity.string, "must be an integer")
         elif name.startswith(_HUGE_PAGES_PREFIX) and not _is_whole_pages(name, amount):
@@ -72,7 +64,6 @@ def validate_resource_list(
 
 def validate_resource_name(errors: FieldErrors, name: str, path: str) -> None:
     """Checks the name of a resource that a container can ask for."""
-    # `errors.check` adds an error if the syntax is wrong, and returns whether it is right.
     if name in _STANDARD_RESOURCES or not errors.check(path, name, names.qualified_name):
         return
     if "/" not in name and not name.startswith(_HUGE_PAGES_PREFIX):
@@ -116,8 +107,8 @@ def validate_pod_resources(errors: FieldErrors, spec: core.PodSpec, path: str) -
     pod_resources = spec.resources
     path = f"{path}.resources"
     validate_resources(errors, pod_resources, path)
-    # Stop if any error so far was added to `errors` itself, and not to `errors.lenient`. It may be about a
-    # malformed quantity, for which the comparisons below would raise.
+    # Stop after any error that is not lenient. It may be about a malformed quantity, for which the
+    # comparisons below would raise.
     if not all(each.lenient for each in errors.violations):
         return
     errors = errors.lenient
@@ -125,11 +116,10 @@ def validate_pod_resources(errors: FieldErrors, spec: core.PodSpec, path: str) -
         errors.forbidden(f"{path}.claims", "claims may not be set for Resources at pod-level")
     for field, amounts in (("requests", pod_resources.requests), ("limits", pod_resources.limits)):
         for name in sorted(amounts):
-            # Only some resources may be set for a pod as a whole.
             if not is_pod_level(name):
                 errors.not_supported(f"{path}.{field}[{name}]", name, ("cpu", _HUGE_PAGES_PREFIX, "memory"))
-    # `total` is the containers' effective request, which takes init containers and sidecars into account.
-    # Like the result of `amount_of`, it is in millicores for cpu, and in whole units for other resources.
+    # `total` is the containers' effective request: in millicores for cpu, and in whole units for other
+    # resources.
     for name, total in sorted(containers_amounts(spec).items()):
         if name not in pod_resources.requests:
             continue

@@ -1,4 +1,4 @@
-"""Validates a container's restartPolicy and restartPolicyRules, for `containers.py`.
+"""Validates a container's restartPolicy and restartPolicyRules.
 
 Source: Kubernetes' validateContainerRestartPolicy.
 """
@@ -14,7 +14,6 @@ _EXIT_CODES_MAX = 255
 
 
 def validate_restart_policy(errors: FieldErrors, container: core.Container, path: str) -> None:
-    """Checks restartPolicy and restartPolicyRules."""
     errors.one_of_if_set(path, container, "restartPolicy", _POLICIES)
     rules = container.restartPolicyRules
     if rules and not container.restartPolicy:
@@ -25,7 +24,6 @@ def validate_restart_policy(errors: FieldErrors, container: core.Container, path
         errors.too_many(f"{path}.restartPolicyRules", len(rules), _RULES_MAX)
     for index, rule in enumerate(rules[:_RULES_MAX]):
         item_path = f"{path}.restartPolicyRules[{index}]"
-        # With `optional=False`, an empty value is an error too.
         errors.one_of(f"{item_path}.action", rule.action, _ACTIONS, optional=False)
         if not rule.HasField("exitCodes"):
             errors.required(f"{item_path}.exitCodes", "must be specified")

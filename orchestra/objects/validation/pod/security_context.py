@@ -1,10 +1,6 @@
-"""Validates the security contexts of pods and containers, for `spec.py` and `containers.py`.
+"""Validates the security contexts of pods and containers.
 
 Source: Kubernetes' ValidateSecurityContext and ValidatePodSecurityContext.
-
-`FieldErrors` collects the violations. `errors.lenient` is for rules that earlier releases of Orchestra did
-not enforce. A write that breaks such a rule is rejected by the Kubernetes-compatible REST API. But
-Orchestra's own gRPC API accepts it with a warning, so that existing manifests keep working.
 """
 
 from orchestra.objects import names
@@ -88,7 +84,6 @@ def _validate_common_fields(
     if context.HasField("seccompProfile"):
         field_path = f"{path}.seccompProfile"
         _validate_profile(errors, context.seccompProfile, field_path, "seccomp")
-        # `local_path` checks that the path is relative and has no `..`.
         errors.check(
             f"{field_path}.localhostProfile", context.seccompProfile.localhostProfile, names.local_path
         )
@@ -121,7 +116,6 @@ def _validate_sysctls(errors: FieldErrors, spec: core.PodSpec, path: str) -> Non
         item_path = f"{path}[{index}].name"
         # kernel/msgmax and kernel.msgmax name the same sysctl.
         dotted = sysctl.name.replace("/", ".")
-        # This returns True if the name is not empty and has a valid syntax.
         if errors.check_required(item_path, sysctl.name, names.sysctl_name):
             errors.unique(item_path, dotted, seen)
         if spec.hostNetwork and is_network_sysctl(sysctl.name):

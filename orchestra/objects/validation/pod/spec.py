@@ -1,17 +1,6 @@
 """Validates pods, and the pod templates of all workload kinds.
 
-`validate_pod_spec` calls the sibling modules for containers, volumes, affinity and so on, and checks the
-remaining fields itself. Source: Kubernetes' ValidatePodSpec.
-
-`errors.lenient` is for rules that the earlier release Orchestra 0.4.0 did not enforce. Breaking one is an
-error in the Kubernetes REST API. For compatibility, it is only a warning in Orchestra's own gRPC API and in
-writes by Orchestra's controllers.
-
-`errors.with_kubernetes_path(ours, theirs)` returns a view of `errors` for a field whose errors Kubernetes
-reports at another path: REST clients see `theirs`, and other clients `ours`. `errors.one_of` also accepts "",
-unless it is called with `optional=False`. `ip_problem` and the functions in `names` are syntax checks, which
-return an error message or None. `errors.check` runs one, and returns whether the value passed. The methods
-`*_if_set` take an object's path, the object and a field name, and check that field unless it is unset.
+Source: Kubernetes' ValidatePodSpec.
 """
 
 from collections.abc import Mapping
@@ -46,7 +35,6 @@ _CACHED_BYTES_MAX = 16 * 1024
 
 
 def validate_pod(errors: FieldErrors, pod: core.Pod) -> None:
-    """Checks a pod."""
     # The pods of one template differ in the random name of their ServiceAccount token volume. This encoding
     # replaces that name with a fixed one, so that they share an entry in the cache of `_is_valid_spec`.
     data = encode_for_cache(pod.spec)
@@ -56,7 +44,6 @@ def validate_pod(errors: FieldErrors, pod: core.Pod) -> None:
         validate_pod_annotations(errors.lenient, pod.metadata.annotations, pod.spec, "metadata.annotations")
         _validate_docker_options(errors, pod, "metadata.annotations")
         validate_start_order(errors, pod.metadata, "metadata")
-    # This checks the names of the PersistentVolumeClaims that the pod's ephemeral volumes will get.
     validate_ephemeral_claims(errors, pod)
 
 
@@ -85,7 +72,6 @@ def _validate_non_template_spec(errors: FieldErrors, spec: core.PodSpec) -> None
 
 
 def validate_pod_template(errors: FieldErrors, template: core.PodTemplateSpec, path: str) -> None:
-    """Checks a pod template."""
     # Kubernetes leaves `metadata` out of the paths of a template's labels and annotations.
     validate_labels(
         errors, template.metadata.labels, f"{path}.metadata.labels", kubernetes_path=f"{path}.labels"

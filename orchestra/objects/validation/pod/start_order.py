@@ -1,4 +1,4 @@
-"""Validates the annotations of `objects/pods/start_order.py` on pods and pod templates, for `spec.py`."""
+"""Validates the start order annotations of pods and pod templates."""
 
 from orchestra.objects.pods.start_order import DEPENDS_ON, EXCLUSIVE, SERVICE_LABEL, parse_dependencies
 from orchestra.objects.validation.violations import FieldErrors

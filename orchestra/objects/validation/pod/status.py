@@ -1,11 +1,7 @@
-"""Validates writes to a pod's status, for `PodStrategy`, which has the API server's rules for pods.
+"""Validates writes to a pod's status.
 
-Most of these writes come from the node agent (Orchestra's kubelet), and they are frequent. For speed, this
-code copies protobuf's repeated fields to lists (`[:]`), which iterate faster.
-
-`errors.check` records the message that its function, such as `ip_problem`, returns for an invalid text.
-`errors.lenient` is for rules that an earlier release of Orchestra did not enforce. Breaking one fails a write
-through the REST API, but is only a warning for Orchestra's own gRPC API and controllers.
+These writes are frequent. For speed, this code copies protobuf's repeated fields to lists (`[:]`), which
+iterate faster.
 """
 
 from orchestra.objects import names
@@ -30,13 +26,12 @@ def validate_pod_status_update(errors: FieldErrors, new: core.Pod, old: core.Pod
     lenient.at_least("status.observedGeneration", status.observedGeneration, 0)
     old_condition_types = {condition.type for condition in old.status.conditions[:]}
     for index, condition in enumerate(status.conditions[:]):
-        # The condition types that the node agent sets (AGENT_CONDITIONS) are known to be valid.
+        # The condition types that the agent sets are known to be valid.
         if condition.type not in AGENT_CONDITIONS and condition.type not in old_condition_types:
             errors.check(f"status.conditions[{index}].type", condition.type, names.qualified_name)
     container_names = set[str]()
     for index, container in enumerate(status.containerStatuses[:]):
         path = f"status.containerStatuses[{index}]"
-        # `unique` also adds the name to `seen`.
         errors.unique(f"{path}.name", container.name, seen=container_names)
         errors.at_least(f"{path}.restartCount", container.restartCount, 0)
         # `ports` is Orchestra's extension of ContainerStatus: the ports on which the container listens.
@@ -75,7 +70,6 @@ def _validate_addresses(errors: FieldErrors, status: core.PodStatus) -> None:
 
 
 def _never_restarted(spec: core.PodSpec) -> set[str]:
-    """Returns the names of the containers that are never restarted."""
     containers = (*spec.initContainers, *spec.containers)
     if any(rule.action == "RestartAllContainers" for c in containers for rule in c.restartPolicyRules):
         return set()

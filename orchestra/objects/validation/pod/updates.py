@@ -1,11 +1,7 @@
-"""Validates updates of a pod, whose spec is immutable except for a few fields. The Pod strategy calls it.
+"""Validates updates of a pod, whose spec is immutable except for a few fields.
 
 The method is that of Kubernetes' ValidatePodUpdate: undo each allowed change in a copy of the new spec, and
 report every difference from the old spec that remains.
-
-Orchestra has two APIs: a Kubernetes-compatible REST API, and its own gRPC API. An error that is added to
-`errors.lenient` fails a REST request, but is only a warning over gRPC. That is for rules which the earlier
-release 0.4.0 did not enforce, so that manifests written for it keep working.
 """
 
 from typing import Literal
@@ -36,7 +32,6 @@ def validate_pod_update(errors: FieldErrors, new: core.Pod, old: core.Pod) -> No
     """
     _validate_fencing_annotation(errors, new, old)
     if new.metadata.annotations != old.metadata.annotations:
-        # This forbids changes to the annotations for mirror pods and AppArmor.
         validate_annotations_update(errors.lenient, new.metadata.annotations, old.metadata.annotations)
         # Docker options are immutable like the spec that they extend. Pod Security relies on that.
         if new.metadata.annotations.get(DOCKER_OPTIONS) != old.metadata.annotations.get(DOCKER_OPTIONS):
@@ -78,8 +73,6 @@ def validate_pod_update(errors: FieldErrors, new: core.Pod, old: core.Pod) -> No
 
 def _forbid_change(errors: FieldErrors, path: str) -> None:
     why = f"pod updates may not change fields other than {_MUTABLE_FIELDS}"
-    # gRPC clients get the error at the changed field's `path`. REST clients get it at `spec`, as Kubernetes
-    # reports it.
     errors.with_kubernetes_path(path, "spec").forbidden(path, why)
 
 

@@ -1,6 +1,6 @@
 """Warns of files in one volume of a pod that hide each other, such as `conf` and `conf/app.ini`.
 
-`warnings.py` calls this for each volume. The texts are those of Kubernetes' pkg/api/pod/warnings.go.
+The texts are those of Kubernetes' pkg/api/pod/warnings.go.
 """
 
 from collections import defaultdict
@@ -35,7 +35,6 @@ def overlap_warnings(volume: core.Volume, path: str) -> Iterator[Violation]:
     ):
         for later, earlier in _overlaps(files):
             pair = f"{later} with {earlier}"
-            # This class of warning stores `path`, but leaves it out of the printed text, as Kubernetes does.
             yield WarningWithoutPath(
                 path, f'volume "{volume.name}" ({description}): overlapping paths: {pair}'
             )

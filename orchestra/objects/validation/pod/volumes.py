@@ -1,17 +1,7 @@
-"""Validates the volumes in a pod spec, for `spec.py`.
+"""Validates the volumes in a pod spec.
 
 The volume types that only pods have are checked here. `volume_sources.py` checks the types that
 PersistentVolumes have too.
-
-`errors` collects the violations. Its `check` and `check_required` apply a syntax check from `names`, and
-return whether the value passes.
-
-`errors.lenient` is for rules that the earlier release Orchestra 0.4.0 did not enforce. Such an error rejects
-a write through the Kubernetes REST API. In Orchestra's own gRPC API it is only a warning, so that existing
-manifests keep working.
-
-Kubernetes reports some errors at a less exact field path. `errors.with_kubernetes_path(exact, reported)`
-returns a collector that replaces the first path with the second in errors for REST clients.
 """
 
 from collections.abc import Iterable
@@ -49,8 +39,8 @@ def validate_volumes(errors: FieldErrors, spec: core.PodSpec, path: str) -> dict
     types: dict[str, str] = {}
     for index, volume in enumerate(spec.volumes):
         item_path = f"{path}.volumes[{index}]"
-        # Orchestra 0.4.0 ran a pod with an invalid volume if no container mounted that volume. `ran_in_0_4`
-        # marks such a volume, so that `validate_source` uses `errors.lenient` for the rules added since.
+        # Orchestra 0.4.0 ran a pod with an invalid volume if no container mounted that volume. For such a
+        # volume, the rules added since are lenient.
         ran_in_0_4 = volume.name not in mounted
         if errors.check_required(f"{item_path}.name", volume.name, names.dns_label) and volume.name in types:
             errors.duplicate(f"{item_path}.name", volume.name)
@@ -72,7 +62,6 @@ def validate_ephemeral_claims(errors: FieldErrors, pod: core.Pod) -> None:
     if not claim_names:
         return
     for index, volume in enumerate(pod.spec.volumes):
-        # The name of the volume's PVC, or "" if it has none. For an ephemeral volume it is `<pod>-<volume>`.
         name = claim_name(pod, volume)
         if volume.volumeSource.HasField("ephemeral"):
             if len(name) > names.SUBDOMAIN_LENGTH_MAX:
@@ -96,10 +85,8 @@ def _validate_pod_only_source(errors: FieldErrors, name: str, source: Any, path:
     elif name == "projected":
         _validate_projected(errors, source, path)
     elif name == "image":
-        # Checks that the policy is unset or one of PULL_POLICIES.
         errors.one_of(f"{path}.pullPolicy", source.pullPolicy, PULL_POLICIES)
     elif name == "emptyDir" and source.HasField("sizeLimit"):
-        # Checks that it is a valid quantity, and not negative.
         errors.quantity(f"{path}.sizeLimit", source.sizeLimit.string)
     elif name == "ephemeral":
         _validate_claim_template(errors, source, f"{path}.volumeClaimTemplate")
@@ -140,7 +127,6 @@ def _validate_downward_api_file(errors: FieldErrors, file: core.DownwardAPIVolum
     elif file.HasField("fieldRef") and file.HasField("resourceFieldRef"):
         errors.invalid(path, file.path, "must specify exactly one of fieldRef and resourceFieldRef")
     elif file.HasField("fieldRef"):
-        # `in_file` selects the fields that are allowed in a volume, rather than in an environment variable.
         validate_field_ref(errors, file.fieldRef, f"{path}.fieldRef", in_file=True)
     else:
         if not file.resourceFieldRef.containerName:

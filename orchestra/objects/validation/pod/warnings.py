@@ -1,10 +1,5 @@
 """Finds mistakes in pod specs that are valid, but will not work as their author probably expects.
 
-The API server returns these warnings when a Pod or a workload is written, and the command line shows them.
-Like a validation error, a warning is a `Violation`: a field's path and a message. A `WarningWithoutPath` is
-shown without its path, to match Kubernetes' text. The functions `restrictions.ignored_*` yield the settings
-that Kubernetes honors and Orchestra ignores.
-
 Source: Kubernetes, pkg/api/pod/warnings.go.
 """
 
@@ -56,8 +51,8 @@ def template_warnings(template: core.Pod | core.PodTemplateSpec, path: str) -> I
     yield from deprecated_annotation_warnings(template, f"{prefix}metadata.annotations")
     for key, warning in restrictions.ignored_annotations(template):
         yield Violation(f"{prefix}metadata.annotations[{key}]", warning)
-    # This serializes the spec with a fixed name for the ServiceAccount token volume. Its real name,
-    # kube-api-access-…, has a random suffix, which would give each pod a different cache key.
+    # The name of the ServiceAccount token volume has a random suffix, which would give each pod a different
+    # cache key.
     data = encode_for_cache(template.spec)
     if len(data) > _CACHED_BYTES_MAX or _has_warnings(data):
         yield from _spec_warnings(template.spec, f"{prefix}spec")
@@ -135,7 +130,6 @@ def _volume_warnings(volume: core.Volume, path: str) -> Iterator[Violation]:
     for field, _ in source.ListFields():
         if field.name not in _SUPPORTED_VOLUMES:
             yield unavailable_volume_warning(path, field.name)
-    # This warns if two files of the volume have the same path, or if one's path is a parent of the other's.
     yield from overlap_warnings(volume, path)
     claim = source.ephemeral.volumeClaimTemplate.spec
     yield from fractional_byte_warnings(
@@ -213,8 +207,8 @@ def _security_warnings(spec: core.PodSpec, container: core.Container, path: str)
         yield Violation(f"{path}.securityContext", message)
     for field, warning in restrictions.ignored_in_container(container):
         yield Violation(f"{path}.{field}", warning)
-    # In Orchestra, a container may omit `image`, and then runs a program that is installed on the node. An
-    # unknown capability keeps such a container from starting, but is ignored for a container with an image.
+    # An unknown capability keeps a container without an image from starting, but is ignored for a container
+    # with an image.
     effect = "it has no effect" if container.image else "the container cannot start"
     for list_name, capabilities in (
         ("add", container_context.capabilities.add),
@@ -227,7 +221,6 @@ def _security_warnings(spec: core.PodSpec, container: core.Container, path: str)
 
 
 def _scheduling_warnings(spec: core.PodSpec, path: str) -> Iterator[Violation]:
-    # These warn of deprecated labels and invalid label values by which the pod selects nodes.
     yield from node_label_warnings(spec, path)
     for term_path, term in _pod_selecting_terms(spec, path):
         if not term.HasField("labelSelector"):
@@ -265,7 +258,6 @@ def _name_and_dns_warnings(spec: core.PodSpec, path: str) -> Iterator[Violation]
                 yield Violation(field_path, f'duplicate {key} "{value}"')
             seen.add(value)
     for index, alias in enumerate(spec.hostAliases):
-        # `ip_warnings` warns of an address that is valid, but not written in its canonical form.
         yield from ip_warnings(alias.ip, f"{path}.hostAliases[{index}].ip")
     for index, server in enumerate(spec.dnsConfig.nameservers):
         yield from ip_warnings(server, f"{path}.dnsConfig.nameservers[{index}]")

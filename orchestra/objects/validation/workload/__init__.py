@@ -1,5 +1,1 @@
-"""Validates the workloads (Deployments, ReplicaSets, StatefulSets, Jobs) and the settings that scale them.
-
-Those settings are HorizontalPodAutoscalers, and Orchestra's own annotations that scale a workload to zero
-replicas while it has no traffic.
-"""
+"""Validates the workloads, their HorizontalPodAutoscalers, and their scale-to-zero annotations."""

@@ -1,11 +1,4 @@
-"""Validates the spec of a HorizontalPodAutoscaler (autoscaling/v2) whenever one is created or updated.
-
-`errors` collects the violations. The functions of `names` check the syntax of a name, and return an error
-message or None. For example, `names.path_segment` accepts a name that fits into one segment of a URL path.
-`errors.check_required` applies such a function, and reports an empty value as "Required value".
-`check_not_empty` reports "Required value" if the given value is empty or False. `with_paths` pairs each item
-of a list with its field path. A Quantity's field `string` is its text, such as "500m".
-"""
+"""Validates the spec of a HorizontalPodAutoscaler (autoscaling/v2)."""
 
 from typing import Any, Final, Literal, NamedTuple
 
@@ -158,8 +151,6 @@ def _validate_metric_target(errors: FieldErrors, target: v2.MetricTarget, path: 
         if target.HasField(field):
             text = getattr(target, field).string
             amount = errors.quantity(f"{path}.{field}", text)
-            # For a malformed or negative value, `errors.quantity` reports an error and returns None. `nanos`
-            # is the value in billionths.
             if amount is not None and not amount.nanos:
                 errors.invalid(f"{path}.{field}", text, "must be positive")
     if target.HasField("averageUtilization"):

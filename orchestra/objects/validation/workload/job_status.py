@@ -1,9 +1,5 @@
 """Validates writes to a Job's status, by the built-in Job controller or an external one (`spec.managedBy`).
 
-`errors.lenient` is a second FieldErrors, for checks that were added after Orchestra's release 0.4.0. Its
-errors reject a write through the Kubernetes REST API. For compatibility, they are only warnings if the write
-comes from a built-in controller or through Orchestra's own gRPC API.
-
 Source: Kubernetes' ValidateJobStatusUpdate.
 """
 
@@ -59,7 +55,6 @@ def _validate_indexes(errors: FieldErrors, spec: batch.JobSpec, field: str, text
     except ValueError as problem:
         errors.invalid(f"status.{field}", text, str(problem))
         return
-    # `indexes` is a set of numbers, and `below` returns those that are less than a limit.
     if len(indexes.below(spec.completions if jobs.is_indexed(spec) else 0)) < len(indexes):
         errors.lenient.invalid(f"status.{field}", text, "must be below the completions of an indexed job")
 

@@ -1,11 +1,4 @@
-"""Validates a Job's spec and its updates, for writes of Jobs and CronJobs.
-
-`errors.lenient` is for the rules of Kubernetes that an earlier release of Orchestra did not enforce. Breaking
-one fails a write through the Kubernetes REST API. A write through Orchestra's own gRPC API, or by a built-in
-controller, succeeds with a warning, so that older manifests keep working.
-
-Name checks such as `names.dns_subdomain` return an error message, or None for a valid name.
-"""
+"""Validates a Job's spec and its updates, for writes of Jobs and CronJobs."""
 
 import re
 
@@ -181,7 +174,6 @@ def validate_job_selector(errors: FieldErrors, job: batch.Job) -> None:
     if job.spec.manualSelector:
         if not job.spec.HasField("selector"):
             errors.required("spec.selector", "when manualSelector is true")
-    # `generated_labels` are the labels with the Job's name and uid that its template gets by default.
     elif not selector_from(selector).matches(jobs.generated_labels(job)):
         errors.invalid("spec.selector", selector, "is generated: leave it out, or set manualSelector: true")
         return
@@ -206,7 +198,6 @@ def validate_job_update(errors: FieldErrors, new: batch.Job, old: batch.Job) -> 
                 "can only change together with parallelism, to the same value",
             )
     is_idle = old.spec.suspend and not old.status.active
-    # `same_template` also accepts templates that differ but result in equal pods once defaults are set.
     if new.spec.template == old.spec.template or same_template(new.spec.template, old.spec.template):
         return
     if not (is_idle and _immutable_pod_spec(new) == _immutable_pod_spec(old)):

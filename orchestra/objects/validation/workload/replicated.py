@@ -1,12 +1,4 @@
-"""Validation rules that the workloads with long-running pods share.
-
-The validation of ReplicationControllers, ReplicaSets, Deployments, StatefulSets and DaemonSets calls these
-functions.
-
-A violation that is reported through `errors.lenient` rejects a write through the Kubernetes REST API, as in
-Kubernetes. A write through Orchestra's own gRPC API only gets a warning, because an earlier release of
-Orchestra accepted such objects.
-"""
+"""Validation rules that the workloads with long-running pods share."""
 
 from typing import Literal, Protocol
 
@@ -76,7 +68,6 @@ def validate_template(errors: FieldErrors, template: core.PodTemplateSpec) -> No
 
 
 def validate_replicas(errors: FieldErrors, spec: _Spec) -> None:
-    """Checks replicas and minReadySeconds."""
     errors.at_least("spec.replicas", spec.replicas, minimum=0)
     errors.at_least("spec.minReadySeconds", spec.minReadySeconds, minimum=0)
 
@@ -116,7 +107,6 @@ def validate_int_or_percent(errors: FieldErrors, int_or_percent: meta.IntOrStrin
     if not intstr.is_string(int_or_percent):
         is_valid = errors.at_least(path, int_or_percent.intVal, minimum=0)
         return int_or_percent.intVal if is_valid else None
-    # This is 25 for "25%", and None for a string of any other form.
     percent = intstr.percent(int_or_percent)
     if percent is None:
         errors.invalid(

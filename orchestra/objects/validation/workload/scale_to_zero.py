@@ -1,9 +1,6 @@
 """Validates the annotations for scale to zero, and warns where they have no effect.
 
-A workload with the annotation SLEEP_AFTER (orchestra.dev/sleep-after) *falls asleep* (is scaled to zero
-replicas) when it has been idle for that long, and *wakes* at the next connection. While it sleeps, the
-annotation ASLEEP (orchestra.dev/asleep) records the replica count to restore.
-`orchestra.objects.generic.validation` calls this module. See docs/how-to/scale-to-zero.md.
+See docs/how-to/scale-to-zero.md.
 """
 
 import re
@@ -31,7 +28,6 @@ from orchestra.pb import core
 if TYPE_CHECKING:
     from orchestra.pb import apps
 
-# The kinds that support scale to zero. `ScalableObject` is the type of an object that has spec.replicas.
 SCALE_TO_ZERO_KINDS: Final[tuple[Kind[ScalableObject], ...]] = (
     DEPLOYMENT,
     STATEFUL_SET,
@@ -53,9 +49,8 @@ def parse_idle_ns(text: str) -> int:
 
 
 def validate_scale_to_zero(errors: FieldErrors, obj: ApiObject) -> None:
-    """Checks the annotations of a workload that can sleep, and adds each violation to `errors`."""
+    """Checks the annotations of a workload that can sleep."""
     annotations = obj.metadata.annotations
-    # `parse_replicas` returns 0 for a text that is not a number.
     if ASLEEP in annotations and not parse_replicas(annotations[ASLEEP]):
         why = "must be the number of replicas with which the workload wakes"
         errors.invalid(f"metadata.annotations[{ASLEEP}]", annotations[ASLEEP], why)
@@ -83,7 +78,7 @@ def scale_to_zero_warnings(
 ) -> Iterator[Violation]:
     """Warns of a SLEEP_AFTER annotation that is misspelled, or is in a place where it has no effect.
 
-    Each warning has a field's path and a message. `template` is the object's pod template, if it has one.
+    `template` is the object's pod template, if it has one.
     """
     kind = kind_of(obj)
     if kind in SCALE_TO_ZERO_KINDS:

@@ -1,14 +1,4 @@
-"""Validates the spec of a StatefulSet whenever one is created or updated.
-
-`errors` collects the violations. Each has a field path, and a reason such as FieldValueInvalid (INVALID).
-Orchestra's command line shows them as given here. REST clients, such as kubectl, must get the path and the
-reason that Kubernetes reports, which sometimes differ. `errors.with_kubernetes_reason(theirs)` returns a
-wrapper of `errors` that replaces the reason for REST clients. `errors.with_kubernetes_path(ours, theirs)`
-does the same for the path `ours` and the paths below it.
-
-A check of a name's syntax, such as `names.dns_label`, returns an error message or None. `errors.one_of` also
-accepts "", unless it is called with `optional=False`. `errors.check_required` returns True for a valid value.
-"""
+"""Validates the spec of a StatefulSet."""
 
 from orchestra.objects import intstr, names
 from orchestra.objects.copying import copy_field
@@ -24,10 +14,6 @@ def validate_stateful_set(errors: FieldErrors, obj: apps.StatefulSet) -> None:
     """Checks the spec, including the pod template's annotation orchestra.dev/at-most-one (AT_MOST_ONE)."""
     spec = obj.spec
     _validate_templates(errors, spec)
-    # This Orchestra annotation keeps a pod on an unreachable node from being replaced while it may still run.
-    # - "true": the node stops the pod after a timeout, and the pod is replaced after that.
-    # - "pinned": the pod keeps running, and is replaced only once the node reports that it has ended.
-    # - "false": no protection.
     protection = spec.template.metadata.annotations.get(AT_MOST_ONE, "true")
     path = f"spec.template.metadata.annotations[{AT_MOST_ONE}]"
     errors.with_kubernetes_path("spec.template.metadata", "spec.template").one_of(
@@ -56,7 +42,7 @@ def _validate_templates(errors: FieldErrors, spec: apps.StatefulSetSpec) -> None
     for index, claim in enumerate(spec.volumeClaimTemplates):
         path = f"spec.volumeClaimTemplates[{index}]"
         if errors.check_required(f"{path}.metadata.name", claim.metadata.name, names.dns_label):
-            # Adds a volume for the claim. A claim's name includes its pod's name, for which "0" stands in.
+            # A claim's name includes its pod's name, for which "0" stands in.
             add_claims(expanded.template.spec, [claim], pod_name="0")
         validate_claim_spec(errors, claim.spec, f"{path}.spec")
     validate_template_and_selector(errors, expanded)

@@ -1,11 +1,6 @@
 """Authorizes writes to CertificateSigningRequests, and signs certificates and tokens for the controllers.
 
-The admission plugins in `plugins.py` call `review_request` and `require_for_signer`. `CALLER` is a context
-variable with the client of the current API request. Its `may` and `require` check the client's permissions.
-
-The masters are the control plane servers. The leading master runs the controllers, and gives those in
-`control/controllers/auth` a `MasterAuthority` to sign with. The masters sign only for the signerName
-CLIENT_SIGNER, which is kubernetes.io/kube-apiserver-client.
+The masters sign only for the signerName kubernetes.io/kube-apiserver-client.
 """
 
 from collections.abc import Callable
@@ -51,13 +46,10 @@ async def review_request(
         _record_requester(spec, caller.user)
         if spec.signerName == CLIENT_SIGNER:
             parsed = parse_certificate_request(spec.request)
-            # SUPERUSERS is the group system:masters.
             if SUPERUSERS in parsed.groups:
                 return f"use of {CLIENT_SIGNER} signer with {SUPERUSERS} group is not allowed"
-            # `client_refusal` returns why the subject, key or usages do not suit a client certificate, or "".
             if why := client_refusal(parsed, spec.usages):
                 caller.warn(f"the masters will not sign this request: {why}")
-    # The "decisions" are the conditions Approved and Denied.
     elif subresource == "approval" or decisions_of(new) != decisions_of(old):
         await require_for_signer("approve", spec.signerName)
     elif new.status != old.status:
@@ -85,13 +77,7 @@ async def require_for_signer(verb: str, signer: str) -> None:
 
 
 class MasterAuthority:
-    """The cluster's certificate authority and token signer.
-
-    Unlike Kubernetes, Orchestra stores a record, a `Credential`, for each client certificate that it accepts.
-    `cache` holds these records, and the cluster's keys. A cluster has several CAs after a CA rotation, and
-    `cache.keys.trust` lists them, oldest first. `cache.keys.keyring` has two private keys under each CA's id:
-    one signs certificates, and the other signs ServiceAccount tokens.
-    """
+    """The cluster's certificate authority and token signer."""
 
     def __init__(self, cache: CredentialCache) -> None:
         self._cache = cache
@@ -129,7 +115,7 @@ class MasterAuthority:
             account_uid=account.metadata.uid,
             audiences=DEFAULT_AUDIENCES,
             issued_seconds=now,
-            # TTL_SECONDS_MAX is 100 years, so the token practically never expires.
+            # The token practically never expires.
             expires_seconds=now + TTL_SECONDS_MAX,
         )
         bound = claims._replace(secret=secret.metadata.name, secret_uid=secret.metadata.uid)
@@ -138,8 +124,6 @@ class MasterAuthority:
     def certificates(self) -> bytes:
         """Returns the CA certificates that clients trust, as PEM, or b"" if the cluster has no keys."""
         keys = self._cache.keys
-        # `keyring_version` is 0 until the first keys have been created. Without arguments, `certificate`
-        # issues nothing, and its result has only the CA certificates.
         return keys.certificate().authorities if keys.trust.keyring_version else b""
 
     def front_proxy_certificates(self) -> bytes:
@@ -167,11 +151,7 @@ class MasterAuthority:
             seconds -= _BACKDATE_SECONDS
         begins = max(cache.now_seconds() - _BACKDATE_SECONDS, 0)
         wanted = Credential(type=Credential.USER, name=name, groups=parsed.groups)
-        # `lookup_key` returns the public key in the form that credentials store. `ends` is the Unix time at
-        # which the stored credential expires.
         ends = await CredentialManager(cache).add_user_key(wanted, lookup_key(parsed.key), seconds)
-        # `signer` is the CA's private key. `chain` has cross-certificates, in which an earlier CA signs its
-        # successor, so that a client that trusts only the earlier CA can verify the new certificate.
         signer, chain = cache.keys.signer()
         # The clock may have advanced since `begins` was computed. `min` keeps that from adding to the
         # certificate's lifetime.

@@ -1,18 +1,7 @@
 """The admission plugins that depend on the caller: node restriction, RBAC escalation, limits and warnings.
 
-`master/security.py` installs them in the `ObjectStore` that serves the APIs. They find the caller in the
-context variable `CALLER`. The `Gate` is the access control of the master (control plane server), and provides
-its authorizer, limits and audit log. The `EncryptedStore` is the key-value store beneath the `ObjectStore`.
-
-A right is one verb on one resource, expressed as `Attributes`. `User.is_superuser` means membership in the
-group system:masters. `User.node` is the node's name for a node's agent (its kubelet), and otherwise "".
-
-A plugin's class attributes, or its method `wants`, select the writes that it sees. `mutate` runs in the
-mutating phase of admission, and `admit` in the validating phase. `request.run_pure_step` runs a function
-without side effects, in a thread if the request's object is large.
-
-The authorizer has informer caches (`cache`), and its `catch_up` waits until they are current.
-`with_expanded_fields` converts an object's managedFields from their compact stored form to Kubernetes' form.
+They find the caller in the context variable `CALLER`. A right is one verb on one resource, expressed as
+`Attributes`.
 """
 
 import asyncio
@@ -85,7 +74,6 @@ def caller_plugins(gate: Gate, store: EncryptedStore) -> tuple[Plugin[Any], ...]
         RightToCreate(gate, store),
         CallerObjectLimit(gate, store),
         NoEscalation(gate, store),
-        # The writer of a ValidatingAdmissionPolicy or its binding must be allowed to read its parameters.
         ReadableParameters(gate),
         TrustBundleAttest(gate, store),
         SigningRequests(gate, store),
@@ -105,19 +93,16 @@ def calling_author(gate: Gate, store: EncryptedStore) -> Author:
             caller.add_audit_annotation(key, value)
 
     user = caller.user
-    # `seconds_left` returns the time until the request's deadline.
     return Author(user.name, user.groups, user.uid, user.extras, annotate, caller.seconds_left)
 
 
 def _audits_objects(gate: Gate, store: EncryptedStore, kind: Kind) -> bool:
     """Whether the audit log gets the contents of a kind's objects. It never gets encrypted ones."""
-    # REQUEST is the audit level that includes the bodies of requests.
     return gate.audit.level == REQUEST and not store.encrypts(kind)
 
 
 class _CallerPlugin(Plugin[Any]):
     operations: ClassVar[Collection[Operation]] = (CREATE, UPDATE)
-    # The plugin is skipped for Orchestra's own writes, such as those of controllers.
     needs_caller = True
 
     def __init__(self, gate: Gate, store: EncryptedStore) -> None:
@@ -165,7 +150,6 @@ class NodeRestriction(_CallerPlugin):
         if request.kind is POD and request.operation is CREATE:
             nodes = self._gate.authorizer.cache(NODE)
             await self._gate.authorizer.catch_up()
-            # The namespace is "" for a cluster-scoped object.
             owner = nodes.get("", node)
             if owner is None:
                 raise not_found(NODE.resource, node)
@@ -193,7 +177,6 @@ class RightToCreate(_CallerPlugin):
 
     async def admit(self, request: Request) -> None:
         caller = CALLER.get()
-        # `view` is the kind in the API group and version of the request, or None for the stored version.
         requested = request.write_options.view or request.kind
         if not caller.user.is_superuser:
             await caller.require(
@@ -221,7 +204,6 @@ class CallerObjectLimit(_CallerPlugin):
         if kind.scalable and new.spec.replicas > max(limit, 0 if old is None else old.spec.replicas):
             problem = f"it asks for more than {limit} replicas"
         elif old is None:
-            # The common prefix of the store keys, such as /registry/pods/default/.
             prefix = kind.key(new.metadata.namespace, name="").encode()
             found = await self._store.range(
                 Range(prefix, prefix_end(prefix), count_only=True, serializable=True)
@@ -229,7 +211,7 @@ class CallerObjectLimit(_CallerPlugin):
             if found.count >= limit:
                 scope = " in this namespace" if kind.namespaced else ""
                 problem = f"there are already {limit} {kind.plural}{scope}"
-        # Only a cluster-admin is allowed EVERYTHING, which is every verb on every resource.
+        # Only a cluster-admin is allowed EVERYTHING.
         if problem and not await self._gate.allows(user, EVERYTHING):
             raise _forbidden(
                 kind, new, f"exceeded quota: {problem}, the limit of the master's --caller-objects"
@@ -277,8 +259,7 @@ class NoEscalation(_CallerPlugin):
         # The cache that `role_of` reads is current, because `allows` calls `catch_up` before it denies.
         role = self._gate.authorizer.role_of(new)
         if role is None and request.dry_run:
-            # The role may be in an earlier manifest of the same dry run, and so was never stored. Orchestra's
-            # client sends the earlier manifests along with the request, and `planned_object` searches those.
+            # The role may be in an earlier manifest of the same dry run, and so was never stored.
             role = request.write_options.planned_object(
                 roles, new.metadata.namespace if roles.namespaced else "", name
             )
@@ -349,7 +330,6 @@ class SigningRequests(_CallerPlugin):
     subresources = None
 
     async def admit(self, request: "Request[certificates.CertificateSigningRequest]") -> None:
-        # This also writes the caller's identity into a new CertificateSigningRequest.
         if why := await review_request(request.obj, request.old, request.subresource):
             raise request.forbidden(why)
 
@@ -375,7 +355,6 @@ class PodSecurityWarnings(_CallerPlugin):
         await namespaces.wait_revision(1)
         if (namespace := namespaces.get("", new.metadata.namespace)) is None:
             return
-        # Each mode has a level: privileged, baseline or restricted. `violations` returns "" if it is met.
         warn, audit = (level_of(namespace.metadata.labels, mode) for mode in ("warn", "audit"))
         if warn != PRIVILEGED:
             problem = await request.run_pure_step(lambda: violations(pod, warn))

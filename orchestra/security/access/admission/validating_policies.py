@@ -1,9 +1,4 @@
-"""The authorization checks of ValidatingAdmissionPolicies.
-
-`authorize` implements the CEL variable `authorizer` of policies and of webhooks' match conditions.
-`ReadableParameters` checks that the author of a policy or a binding may read the parameters that it refers
-to. Both ask the `Gate`, the API server's component that authenticates and authorizes requests.
-"""
+"""The authorization checks of ValidatingAdmissionPolicies, and the CEL variable `authorizer`."""
 
 from typing import TYPE_CHECKING, Any
 
@@ -45,12 +40,10 @@ async def authorize(gate: Gate, author: Author, check: "AccessCheck") -> "Access
         path=check.path,
     )
     # Orchestra's controllers use the user names of Kubernetes' controllers, but get no RBAC bindings.
-    # `allows_controller` answers for these users from a hard-coded table of Kubernetes' controller roles.
     if allows_controller(user, attributes):
         return AccessDecision(True, "allowed by the role of this controller in Kubernetes")
     try:
         is_allowed = await gate.allows(user, attributes)
-        # `reason` describes the RBAC binding that allows the request.
         return AccessDecision(is_allowed, gate.authorizer.reason(user, attributes) if is_allowed else "")
     except Forbidden as error:
         return AccessDecision(False, error=error.message)
@@ -61,14 +54,12 @@ class ReadableParameters(Plugin[Any]):
 
     kinds = (VALIDATING_ADMISSION_POLICY, VALIDATING_ADMISSION_POLICY_BINDING)
     operations = (CREATE, UPDATE)
-    # The plugin applies only to API requests, and not to Orchestra's own writes.
     needs_caller = True
 
     def __init__(self, gate: Gate) -> None:
         self._gate = gate
 
     async def admit(self, request: Request[Any]) -> None:
-        # CALLER is a context variable with the authenticated client of the API request that is being served.
         caller = CALLER.get()
         spec = request.obj.spec
         is_policy = request.kind is VALIDATING_ADMISSION_POLICY
@@ -102,11 +93,9 @@ class ReadableParameters(Plugin[Any]):
     ) -> tuple[Attributes, str]:
         """Returns the permission that a binding's author needs, and the message if they lack it."""
         reference = spec.paramRef
-        # `cache` returns the informer for a kind. `catch_up` waits until the authorizer's informers have
-        # reached the store's current revision, so that a policy that was just created is found.
+        # `catch_up` is needed so that a policy that was just created is found.
         policies = self._gate.authorizer.cache(VALIDATING_ADMISSION_POLICY)
         await self._gate.catch_up()
-        # Policies are cluster-scoped, hence the empty namespace.
         policy = policies.get("", spec.policyName)
         group, resource = _parameter_resource(self._gate.authorizer.kinds, policy)
         verb = "get" if reference.name else "list"
@@ -122,10 +111,7 @@ class ReadableParameters(Plugin[Any]):
 def _parameter_resource(
     kinds: Registry, policy: "admissionregistration.ValidatingAdmissionPolicy | None"
 ) -> tuple[str, str]:
-    """Returns the group and the resource of a policy's parameters, with "*" for what is not known.
-
-    `kinds` is the registry of the kinds that the API serves.
-    """
+    """Returns the group and the resource of a policy's parameters, with "*" for what is not known."""
     if policy is None or not policy.spec.HasField("paramKind"):
         return "*", "*"
     kind = policy.spec.paramKind

@@ -1,18 +1,9 @@
 """Authentication: finds the user behind a certificate, a token or a local connection.
 
-`filters/gate.py` calls it, and caches the result on the connection. A valid signature is not enough for a
-user or a node: the store must also have a `Credential` record with the certificate's public key. So revoking
-that record takes effect at once, without waiting for a certificate to expire. A "stored token" is a token
-whose hash is in such a record, unlike a ServiceAccount's signed token. `CredentialCache` indexes the records
-by their ID (`by_id`) and by their public key (`by_key`).
-
-A master is a control plane server, and a local caller is root or the master's own Unix user on its machine,
-outside of pods. An authority is one of the cluster's certificate authorities. After a rotation, the old
-authority is retired. An open cluster enforces no access control until `orchestra cluster secure` closes it,
-which sets `MasterKeys.is_secure`. A join token lets a new machine join the cluster, and a session is the
-credential of a browser that shows the dashboard.
-
-`Unavailable(not_done=True)` tells the client that its call had no effect, so that it may safely retry.
+The gate caches the result on the connection. A valid signature is not enough for a user or a node: the store
+must also have a `Credential` record with the certificate's public key. So revoking that record takes effect
+at once, without waiting for a certificate to expire. A "stored token" is a token whose hash is in such a
+record, unlike a ServiceAccount's signed token.
 """
 
 import hashlib
@@ -54,8 +45,8 @@ _NOT_THE_OWNER: Final = (
     f"{_HOW_TO_GET_CREDENTIALS}"
 )
 # A master that is not root cannot see which of root's processes has opened a TCP connection. It could be a
-# pod, or a node agent (Orchestra's kubelet) that forwards a remote client's connection. So if a pod or an
-# agent runs as root on the machine, such a master requires credentials from all of root's processes.
+# pod, or an agent that forwards a remote client's connection. So if a pod or an agent runs as root on the
+# machine, such a master requires credentials from all of root's processes.
 _NOT_ROOT_HINT: Final = " (this master is not root, so it cannot tell root from root's pods and agents)"
 
 
@@ -104,10 +95,7 @@ class Authenticator:
 
     @property
     def caches(self) -> tuple[CredentialCache, CachingAuthorizer]:
-        """The cache of Credential records, and the authorizer, whose `cache(kind)` returns an informer.
-
-        Raises: Unavailable before `attach`.
-        """
+        """Raises: Unavailable before `attach`."""
         if self._attached is None:
             raise Unavailable("this master is starting: call again", retry_after_ms=100, not_done=True)
         return self._attached
@@ -118,7 +106,6 @@ class Authenticator:
 
     async def identify(self, context: Context, token: str) -> Identity:
         """Authenticates a call. `check_expiry` is a separate step. Raises: Unauthorized, Unavailable."""
-        # The call's connection. Its `authority` is the CA certificate that verified the client's certificate.
         origin = context.origin()
         certificate = context.peer_certificate()
         if not self._keys.is_secure and not (origin.has_tls and (token or certificate)):
@@ -143,7 +130,7 @@ class Authenticator:
         return Identity(user)
 
     async def is_local(self, context: Context) -> bool:
-        """Whether the caller is a trusted local process, which needs no credentials (`local_callers.py`)."""
+        """Whether the caller is a trusted local process, which needs no credentials."""
         origin = context.origin()
         return bool(
             self._local and origin.socket and is_local(origin.socket) and await self._local.user_of(origin)
@@ -175,7 +162,6 @@ class Authenticator:
 
         Raises: Unauthorized, Unavailable.
         """
-        # A stored token's text includes the ID of its record. For any other token, `token_id` returns "".
         if not (id_ := token_id(token)):
             provider = await self._sign_in.provider_of(token)
             if provider is None:
@@ -190,8 +176,7 @@ class Authenticator:
         credential = self._credential_cache.by_id.get(id_)
         if credential is None or not hmac.compare_digest(credential.token_hash, token_hash(token)):
             raise UnknownCredential(f"the token {id_} is wrong or was revoked: {_HOW_TO_GET_CREDENTIALS}")
-        # A new session's record has the hash of a one-time code, which is part of a sign-in link. The browser
-        # exchanges the code for the real token, and that sets `has_begun`.
+        # Until a session has begun, its record has the hash of the one-time code of a sign-in link.
         if credential.HasField("session") and not credential.session.has_begun:
             raise UnknownCredential("this is the code of a link to the dashboard, and no token")
         if credential.session.HasField("provider") and not self._sign_in.is_configured:
@@ -243,7 +228,7 @@ class Authenticator:
             # The signing key may be so new that this master has not received it yet.
             raise UnknownCredential(error.message) from None
         audiences = _matching_audiences(claims.audiences, wanted)
-        # `key` is the ID of the key that signed the token, which is also the ID of that key's authority.
+        # A token's key has the ID of its authority.
         if claims.key not in self._keys.unretired_authority_ids:
             raise RetiredToken(
                 f"the token is from a retired authority: get a new one with "
@@ -264,7 +249,6 @@ class Authenticator:
             obj = cache.get(claims.namespace, name)
             if obj is None or obj.metadata.uid != uid:
                 raise UnknownCredential(f'the token has ended with its {cache.kind.singular} "{name}"')
-        # If a node requested the token for one of its pods, `holder` is the ID of that node's Credential.
         if claims.holder and claims.holder not in credential_cache.by_id:
             raise UnknownCredential("the token was revoked together with its pod's node")
         return Identity(_account_user(claims), expires_seconds=claims.expires_seconds, audiences=audiences)

@@ -4,10 +4,8 @@
 browser exchanges that code for a bearer token. The code and the token both have the form ID.SECRET, with the
 same ID but different secrets.
 
-A session is a `Credential`, a record in the cluster's database, with its user's name and groups. So every
-master (control plane server) accepts it, and revoking the user's credentials removes it too. It never
-outlasts the credential that requested it. `provider_sessions.py` adds the sessions that begin at an OpenID
-Connect provider.
+A session is a `Credential` with its user's name and groups. So every master accepts it, and revoking the
+user's credentials removes it too. It never outlasts the credential that requested it.
 """
 
 import hmac
@@ -52,7 +50,6 @@ def new_session(
         id=token_id(code),
         type=Credential.USER,
         name=user.name,
-        # AUTHENTICATED is the group system:authenticated.
         groups=[group for group in user.groups if group != AUTHENTICATED],
         token_hash=token_hash(code),
         created_seconds=now_seconds,
@@ -63,12 +60,7 @@ def new_session(
 
 
 class BrowserSessions:
-    """Creates, starts and ends sessions. Every method may raise ApiError.
-
-    `cache` is this master's copy of all credentials. Its `change_credentials` takes a function `plan`, which
-    returns (credentials to write, credentials to remove). It calls `plan` while it holds the cache's write
-    lock, and stores that change atomically.
-    """
+    """Creates, starts and ends sessions. Every method may raise ApiError."""
 
     def __init__(self, cache: CredentialCache) -> None:
         self._cache = cache
@@ -94,7 +86,6 @@ class BrowserSessions:
             own = [each for each in sessions if each.name == new.name and each.expires_seconds > now]
             own.sort(key=lambda each: (each.session.has_begun, each.created_seconds), reverse=True)
             removed = [*expired, *own[SESSIONS_MAX - 1 :]]
-            # This returns ([new], removed), or raises if the cluster would have too many credentials.
             return CredentialManager(cache).plan_addition(new, removed)
 
         await cache.change_credentials(plan)
@@ -106,13 +97,9 @@ class BrowserSessions:
         neither.
         """
         user = caller.user
-        # `caller.credential` is the ID of the credential with which the caller has authenticated.
         own = self._cache.by_id.get(caller.credential)
-        # `caller.actor` is the authenticated user. `caller.user` differs from it with impersonation (--as).
         is_impersonating = user != caller.actor
-        # In a cluster without access control, every caller is the user UNSECURED.
         is_unsecured = user == UNSECURED
-        # A Unix user on the master's own machine needs no credential, and is named "system:local:...".
         is_local_user = not own and user.name.startswith(LOCAL_PREFIX)
         if not is_impersonating and (is_unsecured or is_local_user):
             return _NEVER
@@ -139,7 +126,6 @@ class BrowserSessions:
         """Returns the session of a token or a code. Another master may have stored it a moment ago."""
         is_well_formed = token_id(token) != ""
         if is_well_formed and self._cached_session(token) is None:
-            # Waits until the cache has every change that was stored so far.
             await self._cache.catch_up()
         return self._cached_session(token)
 

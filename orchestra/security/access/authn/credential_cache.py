@@ -1,11 +1,5 @@
 """Each master's cache of the stored credentials and of the Trust record, and all writes to them.
 
-A master is a control plane server. A credential authenticates a user, a node, or a machine that is joining
-the cluster. The Trust record has the cluster's certificate authorities, and for each master an encrypted copy
-of the keyring, which holds the cluster's secret keys. The command `orchestra cluster secure` turns on TLS and
-authentication in stages, from OPEN (both are off) to SECURE, and the Trust record has the current stage. Both
-kinds of record are defined in `trust_v1.proto`. `store_layout` has their keys in the key-value store.
-
 Credentials are written by optimistic concurrency. A caller supplies a plan: a function that reads the cache
 and returns the credentials to write and to remove. The transaction succeeds only if no master has written
 since the cache was read, and otherwise the plan runs again. To detect that, every write also updates the key
@@ -74,11 +68,7 @@ class CredentialCache:
     """The cache. It reads this master's own copy of the store, so authentication works without a quorum.
 
     `members` returns the names of the masters that replicate the store with Raft. The result is empty if the
-    cluster uses an external etcd as its store instead.
-
-    `keys` is about cryptographic keys, not store keys. It has this master's name, its key pair, and its
-    copies of the Trust record and the keyring, and saves them in a local "key file" at `keys.path`.
-    `keys.adopt` takes a Trust record, and updates these copies if that record is newer.
+    cluster uses an external etcd as its store instead. `keys` is about cryptographic keys, not store keys.
     """
 
     def __init__(
@@ -94,13 +84,11 @@ class CredentialCache:
         self.by_node: dict[str, tuple[str, ...]] = {}
         # Called when a credential has been removed. The master then authenticates all connected nodes again.
         self.on_removal: Callable[[], None] = lambda: None
-        # Called in place of `on_removal` if the credential was a login session of the web dashboard. Checking
-        # all nodes at every logout would be too much work.
+        # Called in place of `on_removal` if the credential was a dashboard session. Checking all nodes at
+        # every logout would be too much work.
         self.on_session_end: Callable[[], None] = lambda: None
-        # This wrapper puts a deadline on each call. Its `unguarded` is the plain store.
         self._store = GuardedStore(store)
         self._clock = clock
-        # The store revision that the cache reflects.
         self._revision = 0
         # Whenever `_revision` advances, this event is set to wake its waiters, and a new one takes its place.
         self._advanced = asyncio.Event()
@@ -111,7 +99,6 @@ class CredentialCache:
         self._is_registered = False
 
     def now_seconds(self) -> int:
-        """Returns the current Unix time."""
         return self._clock.wall_ns() // NS_PER_SECOND
 
     async def load(self) -> None:
@@ -356,7 +343,6 @@ class CredentialCache:
         keys = self.keys
         backoff = Backoff(*_RETRY_MS)
         last_logged_error = ""
-        # The stage OPEN means that the cluster enforces no access control yet.
         await keys.wait_until(lambda: keys.trust.stage != pb.OPEN)
         while True:
             version = keys.trust.version
@@ -403,7 +389,6 @@ class CredentialCache:
                 own.stage = min(stage, keys.stage_max)
                 own.keyring_version = keyring_version
                 own.encrypted = encrypted
-            # This creates the first keyring, or encrypts the existing one for the masters that lack it.
             trust_record.distribute_keys(trust, keyring, members, self.now_seconds())
 
         await self.change_trust(change)

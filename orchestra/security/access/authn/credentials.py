@@ -1,10 +1,5 @@
 """Creates and revokes the credentials of users and nodes, and join tokens.
 
-A join token lets new machines join the cluster, as an agent (a node's kubelet) or as a master (a control
-plane server). The gRPC services in `api/grpc/security` and the signer of CertificateSigningRequests call this
-module. A method changes credentials by passing a function `plan` to the cache's `change_credentials`. `plan`
-reads the cache and returns (credentials to write, credentials to remove), and is run again after a conflict.
-
 A credential has a public key, a bearer token, or both. Of a token, only the ID and the hash are stored. A
 node's credential has a public key, and two further fields:
 
@@ -45,7 +40,6 @@ class CredentialManager:
         self._cache = cache
 
     def find_by_name(self, type_: int, name: str) -> list[Credential]:
-        """Returns the cached credentials with this `Credential.Type` and name."""
         if type_ == Credential.NODE:
             return [self._cache.by_id[id_] for id_ in self._cache.by_node.get(name, ())]
         return [each for each in self._cache.by_id.values() if (each.type, each.name) == (type_, name)]
@@ -67,8 +61,7 @@ class CredentialManager:
 
         def plan() -> CredentialChange:
             before = self.find_by_name(Credential.USER, new.name) if new.type == Credential.USER else []
-            # A name is free if it has only expired credentials and login sessions of the web dashboard. Those
-            # are removed.
+            # A name is free if it has only expired credentials and dashboard sessions. Those are removed.
             if any(not (0 < each.expires_seconds <= now or each.HasField("session")) for each in before):
                 raise AlreadyExists(
                     f'user "{new.name}" has credentials already: end them first with '
@@ -115,7 +108,6 @@ class CredentialManager:
     def plan_addition(self, new: Credential, removed: Sequence[Credential]) -> CredentialChange:
         """Returns the change that adds a credential and removes others, after checking the limit."""
         cache = self._cache
-        # `by_key` indexes the credentials by their public key.
         if new.id in cache.by_id or new.public_key in cache.by_key:
             raise AlreadyExists("somebody else has this key already: make a new one")
         if len(cache.by_id) - len(removed) >= CREDENTIALS_MAX:
@@ -225,7 +217,6 @@ def _validate(wanted: Credential, ttl_seconds: int) -> None:
     for text in (wanted.name, *wanted.groups):
         if len(text) > _NAME_CHARS_MAX or not text.isprintable():
             raise BadRequest(f"a name has at most {_NAME_CHARS_MAX} printable characters, got {text[:64]!r}")
-        # Names that begin with "system:" are reserved, but a user may be in SUPERUSERS (system:masters).
         if wanted.type == Credential.USER and (
             not text or (text.startswith("system:") and text != SUPERUSERS)
         ):

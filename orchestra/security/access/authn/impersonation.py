@@ -1,8 +1,7 @@
 """Parses the impersonation headers of a call, as Kubernetes defines them.
 
-A client sets them for `--as`. Orchestra's API servers also set them when they forward a user's call to the
-elected leader among them. This module does not check that the caller may impersonate;
-`orchestra.security.access.filters.guard` does.
+A client sets them for `--as`. A master also sets them when it forwards a user's call to the leader. This
+module does not check that the caller may impersonate; the guard does.
 """
 
 from typing import Final
@@ -45,7 +44,6 @@ def parse_impersonation(metadata: Metadata) -> tuple[User | None, tuple[Attribut
         return None, ()
     if len(extra) > _EXTRAS_MAX or not all(key for key, _ in extra):
         raise BadRequest(f"a call acts with at most {_EXTRAS_MAX} extras, and each has a key")
-    # An `Attributes` is one permission: verb, API group, resource, namespace and name.
     permissions = [
         *(Attributes("impersonate", "", "groups", name=group) for group in groups),
         *(
@@ -56,7 +54,6 @@ def parse_impersonation(metadata: Metadata) -> tuple[User | None, tuple[Attribut
     if uid:
         permissions.append(Attributes("impersonate", _GROUP, "uids", name=uid))
     namespace, _, account = name.removeprefix(SERVICE_ACCOUNT_PREFIX).partition(":")
-    # `dns_label` and `dns_subdomain` return an error message, so `not` means that the name is valid.
     if name.startswith(SERVICE_ACCOUNT_PREFIX) and not dns_label(namespace) and not dns_subdomain(account):
         user_permission = Attributes("impersonate", "", "serviceaccounts", namespace, account)
         groups = groups or list(service_account_user(namespace, account).groups)

@@ -1,13 +1,13 @@
-"""Authenticates callers on the same machine as the master (Orchestra's API server), without credentials.
+"""Authenticates callers on the same machine as the master, without credentials.
 
 Root and the Unix user that runs the master are trusted as cluster administrators. But the uid alone is not
-proof. A pod can run with one of those uids, in the machine's network namespace. So can the node agent (the
-kubelet), which relays the connections of other clients, as for `kubectl port-forward` and node ports.
+proof. A pod can run with one of those uids, in the machine's network namespace. So can the agent, which
+relays the connections of other clients, as for `kubectl port-forward` and node ports.
 
-Pods and node agents therefore carry a *tag*: a lowered value of RLIMIT_LOCKS, a resource limit that Linux no
+Pods and agents therefore carry a *tag*: a lowered value of RLIMIT_LOCKS, a resource limit that Linux no
 longer enforces (see the agent's process_tags.py). For a pod the hard limit is lowered too, so it cannot
 remove its tag. A connection is trusted only if /proc shows that a *host process* holds it, which is a process
-without a tag and outside of any container. `authenticator.py` calls this module.
+without a tag and outside of any container.
 """
 
 import asyncio
@@ -38,10 +38,10 @@ class LocalCallers:
 
     def __init__(self) -> None:
         self._searching = asyncio.Lock()
-        # The result for each connection. A RequestOrigin stands for one connection to the server.
+        # The result for each connection.
         self._users: WeakKeyDictionary[RequestOrigin, User | None] = WeakKeyDictionary()
         # The PIDs of recent callers, which are searched first. The first caller is often the process that
-        # started this master, such as `orchestra up`, which runs a cluster on one machine.
+        # started this master, such as `orchestra up`.
         self._recent_pids: deque[int] = deque([os.getppid()], maxlen=8)
 
     async def user_of(self, origin: RequestOrigin) -> User | None:
@@ -66,7 +66,6 @@ class LocalCallers:
         This short check runs on the event loop. In a thread it would be slower, because the thread would
         compete with the event loop for the GIL after each system call.
         """
-        # Gets the uid and the inode of the client's socket, without the slow fallback of reading /proc/net.
         owner = peer_socket_owner(local_address, peer, falls_back_to_proc=False)
         if owner is None or owner.uid != os.geteuid():
             return None

@@ -1,7 +1,7 @@
 """Dashboard sessions of users who have signed in through the cluster's OpenID Connect provider.
 
 Such a session is one of `browser_sessions.py`, but expires CONFIRMED_SECONDS after the provider has last
-confirmed its user. `api/rest/dashboard/sign_in` talks to the provider, and stores the results here.
+confirmed its user.
 """
 
 from typing import Final

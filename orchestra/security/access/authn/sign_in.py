@@ -1,7 +1,6 @@
 """A master's current OpenID Connect providers: those of its own flags or file, and the cluster-wide one.
 
-`authenticator.py` asks it for the provider of a token. `orchestra login` and browsers sign in with its
-`default_provider`. The package `oidc` is imported at the first use, and only if a provider is configured.
+The package `oidc` is imported at the first use, and only if a provider is configured.
 """
 
 import asyncio
@@ -32,7 +31,7 @@ class SignIn:
     def __init__(self, keys: MasterKeys, on_change: Callable[[], None]) -> None:
         self._keys = keys
         self._on_change = on_change
-        # The master's HTTPS client. `master/run.py` sets it before the API is served.
+        # The master's HTTPS client. It is set before the API is served.
         self.transport: ExtensionTransport | None = None
         self.clock: Clock = SystemClock()
         self._own: AuthenticationSettings | None = None
@@ -68,7 +67,6 @@ class SignIn:
 
     @property
     def is_configured(self) -> bool:
-        """Whether there is a provider."""
         return self._keys.trust.HasField("sign_in") or (self._own is not None and bool(self._own.providers))
 
     async def providers(self) -> "tuple[Provider, ...]":

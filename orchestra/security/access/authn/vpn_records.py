@@ -4,9 +4,9 @@ Each is a `Credential` whose field `vpn` has its encoded record. So every master
 atomic, and revoking a user removes the user's clients too. Such a credential has neither a token nor a
 certificate, and authenticates no call to the API.
 
-`api/grpc/vpn` changes the records, and `control/agents/feeds/vpn_config.py` reads them. A client's *owner* is
-the user whose roles decide what it reaches. An owner is *external* if the store has no credential of that
-user, as with OpenID Connect. The cluster does not learn when such a user leaves, so these clients expire.
+A client's *owner* is the user whose roles decide what it reaches. An owner is *external* if the store has no
+credential of that user, as with OpenID Connect. The cluster does not learn when such a user leaves, so these
+clients expire.
 """
 
 from collections.abc import Collection
@@ -50,7 +50,6 @@ class Owner(NamedTuple):
 
 
 def is_expired(client: pb.Client, now_seconds: int) -> bool:
-    """Whether a client has expired."""
     return 0 < client.expires_seconds <= now_seconds
 
 

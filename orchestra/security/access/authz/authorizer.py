@@ -1,10 +1,5 @@
 """Decides whether a user may make a request, by RBAC and the Node authorizer, from cached objects.
 
-The API server asks it for each request. The admission plugins and the authentication code use its caches too,
-to look up objects such as ServiceAccounts and Namespaces.
-
-`Attributes` describes a request by its verb, API group, resource, namespace and name.
-
 Bindings are indexed by "subject keys" of the form NAMESPACE/KIND/NAME, one for each of their subjects. For
 example, "dev/User/ann" finds the RoleBindings in the namespace dev that name the user ann. NAMESPACE is empty
 for a ClusterRoleBinding. KIND is User (also for a ServiceAccount) or Group.
@@ -34,7 +29,6 @@ from orchestra.store.objects import ObjectStore
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import RoleBindingLike, RoleLike
 
-# The name of the index of bindings by their subjects.
 _BY_SUBJECT: Final = "subject"
 # Limits on what one decision may examine: the number of rules plus bindings, and the roles' total size.
 _RULES_AND_BINDINGS_MAX: Final = 2000
@@ -42,22 +36,21 @@ _ROLES_BYTES_MAX: Final = 512 << 10
 
 
 class CachingAuthorizer:
-    """The authorizer of a master (a control plane server).
+    """The authorizer of a master.
 
-    Each cache starts when it is first needed. A decision for a superuser (a member of system:masters) needs
-    none. A cache may lag behind the store, so call `catch_up` and ask again before rejecting a caller.
+    Each cache starts when it is first needed. A decision for a superuser needs none. A cache may lag behind
+    the store, so call `catch_up` and ask again before rejecting a caller.
     """
 
     def __init__(self, objects: ObjectStore) -> None:
         self._objects = objects
-        # The registry of the kinds that this master serves.
         self.kinds = objects.kinds
         self.informers = Informers(objects)
         self._caches: dict[Kind, Informer[Any]] = {}
         # The coroutine function that keeps the caches up to date, until it is cancelled.
         self.run = self.informers.run
         # Called when a cached object is deleted or an RBAC object changes, since a user may then have lost a
-        # permission. The API server sets it, to check the callers of open streams again.
+        # permission.
         self.on_permission_loss: Callable[[], None] = lambda: None
 
     def cache(self, kind: Kind[ObjectT]) -> Informer[ObjectT]:
@@ -91,8 +84,6 @@ class CachingAuthorizer:
         """Whether the user may make the request, according to the caches as they are now."""
         return (
             user.is_superuser
-            # Node agents (Orchestra's kubelets), and callers with a token for joining the cluster, have
-            # hard-coded permissions that need no RBAC binding.
             or allows_node_or_join_token(user, attributes, self._belongs_to_node)
             # A request with a `path` is for a non-resource URL, to which only cluster-wide rules apply.
             or allows(self.rules_of(user, "" if attributes.path else attributes.namespace), attributes)
@@ -101,9 +92,8 @@ class CachingAuthorizer:
     def reason(self, user: User, attributes: Attributes) -> str:
         """Describes the first binding that allows a request, in Kubernetes' words.
 
-        Returns "" for a superuser, for a node's agent, and if no binding allows the request.
+        Returns "" for a superuser, for an agent, and if no binding allows the request.
         """
-        # `user.node` is the node's name if the user is a node's agent.
         if user.is_superuser or user.node:
             return ""
         for binding in self._bindings(user, "" if attributes.path else attributes.namespace):

@@ -1,13 +1,7 @@
 """Confines a node's credential to its own objects, as Kubernetes' admission plugin NodeRestriction does.
 
-`admission/plugins.py` calls `write_refusal` for each API write by a node, and `authorizer.py` calls
-`is_bound` for the Node authorizer. Orchestra's node agents, unlike kubelets, report to the control plane over
-a gRPC stream and not through the API. That stream is checked in `control/agents`, not here. Token requests
-are checked in `api/requests/tokens.py`.
-
-In a `Request`, `obj` is the new object, or for a delete a copy of the stored one. `old` is the stored object,
-or None for a create. `existing` is `old` with an assertion that it is not None. `same` compares two messages
-as Kubernetes would: for example, `workingDir: ""` equals an unset `workingDir`.
+What agents report in their sessions is checked in `control/agents`, and token requests in
+`api/requests/tokens.py`, not here.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -35,7 +29,7 @@ if TYPE_CHECKING:
 _KUBELET_SIGNERS: Final = ("kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet")
 # The fields of a PersistentVolumeClaim's status that a node writes when it has resized the volume.
 _RESIZE_FIELDS: Final = ("capacity", "conditions", "allocatedResources", "allocatedResourceStatuses")
-# The masters (the control-plane servers) store data about a Node in its annotations with this prefix.
+# The masters store data about a Node in its annotations with this prefix.
 _MASTERS_PREFIX: Final = "orchestra.dev/"
 
 
@@ -59,7 +53,6 @@ def is_bound(cache: Callable[[Kind], Informer[Any]], node: str, attributes: Attr
         namespace = volume.spec.claimRef.namespace
         name = volume.spec.claimRef.name
     # A node writes its mirror pods itself, so their references must not give it access to anything.
-    # `mirrored_hash` returns a pod's mirror annotation, or "" if it is no mirror pod.
     pods = [pod for pod in cache(kinds.POD).by_index(BY_NODE, node) if not mirrored_hash(pod)]
     if any(pod.metadata.namespace == namespace and _uses(pod, kind, name) for pod in pods):
         return True
@@ -101,7 +94,6 @@ def _uses(pod: core.Pod, kind: Kind, name: str) -> bool:
         named = (each.resourceClaimName for each in pod.spec.resourceClaims)
         generated = (each.resourceClaimName for each in pod.status.resourceClaimStatuses)
         return name in (*named, *generated)
-    # These are the ConfigMaps and Secrets that the pod refers to, as pairs such as ("secret", NAME).
     return (kind.singular, name) in config_references(pod)
 
 
@@ -163,7 +155,6 @@ def _node_refusal(node: str, request: Request[core.Node]) -> str:
         if list(new.metadata.ownerReferences) != list(old.metadata.ownerReferences):
             return f'node "{node}" is not allowed to modify ownerReferences'
     changed = _changed_keys(new.metadata.labels, old.metadata.labels)
-    # A restricted label is one that only an administrator may set, such as most in Kubernetes' domains.
     if labels := ", ".join(filter(is_restricted_node_label, changed)):
         if request.operation is CREATE:
             return f'node "{node}" is not allowed to set the following labels: {labels}'
@@ -264,7 +255,6 @@ def _signing_request_refusal(node: str, csr: "certificates.CertificateSigningReq
         common_names = parse_certificate_request(csr.spec.request).names
     except ValueError as problem:
         return f"unable to parse csr: it {problem}"
-    # NODE_PREFIX is "system:node:".
     if common_names == (NODE_PREFIX + node,):
         return ""
     return f"can only create a node CSR with CN={NODE_PREFIX}{node}"

@@ -1,10 +1,7 @@
 """Decides which resources are encrypted at rest: Secrets, and those added by `orchestra cluster encrypt`.
 
-The added resources are listed in the Trust record, which is the cluster's stored security configuration. A
-resource is named as PLURAL.GROUP, such as `deployments.apps`, and `*.GROUP` means all resources of a group.
-
-Objects are kept in an etcd-like key-value store, where the keys of one kind's objects share a prefix. This
-module computes the prefixes under which `encrypted_store.py` encrypts the values, and does no I/O itself.
+The added resources are listed in the Trust record. A resource is named as PLURAL.GROUP, such as
+`deployments.apps`, and `*.GROUP` means all resources of a group.
 """
 
 from collections.abc import Iterable
@@ -32,7 +29,6 @@ def _prefix(resource: str) -> bytes:
     if resource in _BUILT_IN:
         return _BUILT_IN[resource].prefix.encode()
     plural, _, group = resource.partition(".")
-    # REGISTRY is "/registry/", the prefix of the store keys of all objects.
     group_prefix = f"{REGISTRY}{group}/"
     return (group_prefix if plural == "*" else f"{group_prefix}{plural}/").encode()
 
@@ -57,7 +53,6 @@ def _validate(resource: str) -> None:
         raise BadRequest(f"{resource} cannot be encrypted: backups read them without the keys")
     if plural == "*" and any(kind.group == group for kind in KINDS):
         raise BadRequest(f'"{resource}" stands for built-in resources: name each of them')
-    # The validators return the problem with a name, and a false value if it is valid.
     is_custom = (
         "." in group
         and not names.dns_subdomain(group)

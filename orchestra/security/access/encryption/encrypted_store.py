@@ -1,18 +1,12 @@
 """Encryption at rest: a wrapper of the key-value store that encrypts Secrets on write and decrypts on read.
 
 The Raft log, snapshots and etcd's API therefore never contain their plain text. The same applies to the
-resources that `orchestra cluster encrypt` has added. The master's `ObjectStore` uses this wrapper.
+resources that `orchestra cluster encrypt` has added.
 
 An encrypted value consists of `_MARKER`, the number of the encryption key in two bytes, and the ciphertext.
 So reads recognize it by `_MARKER`, whatever its resource is. The encryption keys are the list `secret_keys`
-in the cluster's keyring, and new values use the newest one. `seal` and `unseal` encrypt and decrypt, with the
-entry's key in the store, such as /registry/secrets/default/db, as associated data.
-
-`Trust` is the cluster's record of its security settings, and `MasterKeys` holds the newest `Trust` and
-keyring that this master (control plane server) has seen. `Trust.version` grows with each change.
-`Trust.encrypted` lists the resources that are encrypted in addition to Secrets. `Trust.stage` is an ordered
-enum of the steps in which a cluster turns on TLS and encryption: OPEN, PREPARING, MOVING, and SECURE. Writes
-are encrypted from MOVING on.
+in the cluster's keyring, and new values use the newest one. The entry's key in the store, such as
+/registry/secrets/default/db, is the associated data. Writes are encrypted from the stage MOVING on.
 """
 
 import asyncio
@@ -44,7 +38,6 @@ from orchestra.store.mvcc.model import (
 
 log = get_logger("access")
 
-# The store keys of all API objects begin with this prefix, "/registry/".
 _OBJECT_PREFIX: Final = REGISTRY.encode()
 # No protobuf message begins with a zero byte, so an unencrypted object never has this prefix.
 _MARKER: Final = b"\0sealed1"
@@ -98,7 +91,6 @@ class EncryptedStore:
 
     @property
     def revision(self) -> int:
-        """The revision of the underlying store."""
         return self._store.revision
 
     def encrypts(self, kind: Kind) -> bool:
@@ -113,11 +105,9 @@ class EncryptedStore:
         return self._encrypted_prefixes
 
     async def range(self, request: Range) -> RangeResult:
-        """Reads a range of store keys, and decrypts the encrypted objects."""
         result = await self._store.range(request)
         for first in range(0, len(result.kvs), _VALUES_PER_STEP):
             if first:
-                # Lets other tasks run if this event loop iteration has spent its time for long API responses.
                 await yield_if_due(for_response=True)
             if _has_encrypted(result.kvs[first : first + _VALUES_PER_STEP]):
                 return await self._decrypt_all(result)
@@ -141,7 +131,6 @@ class EncryptedStore:
     def watch(
         self, key: bytes, range_end: bytes = b"", *, start_revision: int = 0, prev_kv: bool = False
     ) -> Watch:
-        """Watches a range of store keys, and decrypts the encrypted objects."""
         watch = self._store.watch(key, range_end, start_revision=start_revision, prev_kv=prev_kv)
         return _DecryptingWatch(watch, self) if key.startswith(_OBJECT_PREFIX) else watch
 
@@ -152,7 +141,6 @@ class EncryptedStore:
             async with asyncio.timeout(WAIT_SECONDS):
                 await keys.wait_until(lambda: len(keys.keyring.secret_keys) >= number)
         except TimeoutError:
-            # NotProposed tells the caller that nothing was written, so that a retry is safe.
             raise NotProposed("this master does not have the key for Secrets: start one that has") from None
         return keys.keyring.secret_keys[number - 1]
 

@@ -1,8 +1,6 @@
 """The audit log: one line of JSON for each call, with the field names of Kubernetes' audit events.
 
-A master (a control plane server) passes the API calls that it serves to `AuditLog.record`. A background task
-writes the records in batches, and rotates the file. `Attributes` is what a call asks for: its verb, resource,
-namespace and name, as in Kubernetes' authorization.
+A background task writes the records in batches, and rotates the file.
 """
 
 import asyncio
@@ -22,7 +20,7 @@ log = get_logger("audit")
 
 # The audit levels, each with the calls that it records. NONE records nothing.
 NONE: Final = "none"
-# Denied calls, writes, `exec` in pods, and reads of Secrets and of snapshots of the cluster's database.
+# Denied calls, writes, `exec` in pods, and reads of Secrets and of snapshots of the store.
 CHANGES: Final = "changes"
 # Every call.
 METADATA: Final = "metadata"
@@ -37,9 +35,9 @@ _TEXT_BYTES_MAX: Final = 320
 _GROUPS_MAX: Final = 64
 # The resources whose reads the level `changes` records.
 _SENSITIVE_RESOURCES: Final = ("secrets", "snapshots")
-# Masters also serve etcd's API. Its calls are authorized as requests for these resources of the API group
-# orchestra.dev, so "leases" are etcd's leases here. The level `changes` omits writes to them, because a
-# program that uses etcd's API as its database may write thousands of keys a second.
+# Calls to etcd's API are authorized as requests for these resources of the API group orchestra.dev, so
+# "leases" are etcd's leases here. The level `changes` omits writes to them, because a program that uses
+# etcd's API as its database may write thousands of keys a second.
 _ETCD_RESOURCES: Final = ("keys", "leases")
 
 
@@ -80,7 +78,7 @@ class AuditLog:
             return self.level != NONE
         if attributes.verb in READ_VERBS:
             return attributes.resource in _SENSITIVE_RESOURCES
-        # Node agents and other masters connect to this master with the verb "connect", which is not recorded.
+        # Agents and other masters connect to this master with the verb "connect", which is not recorded.
         return attributes.verb != "connect" and not (
             attributes.group == ORCHESTRA_API_GROUP and attributes.resource in _ETCD_RESOURCES
         )

@@ -1,8 +1,7 @@
 """Enforces Kubernetes' API Priority and Fairness: runs each request within the limits of its priority level.
 
-`guard.py`, which applies access control to each request, passes it to `FlowControl.run`. The decisions are
-made by `Seats` and `Pacing` in `security/auth/flows`, and this module adds the futures and timers. A request
-first needs a seat, which is the permission to be in progress.
+The decisions are made by `Seats` and `Pacing` in `security/auth/flows`, and this module adds the futures and
+timers. A request first needs a seat, which is the permission to be in progress.
 
 Unlike in Kubernetes, the request is then also "paced", because all requests share one event loop. A "step" is
 the code that its coroutine runs from one suspension to the next. Each step may be delayed, so that the
@@ -82,7 +81,7 @@ class _Request(Ticket, FlowAccount):
 
 
 class FlowControl:
-    """The priority levels of one API server. It uses Kubernetes' default objects until the store has some."""
+    """The priority levels of one master. It uses Kubernetes' default objects until the store has some."""
 
     def __init__(self) -> None:
         self.pacing = Pacing()
@@ -145,7 +144,6 @@ class FlowControl:
         token = CURRENT_FLOW_ACCOUNT.set(request)
         flow.request_count += 1
         try:
-            # `arrive` gives the request a seat and returns True, or else queues it.
             if not self._seats.arrive(request, now):
                 with excused_wait():
                     await self._wait_for_seat(request)
@@ -161,7 +159,6 @@ class FlowControl:
     def unseat(self, request: Ticket) -> None:
         """Frees a request's seat, and gives it to the next waiting request."""
         self._seats.leave(request)
-        # The backlog is the priority levels at which requests wait for a seat.
         if self._seats.backlog:
             self._dispatch()
 
@@ -228,7 +225,7 @@ class FlowControl:
 
     async def _wait_for_lane(self, request: Ticket) -> None:
         wakeup = request.wakeup = asyncio.get_running_loop().create_future()
-        # `idle_since` is when the request began to wait for I/O. A delayed step must not count as idle.
+        # A delayed step must not count as idle.
         request.idle_since = math.inf
         self.pacing.wait(request)
         self._resume_next_step()

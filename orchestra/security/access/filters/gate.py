@@ -1,12 +1,5 @@
 """The `Gate`: the access control state that all calls to a master share, on all of its ports.
 
-A master is a control plane server. `guard.py` takes each call through the checks, and uses the Gate to
-authenticate the caller, count the request, authorize it and audit it. A `Context` is that of a gRPC call. A
-right is one permission, expressed as `Attributes`. A superuser is a user who has every right.
-
-Unlike Kubernetes, Orchestra keeps a record of the certificates and tokens that it issues in its database, so
-that they can be revoked. These are "stored credentials". ServiceAccount tokens are not among them.
-
 The Gate also checks open streams again whenever a credential or a right may have been removed. Each such
 change increments `Gate.epoch`, which invalidates the callers that are cached on connections.
 """
@@ -49,7 +42,7 @@ _ANONYMOUS: Final = User(ANONYMOUS)
 # client can send it.
 ANONYMOUS_METADATA: Final[Metadata] = (("no credentials", ""),)
 _NO_ATTRIBUTES: Final = Attributes(verb="")
-# A master also serves etcd's API, whose clients send their token under this metadata key.
+# etcd's clients send their token under this metadata key.
 _ETCD_TOKEN: Final = "token"
 _CATCH_UP_SECONDS: Final = 3.0
 # The buckets of kube-apiserver's histogram of certificate lifetimes, from 0 to 360 days.
@@ -98,8 +91,8 @@ class OpenStream(Protocol):
         """Whether to check the stream again periodically, and when API objects that grant access change.
 
         For example, a role is changed, or the pod to which the caller's token is bound is deleted. This is
-        false for an exempt caller, and for the connection of a node agent (Orchestra's kubelet), which needs
-        no role. Those streams are checked again when a credential is removed or the cluster's keys change.
+        false for an exempt caller, and for an agent's connection, which needs no role. Those streams are
+        checked again when a credential is removed or the cluster's keys change.
         """
         ...
 
@@ -111,9 +104,8 @@ class OpenStream(Protocol):
 class Gate:
     """Authenticates and authorizes the calls to a master.
 
-    `run` must be running as a background task. `keys` is this master's copy of the cluster's CA certificates
-    and signing keys. With `trusts_local`, a process on the master's machine needs no credentials if it runs
-    as root or as the same Unix user as the master.
+    `run` must be running as a background task. With `trusts_local`, a process on the master's machine needs
+    no credentials if it runs as root or as the same Unix user as the master.
     """
 
     def __init__(
@@ -121,21 +113,16 @@ class Gate:
     ) -> None:
         self.keys = keys
         self.audit = audit
-        # Counts each caller's requests and streams, and enforces `limits`.
         self.usage = CallerUsage(limits)
         self.limits = limits
-        # API Priority and Fairness.
         self.flows = FlowControl()
         # The seconds until expiry of the client certificates that were presented, if they expire.
         self.certificate_lifetimes = Histogram(_LIFETIME_BOUNDS_SECONDS)
         # The open streams, by the task that serves each.
         self.streams: dict[asyncio.Task[Any], OpenStream] = {}
-        # Incremented whenever a credential or a right may have been removed.
         self.epoch = 0
-        # The OpenID Connect providers.
         self.sign_in = SignIn(keys, on_change=self._invalidate_object_dependents)
         self._authenticator = Authenticator(keys, self.sign_in, trusts_local=trusts_local)
-        # Tests whether a caller is a process on this machine that needs no credentials (see `trusts_local`).
         self.is_local = self._authenticator.is_local
         # Limits how often failed authorizations are audited. A flood would push older records out of the log.
         self.denials = CallerUsage(CallerLimits(requests_per_second=5))
@@ -161,21 +148,19 @@ class Gate:
     def attach(self, credential_cache: CredentialCache, authorizer: CachingAuthorizer) -> None:
         """Connects the caches of credentials and roles, once the store is open."""
         self._authenticator.attach(credential_cache, authorizer)
-        # Flow control shares the authorizer's informers. `informers.of(kind)` returns a kind's informer.
         self.flows.attach(authorizer.informers.of)
         credential_cache.on_removal = self._invalidate_all
-        # A session is a login to Orchestra's web dashboard.
         credential_cache.on_session_end = authorizer.on_permission_loss = self._invalidate_object_dependents
 
     @property
     def credential_cache(self) -> CredentialCache:
-        """The cache of the cluster's credentials. Raises: Unavailable before `attach`."""
+        """Raises: Unavailable before `attach`."""
         credential_cache, _ = self._authenticator.caches
         return credential_cache
 
     @property
     def authorizer(self) -> CachingAuthorizer:
-        """The authorizer, which caches roles and bindings. Raises: Unavailable before `attach`."""
+        """Raises: Unavailable before `attach`."""
         _, authorizer = self._authenticator.caches
         return authorizer
 
@@ -201,7 +186,6 @@ class Gate:
     def cached_caller(self, context: Context) -> AuthenticatedCaller | None:
         """Returns the caller that is cached on the call's connection, if it is valid for this call."""
         connection = context.origin()
-        # `identify` has stored the caller in the connection's `state`.
         caller: AuthenticatedCaller | None = connection.state
         if (
             caller is not None
@@ -229,7 +213,6 @@ class Gate:
         if identity.expires_seconds and not _bearer_token(metadata) and context.peer_certificate():
             self.certificate_lifetimes.observe(identity.expires_seconds - time.time())
         user, rights = parse_impersonation(metadata)
-        # `expires_seconds` is the Unix time at which the credential expires, or 0 if it never does.
         is_exempt = identity.user.is_superuser and not rights and not identity.expires_seconds
         caller = context.origin().state = AuthenticatedCaller(
             metadata, epoch, identity, user or identity.user, rights, is_exempt, source
@@ -250,10 +233,8 @@ class Gate:
         if caller.user != before.user and before.identity.issuer:
             raise Unavailable("the sign-in settings have changed: call again")
         if caller.user != before.user and not caller.user.is_superuser:
-            # The stream began while the cluster was "open", which makes callers without credentials
-            # superusers. Since then, `orchestra cluster secure` has turned authentication on ("closed" it).
+            # The stream began while the cluster was open, which makes callers without credentials superusers.
             raise Unavailable("the cluster was closed: call again")
-        # `credential` is the id of a stored credential, and is empty for any other.
         if caller.identity.credential:
             self._authenticator.check_expiry(caller.identity)
         return caller
@@ -315,7 +296,6 @@ class Gate:
                 for cache in self._authenticator.caches:
                     await cache.catch_up()
         except (ApiError, StoreUnavailable, TimeoutError) as error:
-            # `not_done` tells the client that the call has had no effect, and so is safe to repeat.
             raise Unavailable(
                 "this master cannot check the caller: it is overloaded, or no majority of masters answers",
                 not_done=True,

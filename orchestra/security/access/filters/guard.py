@@ -1,22 +1,8 @@
-"""Applies access control to each gRPC call and each HTTP request of a master (a control plane server).
+"""Applies access control to each gRPC call and each HTTP request of a master.
 
 `PortGuard` wraps the methods of a gRPC server, and `web_context.py` presents an HTTP request as a call. Both
 use `run_guarded`, which authenticates the caller, applies per-user rate limits and API Priority and Fairness,
 authorizes the request, runs the handler and writes the audit record.
-
-The `Gate` holds the state that all calls share. A right is one permission, expressed as `Attributes`, and a
-method's `AccessRule` returns the rights that a request needs. The rule `any_user` needs only authentication,
-and `no_credentials` not even that.
-
-`gate.keys` has the master's cryptographic keys, and `gate.keys.trust` the cluster's security settings.
-`orchestra cluster secure` takes a cluster through several stages from OPEN (no TLS, no access control) to
-SECURE. It advances only when each master reports that it has applied the current stage. `gate.flows` is API
-Priority and Fairness ("flow control"), and `gate.usage` limits each user's request rate and open streams.
-
-An `AuthenticatedCaller` has the `identity` whose credentials were presented, the effective `user` after any
-impersonation, the `impersonation_rights` that this needs, and the caller's network address as `source`. It
-`is_exempt` from authorization and all limits if it is a superuser that does not impersonate, and whose
-credential never expires.
 """
 
 import asyncio
@@ -95,7 +81,6 @@ class PortGuard:
 
     @property
     def is_open(self) -> bool:
-        """Whether the cluster is open, which means that it enforces no access control."""
         return self._gate.keys.trust.stage == pb.OPEN
 
     def on_renewal(self, renew: Callable[[Tls], None]) -> None:
@@ -176,7 +161,7 @@ async def run_guarded(
             gate.flows.pacing.note_exempt(time.monotonic())
             if classify is not None:
                 # Called for a side effect: in the REST API, it sets the response headers that name the
-                # FlowSchema and the priority level. EVERYTHING is the right to all verbs on all resources.
+                # FlowSchema and the priority level.
                 classify(caller.user, EVERYTHING)
             response = await (call.stream(handler, request) if is_stream else handler(request, context))
         else:
@@ -256,12 +241,10 @@ class _GuardedCall(Caller):
 
     @property
     def actor(self) -> User:
-        """The authenticated user, before any impersonation."""
         return self._caller.identity.user
 
     @property
     def credential(self) -> str:
-        """The ID of the stored record of the token or certificate that authenticated `user`, or ""."""
         return "" if self._caller.impersonation_rights else self._caller.identity.credential
 
     @property
@@ -300,8 +283,8 @@ class _GuardedCall(Caller):
         self.is_served = True
         self._verb = rights[0].verb if rights else ""
         if not rights and AUTHENTICATED not in self.user.groups:
-            # Only a join token (Orchestra's bootstrap token for new machines) gives a user that is neither in
-            # system:authenticated nor in system:unauthenticated.
+            # Only a join token gives a user that is neither in system:authenticated nor in
+            # system:unauthenticated.
             if UNAUTHENTICATED in self.user.groups:
                 raise Denied(f'forbidden: User "{self.user.name}" is not authenticated')
             raise Denied("a join token lets a machine join, and nothing else")
@@ -363,8 +346,7 @@ class _GuardedCall(Caller):
         gate = self._gate
         task = cast("asyncio.Task[Any]", asyncio.current_task())
         release = self.count_stream()
-        # The Gate increments a counter, its epoch, whenever any user may have lost a right. `_caller.epoch`
-        # is the value when the caller was authenticated. If they differ, the Gate checks the stream again.
+        # If the epoch has changed since the caller was authenticated, the Gate checks the stream again.
         gate.track_stream(task, self, self._caller.epoch)
         try:
             return await handler(request, self._context)
@@ -386,10 +368,9 @@ class _GuardedCall(Caller):
 
         A role may have granted one of its rights. Its token may be bound to a pod, and may expire.
         """
-        # None of that can end the long-lived stream from a node agent (Orchestra's kubelet) to the control
-        # plane. It needs only the right CONNECT_AGENT, which every node has without a role. The agent may
-        # call directly, or through another master, which is a superuser and impersonates the node.
-        # `user.node` is the node's name if the user is a node agent, and otherwise "".
+        # None of that can end an agent's session. It needs only the right CONNECT_AGENT, which every node has
+        # without a role. The agent may call directly, or through another master, which is a superuser and
+        # impersonates the node.
         is_agent_connection = (
             self.user.node
             and (not self._caller.impersonation_rights or self.actor.is_superuser)

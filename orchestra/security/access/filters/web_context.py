@@ -1,8 +1,4 @@
-"""Presents an HTTP request as a gRPC call, so that `guard.py` applies the same access control to both.
-
-The HTTP servers of a master (a control plane server) use it: the REST API, the dashboard, the image registry
-and the ports for metrics. The `Gate` authenticates and authorizes the callers.
-"""
+"""Presents an HTTP request as a gRPC call, so that the same access control applies to both."""
 
 import asyncio
 import base64
@@ -54,7 +50,6 @@ class WebContext:
         """Whether the request presents a token or a certificate, valid or not."""
         origin = self._request.origin
         has_token = any(key == AUTHORIZATION and value for key, value in self._metadata)
-        # `authority` is the trusted CA at the end of the client certificate's chain, if there is one.
         return has_token or bool(origin.authority and self._request.peer_certificate())
 
     def make_anonymous(self) -> None:
@@ -68,7 +63,6 @@ class WebContext:
 
     @property
     def warnings(self) -> list[str]:
-        """The warnings to send with the response."""
         return [cast("bytes", text).decode() for key, text in self._trailing if key == WARNING]
 
     async def run_guarded(
@@ -108,15 +102,12 @@ class WebContext:
         return self._metadata
 
     def peer(self) -> str:
-        """Returns the client's address."""
         return self._request.peer()
 
     def peer_certificate(self) -> bytes | None:
-        """Returns the client's certificate."""
         return self._request.peer_certificate()
 
     def origin(self) -> RequestOrigin:
-        """Returns the object that represents the client's network connection."""
         return self._request.origin
 
     def time_remaining(self) -> None:

@@ -1,9 +1,7 @@
 """Reads and writes a master's key file, with the master's private key and the keys that all masters share.
 
-A master is a control plane server. The shared keys sign certificates and ServiceAccount tokens, and encrypt
-Secrets. The file is a serialized `MasterKeys` message, preceded by its SHA-256 digest. A master has no key
-file if its cluster runs without authentication and authorization. A backup of the cluster has its keys in a
-separate file of the same format. All functions do blocking I/O.
+The file is a serialized `MasterKeys` message, preceded by its SHA-256 digest. A master of an open cluster has
+none. A backup has its keys in a separate file of the same format. All functions do blocking I/O.
 """
 
 import hashlib
@@ -46,7 +44,6 @@ def encode_keys(keys: pb.MasterKeys) -> bytes:
 
 def save_keys(path: Path, keys: pb.MasterKeys) -> None:
     """Writes the file atomically, readable only by its owner. Raises: OrchestraError."""
-    # `replace_file` works through a disk interface, of which `SystemDisk` is the real file system.
     disk = SystemDisk()
     try:
         disk.make_directory(path.parent)

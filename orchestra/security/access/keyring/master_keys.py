@@ -1,18 +1,8 @@
 """One master's copy of the cluster's keys, and the TLS settings and certificates that it derives from them.
 
-A master is a control plane server. Its copy has two parts, both defined in `trust_v1.proto`. The keyring
-holds the secret keys. The Trust record lists the cluster's certificate authorities ("authorities"), of which
-the last one signs. An older one can be *retired*: nodes and clients then no longer trust it. The record also
-has the newest keyring, encrypted ("wrapped") for each master, and that keyring's version (`keyring_version`).
-
-The record's `stage` is the cluster's progress toward access control. An *open* cluster needs no credentials.
-`orchestra cluster secure` takes it from OPEN through PREPARING (the masters get their keys) and MOVING
-(credentials work, but are not required yet) to SECURE.
-
-A founding authority is a temporary one. The masters of a new cluster derive it from a shared token, to trust
-each other until the first real authority exists.
-
-`authn/credential_cache.py` passes each new Trust record from the store to `MasterKeys.adopt`.
+The copy has two parts, the keyring and the Trust record. The record lists the cluster's certificate
+authorities ("authorities"), of which the last one signs. An older one can be *retired*: nodes and clients
+then no longer trust it.
 """
 
 import asyncio
@@ -66,8 +56,8 @@ class MasterKeys:
         # The value of `has_key_by_authority` (see `_set_current`) for which `server_tls` was last built.
         self._tls_built_for: dict[str, bool] | None = None
         # Each master reports its progress by writing its stage into the Trust record, but no stage above
-        # `stage_max`. If one of its ports cannot switch to TLS, `filters/guard.py` lowers this to OPEN.
-        # `orchestra cluster secure`, which waits for all masters, then does not proceed.
+        # `stage_max`. If one of its ports cannot switch to TLS, this is lowered to OPEN. `orchestra cluster
+        # secure`, which waits for all masters, then does not proceed.
         self.stage_max = pb.SECURE
         self._set_current(stored.trust, stored.keyring)
 
@@ -86,10 +76,8 @@ class MasterKeys:
                 # The CA certificates with which peers are verified. Masters still accept retired authorities,
                 # so that a node that was switched off during a CA rotation can use its old certificate.
                 b"".join(each.certificate for each in trust.authorities),
-                # This master's certificate has the common name `system:master:NAME`.
                 self._issue_chain(MASTER_PREFIX + self.name, self.public_key, hosts),
                 self._private_key,
-                # A client certificate is optional.
                 requires_client=False,
                 # The port also accepts plain text. Callers on this machine may use it. A remote caller that
                 # does is refused with an error message, which says more than a failed handshake would.
@@ -156,7 +144,6 @@ class MasterKeys:
         self._listeners.append(listener)
 
     def unsubscribe(self, listener: Callable[[], None]) -> None:
-        """Removes a function that `subscribe` has registered."""
         self._listeners.remove(listener)
 
     async def wait_until(self, condition: Callable[[], object]) -> None:
@@ -192,7 +179,6 @@ class MasterKeys:
         except TimeoutError:
             raise Unavailable(
                 "this master does not have the cluster's keys yet: check that a majority of masters runs",
-                # The request has had no effect, so the caller may safely repeat it.
                 not_done=True,
             ) from None
 
@@ -204,7 +190,6 @@ class MasterKeys:
         return identity.Certificate(
             certificate=self._issue_chain(name, public_key) if public_key else b"",
             authorities=b"".join(each.certificate for each in trust_record.trusted_authorities(self.trust)),
-            # This version changes whenever the list of trusted authorities does.
             version=trust_record.authorities_version(self.trust),
         )
 
@@ -261,9 +246,9 @@ class MasterKeys:
         if self.server_tls is None or trust.stage < pb.MOVING:
             return None
         if trust.awaited and not trust.authorities[0].founding and is_loopback(address):
-            # `awaited` lists the masters of a new cluster that have yet to receive the keyring. This cluster
-            # began without a shared token, so they have no certificate yet. Meanwhile, masters on the same
-            # machine use plain text, and are authenticated by their Unix user (see `authn/local_callers.py`).
+            # The masters in `awaited` have no certificate yet, because this cluster began without a shared
+            # token. Meanwhile, masters on the same machine use plain text, and are authenticated by their
+            # Unix user.
             return None
         return replace(self.server_tls, check=self._check_server)
 

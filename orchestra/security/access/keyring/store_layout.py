@@ -1,15 +1,12 @@
-"""The keys under which the cluster's key-value store has the data that authentication uses.
+"""The keys under which the store has the data that authentication uses.
 
-Their values are messages of `trust_v1.proto`. A master is a control plane server, and a join token is the
-secret with which a machine joins the cluster.
+Their values are messages of `trust_v1.proto`.
 """
 
 from typing import Final
 
 PREFIX: Final = b"/orchestra/"
-# The message `Trust`. It has the cluster's certificate authorities and its keyring: the key material to sign
-# certificates and tokens and to encrypt Secrets. `Trust` has one copy of the keyring for each master,
-# encrypted so that only that master can read it.
+# The message `Trust`.
 TRUST: Final = PREFIX + b"trust"
 # The prefix of the credentials of users and nodes, and of join tokens. The credential's ID follows.
 CREDENTIALS: Final = PREFIX + b"credentials/"

@@ -1,16 +1,10 @@
 """Reads and changes the cluster's Trust record and keyring in place, without I/O.
 
-Both are defined in `trust_v1.proto`. The Trust record is in the cluster's store, and lists the certificate
-authorities ("authorities") and the masters (control plane servers). The keyring holds the authorities'
-private keys, the keys that sign ServiceAccount tokens (`token_keys`), and the keys that encrypt Secrets
-(`secret_keys`).
-
 The masters of a new cluster need TLS between them before they can store a first authority. So they are all
 started with the same token, from which each derives the same temporary "founding" authority.
 
-`trust.stage` is OPEN (no TLS, no credentials), PREPARING (masters also accept TLS), MOVING (masters use TLS
-among themselves) or SECURE (every caller needs credentials). `orchestra cluster secure` takes a running
-cluster through these stages, and each master confirms the one that it has reached.
+`orchestra cluster secure` takes a running cluster through the values of `trust.stage`, and each master
+confirms the stage that it has reached.
 
 Each master registers a public key in the record, and any master that has the keyring encrypts ("wraps") it
 for the others. Masters that store everything in an external etcd may have no disk, and would lose their
@@ -60,7 +54,7 @@ def add_authority(trust: pb.Trust, keyring: pb.Keyring, now_seconds: int, foundi
     public_key = public_key_of(key)
     authority = pb.Authority(
         id=key_id(public_key),
-        # The second argument is the private key that signs, so this certificate is self-signed.
+        # The certificate is self-signed.
         certificate=authority_certificate(public_key, key),
         founding=bool(founding_key),
         created_seconds=now_seconds,

@@ -1,8 +1,8 @@
 """OpenID Connect (OIDC): authentication of users by the ID tokens of an identity provider.
 
-A master (a control plane server) gets its providers from its `--oidc-*` flags or its
-`--authentication-config` file, as kube-apiserver does, and from the cluster-wide setting that `orchestra
-sign-in enable` stores. `authn/sign_in.py` holds them, and imports this package only if there is one.
+A master gets its providers from its `--oidc-*` flags or its `--authentication-config` file, as kube-apiserver
+does, and from the cluster-wide setting that `orchestra sign-in enable` stores. This package is imported only
+if there is a provider.
 
     flows.py           the client side of signing in: authorization code flow, device flow and refresh
     provider.py        one provider: its discovery document, its cached keys, and the verification of a token

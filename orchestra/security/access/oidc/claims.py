@@ -1,6 +1,6 @@
 """Maps the claims of a verified ID token to a user, and applies the rules for claims and for users.
 
-`provider.py` calls it, and `validation.py` compiles expressions with its CEL environments. It does no I/O.
+It does no I/O.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,6 @@
 """Reads the file of `--authentication-config`, which is Kubernetes' AuthenticationConfiguration.
 
-`cli/daemons/oidc_flags.py` calls it at a master's start, and `master/authentication_file.py` when the file
-changes. As in kube-apiserver, an unknown field is an error.
+As in kube-apiserver, an unknown field is an error.
 """
 
 from collections.abc import Iterator

@@ -1,7 +1,7 @@
 """HTTPS requests to an OpenID Connect provider, with limits on their time and on the size of the response.
 
-`provider.py` and `flows.py` use it. The requests go through the master's client for webhooks, which verifies
-certificates as Go does, so a CA certificate that works for kube-apiserver works here.
+The requests go through the master's client for webhooks, which verifies certificates as Go does, so a CA
+certificate that works for kube-apiserver works here.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """The client side of signing in with an OpenID Connect provider: OAuth's code flow, device flow and refresh.
 
-A master (a control plane server) runs these for a browser, and for `orchestra login`, so that the client
-secret never leaves the masters. The functions keep no state, so each step may run on another master.
+A master runs these for a browser, and for `orchestra login`, so that the client secret never leaves the
+masters. The functions keep no state, so each step may run on another master.
 
     attempt = new_attempt()
     url = await authorization_url(provider, redirect_uri, attempt)
@@ -98,7 +98,6 @@ class DeviceAuthorization(NamedTuple):
 
 
 def new_attempt() -> Attempt:
-    """Returns random values for one run of the code flow."""
     return Attempt(secrets.token_urlsafe(24), secrets.token_urlsafe(24), secrets.token_urlsafe(48))
 
 

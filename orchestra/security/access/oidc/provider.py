@@ -1,8 +1,7 @@
 """One OpenID Connect provider: its discovery document, its cached signing keys, and the check of its tokens.
 
-`authn/sign_in.py` creates a `Provider` for each configured issuer. Nothing is fetched until a token of that
-issuer arrives or a user signs in, so a provider that is down delays neither a master's start nor other
-callers.
+Nothing is fetched until a token of the issuer arrives or a user signs in, so a provider that is down delays
+neither a master's start nor other callers.
 
 A token that no cached key verifies causes a fetch, which is how a new key is found. Fetches are shared by all
 callers, and are at least FETCH_INTERVAL_SECONDS apart. Keys older than KEYS_FRESH_SECONDS are fetched again

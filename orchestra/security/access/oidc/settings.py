@@ -1,7 +1,5 @@
-"""The settings of OpenID Connect providers. The fields are those of Kubernetes' AuthenticationConfiguration.
-
-`configuration.py` reads them from a file, `cli/daemons/oidc_flags.py` from flags, and `stored.py` from the
-cluster-wide setting. `validation.py` checks them.
+"""The settings of OpenID Connect providers. The fields are those of Kubernetes'
+AuthenticationConfiguration.
 """
 
 from dataclasses import dataclass, field

@@ -1,7 +1,6 @@
 """Parses ID tokens, which are JSON Web Tokens (JWT), and checks their signatures and standard claims.
 
-`provider.py` calls it with the keys that it has fetched. The library joserfc does the cryptography. The
-verdicts are those of kube-apiserver, as `tests/integration/sign_in/test_verdicts.py` checks.
+The verdicts are those of kube-apiserver, as `tests/integration/sign_in/test_verdicts.py` checks.
 """
 
 import base64
@@ -159,5 +158,4 @@ def _time_claim(claims: Json, name: str) -> int:
 
 
 def format_time(seconds: int) -> str:
-    """Formats a Unix time for a message."""
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M:%S} UTC"

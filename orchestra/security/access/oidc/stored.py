@@ -1,9 +1,7 @@
 """The cluster-wide sign-in setting, which `orchestra sign-in enable` stores in the Trust record.
 
-The Trust record has the cluster's certificate authorities. It is not an API object, so no RBAC rule for
-Secrets or ConfigMaps gives access to it. The client secret in it is encrypted with a key of the keyring,
-which backups do not contain. `api/grpc/security/sign_in.py` writes the setting, and `authn/sign_in.py` reads
-it.
+The Trust record is not an API object, so no RBAC rule for Secrets or ConfigMaps gives access to it. The
+client secret in it is encrypted with a key of the keyring, which backups do not contain.
 """
 
 from typing import Final
@@ -50,7 +48,6 @@ def client_secret_of(stored: pb.SignInSetting, keyring: pb.Keyring) -> str:
 
 
 def settings_of(stored: pb.SignInSetting, client_secret: str) -> ProviderSettings:
-    """Converts the stored setting."""
     return ProviderSettings(
         issuer=stored.issuer,
         audiences=(stored.client_id,),

@@ -1,7 +1,6 @@
 """Checks the settings of OpenID Connect providers, with the rules and the messages of kube-apiserver.
 
-A master checks its flags and its file with it, and `orchestra sign-in enable` its request. The paths in the
-messages are those of Kubernetes' AuthenticationConfiguration.
+The paths in the messages are those of Kubernetes' AuthenticationConfiguration.
 """
 
 from collections.abc import Sequence

@@ -1,6 +1,5 @@
-"""Kubernetes' API Priority and Fairness, adapted to a server that runs on one event loop. It does no I/O.
+"""Kubernetes' API Priority and Fairness, adapted to a server that runs on one event loop.
 
-`flow_schemas.py` finds the priority level and the flow of a request. `fair_queuing.py` limits the concurrent
-requests of each level. It also shares the event loop's time fairly between the flows, because that time is
-the server's bottleneck.
+Besides limiting the concurrent requests of each level, it shares the event loop's time fairly between the
+flows, because that time is the server's bottleneck.
 """

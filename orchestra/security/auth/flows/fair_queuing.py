@@ -6,7 +6,7 @@ Orchestra's addition: it divides the event loop's time between the flows. It mea
 request's coroutine runs between two suspensions. Each step's duration is charged to one of two lanes, which
 are budgets of loop time: the main lane is for all flows, and the quick lane for flows that use little time.
 
-`FlowControl` in `security/access/filters` calls both classes, and passes in the monotonic time in seconds.
+All times are monotonic, in seconds.
 """
 
 import math
@@ -117,7 +117,7 @@ class LoopUsage:
 
 
 class PriorityLevel(LoopUsage):
-    """The state of a priority level in this API server."""
+    """The state of a priority level in this master."""
 
     def __init__(self, name: str) -> None:
         super().__init__()
@@ -190,7 +190,6 @@ def reject_request(level: PriorityLevel, reason: str) -> TooManyRequests:
     return TooManyRequests(
         f'Too many requests, please try again later: the priority level "{level.name}" {_REASONS[reason]}',
         retry_after_ms=1000,
-        # The request has had no effect, so the caller may safely repeat it.
         not_done=True,
     )
 

@@ -1,9 +1,6 @@
 """Classifies requests for API Priority and Fairness: finds the FlowSchema that matches a request.
 
-`FlowControl` in `security/access/filters` builds a new `FlowClassifier` whenever a FlowSchema or a
-PriorityLevelConfiguration changes. Source: k8s.io/apiserver/pkg/util/flowcontrol.
-
-`Attributes` are a request's authorization attributes. Their `path` is set only for a non-resource URL.
+Source: k8s.io/apiserver/pkg/util/flowcontrol.
 """
 
 from collections.abc import Container, Iterable, Mapping, Sequence
@@ -152,8 +149,8 @@ class FlowClassifier:
         @lru_cache(_CACHED_USERS_MAX)
         def rules_of(name: str, groups: tuple[str, ...]) -> Sequence[_Rule]:
             # Every user but an unauthenticated one is matched as a member of system:authenticated. This is
-            # for joining machines: the user of a join token (Orchestra's bootstrap token) lacks that group,
-            # and would get the level `catch-all`, which rejects excess requests instead of queuing them.
+            # for joining machines: the user of a join token lacks that group, and would get the level
+            # `catch-all`, which rejects excess requests instead of queuing them.
             groups = groups if UNAUTHENTICATED in groups else (*groups, AUTHENTICATED)
             return [each for each in rules if each.has_subject(name, groups)]
 
@@ -162,7 +159,7 @@ class FlowClassifier:
     def classify(self, user: User, attributes: Attributes) -> FlowClass:
         """Returns a request's FlowSchema and priority level.
 
-        A superuser, that is, a member of the group system:masters, is always exempt.
+        A superuser is always exempt.
         """
         if user.is_superuser:
             return self.exempt

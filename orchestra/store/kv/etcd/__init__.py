@@ -1,9 +1,6 @@
-"""Lets the masters (control plane processes) keep their data in an external etcd cluster, 3.4 or newer.
+"""Lets the masters keep their data in an external etcd cluster, 3.4 or newer.
 
-It replaces the built-in Raft store. Start with `store.py`, which implements `Store`, Orchestra's interface to
-a key-value store, as a client of etcd's v3 API. `election.py` elects the master that runs the controllers,
-`presence.py` tracks the running masters, and `compactor.py` trims etcd's history. `addresses_of` parses a URL
-of the form etcd://HOST:PORT,HOST:PORT.
+Start with `store.py`, which implements `Store` as a client of etcd's v3 API.
 
 All watches of a process share one etcd watch stream of all keys. That stream sees every write, so after an
 event at revision N, a watch whose own keys have not changed knows that it is up to date as of N. (etcd's

@@ -1,10 +1,4 @@
-"""Reads the changes of all keys from an external etcd cluster, and resumes when the watch stream breaks.
-
-Orchestra can keep its objects in etcd instead of its embedded store. `watch.py` then gets the events for all
-watches from such streams. An `EtcdConnection` uses one etcd member (`EtcdEndpoint`) at a time, and its method
-`failed` makes it switch to the next. An endpoint has gRPC clients for etcd's services `auth` and `watch`. The
-connection and all its endpoints share one `login` object, which obtains and caches the etcd auth token.
-"""
+"""Reads the changes of all keys from an external etcd cluster, and resumes when the watch stream breaks."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -77,7 +71,6 @@ class ChangeStream:
         Returns None after `close`.
         """
         while not self._closed.is_set():
-            # This raises StoreUnavailable if the EtcdConnection was closed.
             self._connection.check_open()
             try:
                 if self._call is None:

@@ -1,8 +1,6 @@
 """Compacts the history of an external etcd cluster, as kube-apiserver does.
 
-Orchestra can keep its objects in etcd instead of its own key-value store. The leader among the masters
-(control plane servers) then runs this module. A `Retention` has two limits on the history: keep the last
-`revisions` revisions, or fewer if the values written in them total more than `value_bytes`.
+It runs on the leader.
 """
 
 import asyncio
@@ -63,7 +61,6 @@ class CompactionPlanner:
         return fitting[0] if fitting and fitting[0] > self._compacted else None
 
     def compacted(self, revision: int) -> None:
-        """Records a compaction."""
         self._compacted = max(self._compacted, revision)
         while len(self._samples) > 1 and self._samples[1][0] <= revision:
             self._samples.popleft()

@@ -1,8 +1,4 @@
-"""The gRPC channels to the members of an external etcd cluster, with login, retries and failover.
-
-With an external etcd, Orchestra sends all requests to its store through an `EtcdConnection`, which uses one
-member until that member fails.
-"""
+"""The gRPC channels to the members of an external etcd cluster, with login, retries and failover."""
 
 import asyncio
 import random
@@ -55,7 +51,6 @@ def addresses_of(target: str) -> tuple[str, ...]:
 
 
 def _tls(access: EtcdAccess) -> Tls | None:
-    # `authorities` are the CA certificates. `certificate` and `key` are the client's own.
     return Tls(access.authorities, access.certificate, access.key) if access.tls else None
 
 
@@ -99,8 +94,8 @@ class EtcdConnection:
         self.login = EtcdLogin(access)
         tls = _tls(access)
         self._endpoints = [EtcdEndpoint(address, self.login, tls) for address in addresses]
-        # The index of the member in use. It starts at random, so that Orchestra's masters (control plane
-        # servers), which each have an EtcdConnection, do not all use the same member.
+        # The index of the member in use. It starts at random, so that the masters do not all use the same
+        # member.
         self._current = self.rng.randrange(len(addresses))
 
     @property
@@ -115,8 +110,6 @@ class EtcdConnection:
         """
         if len(self._endpoints) > 1 and not self.endpoint.channel.is_connected:
             candidates = [*self._endpoints[self._current :], *self._endpoints[: self._current]]
-            # `connected` is a coroutine function that returns once its channel is connected. `winner` is the
-            # index of the first to do so.
             attempts = [endpoint.channel.connected for endpoint in candidates]
             try:
                 async with asyncio.timeout(ATTEMPT_SECONDS):
@@ -138,7 +131,6 @@ class EtcdConnection:
             raise StoreUnavailable("the store is closed")
 
     def backoff(self) -> Backoff:
-        """A back-off for retries."""
         return Backoff(RETRY_MS, RETRY_MS_MAX, rng=self.rng)
 
     async def call(
@@ -177,7 +169,6 @@ class EtcdConnection:
                 )
             except CallError as error:
                 self.check_open()
-                # If the error says that the auth token is stale, log in again and retry.
                 if logins < LOGINS_MAX and self.login.invalidate_if_stale(error.details):
                     logins += 1
                     continue

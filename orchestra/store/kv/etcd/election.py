@@ -1,11 +1,8 @@
-"""Elects the master (control plane server) that runs the controllers, when the store is an external etcd.
+"""Elects the leader among the masters, when the store is an external etcd.
 
 As in etcd's own elections, a master becomes the leader by creating LEADER_KEY, which etcd deletes when the
-master's etcd lease expires. A "term" is one period in which a master leads. Each write of the leader is a
-transaction with the conditions `EtcdTerm.guards`: LEADER_KEY must still have the same create revision. So
-etcd refuses the writes of a former leader.
-
-The protocols `LeaderElection` and `LeaderTerm`, which the classes here implement, are in `store.kv.election`.
+master's etcd lease expires. Each write of the leader is a transaction with the conditions `EtcdTerm.guards`:
+LEADER_KEY must still have the same create revision. So etcd refuses the writes of a former leader.
 """
 
 import asyncio
@@ -63,7 +60,6 @@ class EtcdTerm:
         return self._over.is_set()
 
     def end(self) -> None:
-        """Ends the term."""
         self._over.set()
 
     async def over(self) -> None:
@@ -94,7 +90,6 @@ class EtcdElection:
         self._me = Leader(name, address)
         self._ttl_seconds = max(ttl_seconds, 2)
         self._clock = clock or SystemClock()
-        # The supervisor runs a task, and restarts it if it crashes. `rng` adds jitter to retry delays.
         self.supervisor = Supervisor("election", rng=store.rng)
         self._backoff = Backoff(RETRY_MS, RETRY_MS_MAX, rng=store.rng)
         self._leader: Leader | None = None

@@ -1,17 +1,8 @@
-"""Translates the gRPC errors of an external etcd cluster into those of `Store`, Orchestra's key-value API.
+"""Translates the gRPC errors of an external etcd cluster into those of `Store`.
 
-It also classifies them for `connection.py`: whether a retry may succeed, and whether the request certainly
-had no effect. etcd's errors can be told apart only by their text.
-
-A `CallError` is a failed gRPC call, with these attributes:
-
-- `details`: the server's message. If the connection failed, it is the client's explanation instead, which
-  begins with a constant such as `causes.NO_TLS` ("it does not speak TLS").
-- `cause`: a short explanation for users, such as "connection refused".
-- `sent`: false if the server has certainly not processed the request.
-
-`NotProposed` is a subclass of `StoreUnavailable` which says that the request never reached the Raft log. This
-module uses it only for errors of authentication, authorization and TLS.
+It also classifies them: whether a retry may succeed, and whether the request certainly had no effect. etcd's
+errors can be told apart only by their text. `NotProposed` is used only for errors of authentication,
+authorization and TLS.
 
 Source: etcd 3.4, etcdserver/api/v3rpc/rpctypes/error.go.
 """

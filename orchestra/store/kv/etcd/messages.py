@@ -1,8 +1,4 @@
-"""Converts between Orchestra's key-value requests and results and the protobuf messages of etcd's v3 API.
-
-Orchestra's types, such as `Range` and `Txn`, mirror those messages. `EtcdStore` uses this module to keep the
-cluster's state in an external etcd cluster.
-"""
+"""Converts between Orchestra's key-value requests and results and the protobuf messages of etcd's v3 API."""
 
 from collections.abc import Callable, Mapping, Sequence
 
@@ -31,7 +27,6 @@ _DELETE = EventType.DELETE
 
 
 def range_request(request: Range) -> rpc.RangeRequest:
-    """A Range as a RangeRequest."""
     return rpc.RangeRequest(
         key=request.key,
         range_end=request.range_end,
@@ -50,7 +45,6 @@ def range_request(request: Range) -> rpc.RangeRequest:
 
 
 def txn_request(txn: Txn) -> rpc.TxnRequest:
-    """A Txn as a TxnRequest."""
     return rpc.TxnRequest(
         compare=[_compare(compare) for compare in txn.compare],
         success=[_operation(op) for op in txn.success],
@@ -101,7 +95,6 @@ _OPERANDS: Mapping[CompareTarget, str] = {
 
 
 def key_value(message: kv.KeyValue) -> KeyValue:
-    """Converts etcd's KeyValue to Orchestra's."""
     return KeyValue(
         message.key,
         message.value,
@@ -113,7 +106,6 @@ def key_value(message: kv.KeyValue) -> KeyValue:
 
 
 def event(message: kv.Event) -> Event:
-    """Converts etcd's watch event to Orchestra's."""
     before = key_value(message.prev_kv) if message.HasField("prev_kv") else None
     if message.type == kv.Event.DELETE:
         # In a delete event, etcd sets only the key and the mod revision, which is that of the deletion.
@@ -125,13 +117,12 @@ def event(message: kv.Event) -> Event:
 
 
 def range_result(message: rpc.RangeResponse) -> RangeResult:
-    """A RangeResult from etcd's response."""
     kvs = [key_value(found) for found in message.kvs]
     return RangeResult(message.header.revision, kvs, message.count, message.more)
 
 
 def txn_result(message: rpc.TxnResponse) -> TxnResult:
-    """A TxnResult from etcd's response.
+    """Converts etcd's response.
 
     An operation of a transaction can be a transaction itself. etcd sets no revision in the response to that
     inner transaction, so its TxnResult gets the revision of the outermost one.

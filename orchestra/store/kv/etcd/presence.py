@@ -1,4 +1,4 @@
-"""Tracks which masters (control plane servers) are running, when they share an external etcd cluster.
+"""Tracks which masters are running, when they share an external etcd cluster.
 
 Like kube-apiserver's master leases: each master keeps a key with an etcd lease, which expires when the master
 dies. The key ends with the master's API address, and its value is the master's name. Masters of older
@@ -68,7 +68,6 @@ class MasterPresence:
 
     async def load(self) -> int:
         """Reads `masters` from etcd, and returns the revision of that read. Raises: StoreUnavailable."""
-        # As in etcd, the range from a prefix to its `prefix_end` has all keys with that prefix.
         result = await self._store.range(Range(PREFIX, prefix_end(PREFIX)))
         self.masters = {}
         for kv in result.kvs:

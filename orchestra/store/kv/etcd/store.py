@@ -1,14 +1,4 @@
-"""Implements the key-value `Store` protocol as a client of an external etcd cluster.
-
-A master (a control plane server) uses it instead of the built-in Raft store when it is given an
-etcd://HOST:PORT address. `connection.py` handles retries and failover between etcd's members, and `watch.py`
-serves the watches from one shared etcd watch of all keys, a `ChangeStream`.
-
-`connection.call(send, repeatable=..., request=...)` calls `send` with an `endpoint`, which is one etcd
-member. `repeatable` says that the call is idempotent, and `request` supplies the key or lease that an error
-message names. `endpoint.login.metadata` is gRPC metadata with the authentication token. Its variant
-`metadata_requiring_leader` also makes a call fail if the member has no Raft leader.
-"""
+"""Implements the `Store` protocol as a client of an external etcd cluster."""
 
 import asyncio
 import random
@@ -63,8 +53,8 @@ class EtcdStore:
         self._watches = EtcdWatches(
             revision, newest_revision=lambda: self._revision, open_stream=self._open_stream
         )
-        # The supervisor runs named background tasks, and restarts those that crash. The task "changes" reads
-        # the ChangeStream, and the watchdog moves that stream to another member when it stalls.
+        # The task "changes" reads the ChangeStream, and the watchdog moves that stream to another member when
+        # it stalls.
         self.supervisor = Supervisor("etcd", rng=connection.rng)
         self.supervisor.start("changes", self._watches.run)
         self.supervisor.start("changes/watchdog", self._watches.restart_when_stalled)
@@ -79,8 +69,6 @@ class EtcdStore:
         rng: random.Random | None = None,
     ) -> Self:
         """Connects to the cluster with these members, HOST:PORT each.
-
-        `access` holds the TLS settings and the login. The default, OPEN_ACCESS, has neither.
 
         Raises: StoreUnavailable if none answers within timeout_seconds; UsageError for an invalid address.
         """
@@ -100,7 +88,6 @@ class EtcdStore:
         store = cls(connection, answer.header.revision, answer.header.cluster_id)
         try:
             async with asyncio.timeout(timeout_seconds):
-                # This waits until the ChangeStream is open.
                 await store._watches.ready()
         except BaseException as error:
             await store.close()
@@ -130,7 +117,6 @@ class EtcdStore:
 
     @property
     def closed(self) -> bool:
-        """Whether it has been closed."""
         return self._connection.closed
 
     @property
@@ -140,7 +126,6 @@ class EtcdStore:
 
     @property
     def rng(self) -> random.Random:
-        """The random generator of the store's back-offs."""
         return self._connection.rng
 
     def _on_header(self, header: rpc.ResponseHeader) -> None:
@@ -152,7 +137,6 @@ class EtcdStore:
             )
         if header.revision > self._revision:
             self._revision = header.revision
-            # This wakes the task that checks whether the ChangeStream has stalled.
             self._watches.notify_newer_revision()
 
     def _open_stream(self, start_revision: int) -> ChangeStream:
@@ -230,8 +214,7 @@ class EtcdStore:
     async def txn(self, request: Txn) -> TxnResult:
         """Runs a transaction in etcd.
 
-        Raises: CommandRefused (the base class of etcd's rejections, after which nothing has changed),
-        StoreUnavailable, NoSpace (the store is full).
+        Raises: CommandRefused, StoreUnavailable, NoSpace.
         """
         check_txn(request)
         message = messages.txn_request(request)

@@ -1,11 +1,10 @@
-"""Implements the watches of `EtcdStore`, which keeps Orchestra's data in an external etcd cluster.
+"""Implements the watches of `EtcdStore`.
 
 All watches share one etcd stream of all keys. Its newest events are kept in memory, and a `WatchHub` (the
-"hub") delivers them to the watches. `hub.advance()` wakes the watches that match newly added events. A watch
-that needs older events reads them from etcd on its own stream until it has caught up.
+"hub") delivers them to the watches. A watch that needs older events reads them from etcd on its own stream
+until it has caught up.
 
-A "bookmark" is a batch without events, which only reports up to which revision nothing has matched. An idle
-watch gets one after every BOOKMARK_REVISIONS revisions.
+An idle watch gets a bookmark after every BOOKMARK_REVISIONS revisions.
 """
 
 import asyncio
@@ -120,7 +119,6 @@ class EtcdWatches:
         return watch
 
     def removed(self, watch: "EtcdWatch") -> None:
-        """Forgets a watch that was closed."""
         self._open_watches.pop(watch, None)
         self._awaiting_progress.pop(watch, None)
 

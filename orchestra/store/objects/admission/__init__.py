@@ -1,8 +1,7 @@
 """Admission control: the steps that mutate or refuse a write based on other objects in the cluster.
 
 This module lists the built-in plugins in their order. To add one, derive a class from `contract.Plugin` in
-`plugins/`, and add it to `built_in_plugins`. Admission webhooks are in `webhooks/`, and admission policies in
-`policy/`. `reviewing.py` runs the webhooks and policies that match a write.
+`plugins/`, and add it to `built_in_plugins`.
 
 Source: Kubernetes, "Admission Control".
 """
@@ -52,8 +51,8 @@ def built_in_plugins(
 ) -> tuple[Plugin[Any], ...]:
     """Returns the plugins that every store of API objects has. A plugin may apply to only some kinds.
 
-    The master (the control plane's server) adds further plugins, such as those that check the caller's
-    rights. They run after these, and ResourceQuotas are checked last.
+    The master adds further plugins, such as those that check the caller's rights. They run after these, and
+    ResourceQuotas are checked last.
 
     lookups: the cache from which plugins read other objects.
     suffix: returns the random suffix for the name of a pod's service account token volume.
@@ -67,25 +66,20 @@ def built_in_plugins(
         PodSecurity(lookups),
         PublishedPortsSecurity(lookups),
         PodPriority(lookups),
-        # Refuses a second default PriorityClass, and the deletion of a system PriorityClass.
         PriorityClassRules(lookups),
         PodRuntimeClass(lookups),
         DefaultStorageClass(lookups),
-        # Allows a claim to be expanded only if its StorageClass permits that.
         ClaimResize(lookups),
         DeviceAdminAccess(lookups),
         DerivedLeaseExists(lookups),
         DefaultIngressClass(lookups),
-        # These three only warn, for example about an ignored annotation or a class that does not exist.
         IngressWarnings(lookups),
         PolicyForOtherController(lookups),
         UnservedTraefikRoute(lookups),
         # When an admission policy or a webhook configuration is written, compiles its CEL expressions in a
         # thread. Validation would otherwise compile them itself, and block the event loop.
         CompiledExpressions(),
-        # Refuses ServiceCIDRs with conflicting address ranges.
         ServiceRanges(lookups),
-        # Allocates and releases a Service's node ports and cluster IPs.
         ServiceAllocation(ports, addresses),
     )
 

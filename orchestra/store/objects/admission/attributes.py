@@ -1,16 +1,8 @@
 """`Attributes`: a request as webhooks and admission policies see it, like Kubernetes' type of this name.
 
-`reviewing.py` builds an `Attributes` for each request that a webhook or a policy (ValidatingAdmissionPolicy)
-may match. It provides the request's objects as JSON, and the fields of the AdmissionRequest.
-
-A "form" (a `Resource`) is a kind in one API version, such as HorizontalPodAutoscaler in `autoscaling/v1`.
-All forms of a kind serve the same objects. `form.stored` is the `Kind` that they share, which describes the
-objects as they are stored. With `matchPolicy: Equivalent`, a rule may match a request in another form than
-the request's own, and the objects are then converted. `document_of` converts an object to its JSON in a form,
-and `object_of` decodes such JSON.
-
-`run_in_thread_if_long(is_long, step)` calls the function `step`, in a thread if `is_long`. `weight_of`
-returns an object's encoded size in bytes, or more if it has many small values, which are slow to process.
+It provides the request's objects as JSON, and the fields of the AdmissionRequest. With `matchPolicy:
+Equivalent`, a rule may match a request in another form (API version) than the request's own, and the objects
+are then converted.
 """
 
 import math
@@ -68,11 +60,9 @@ class Attributes:
     namespace: str
     # Empty for a create with generateName, until the name is generated.
     name: str
-    # The user who makes the request.
     author: Author
     # The webhooks and policies that review the request.
     snapshot: ConfigurationSnapshot
-    # All kinds that the API server serves, with their forms.
     kinds: Registry
     convert: Convert
     # Reads and caches the other objects that a review needs, such as the request's Namespace.
@@ -94,7 +84,7 @@ class Attributes:
     # The event loop time by which all of the request's webhooks must have responded.
     webhook_deadline: float = math.inf
     # Called with the object that a mutating webhook has patched. The request continues with that object, and
-    # `obj` is updated too. `reviewing.py` sets this callback. Raises: BadRequest.
+    # `obj` is updated too. Raises: BadRequest.
     set_object: Callable[[Any], None] = field(init=False)
     # Checks that `snapshot` and the objects from `lookups`, which come from caches, are current. Otherwise it
     # raises an exception that restarts the write. It is awaited before any webhook is called.
@@ -159,7 +149,6 @@ class Attributes:
                 [converted] = await self.convert([obj], form)
                 document = await run_in_thread_if_long(self.is_large, partial(document_of, form, converted))
             else:
-                # `served_json` returns exactly the fields that Kubernetes' API server would write.
                 document = {
                     "apiVersion": self.subresource_type.api_version,
                     "kind": self.subresource_type.kind,
@@ -188,13 +177,11 @@ class Attributes:
             body = {key: value for key, value in document.items() if key not in ("apiVersion", "kind")}
             # As in Go, unknown fields are ignored, and a null in a list becomes the zero value.
             decoded = decode(type(self.obj), body, strict=False, null_items=True)
-        # `decoded` has the protobuf `message`, and the `problems` of any fields that could not be decoded.
         if decoded.problems:
             raise BadRequest(str(decoded.problems[0].violation()))
         obj = decoded.message
         if self.subresource_type is None and not form.stored.is_built_in:
             # Convert a custom object back to the apiVersion of `self.obj`, in which the write continues.
-            # `named` finds the form with this apiVersion and kind.
             original_form = self.kinds.named(self.obj.apiVersion, form.kind) or self.form
             if original_form.api_version != form.api_version:
                 obj = copy_of((await self.convert([obj], original_form))[0])
@@ -245,12 +232,10 @@ class Attributes:
     def forbidden(self, why: str) -> Forbidden:
         """Returns an error such as `pods "web" is forbidden: WHY`."""
         name = self.name or (self.obj.metadata.generateName if hasattr(self.obj, "metadata") else "")
-        # `form.resource` is a name such as `deployments.apps`.
         return forbidden(self.form.resource, name, why)
 
 
 def _encode_json(value: Json | None) -> bytes:
-    # `large_json` works like `json`, but lets other threads run during a large document.
     return large_json.encoder()(value).encode()
 
 

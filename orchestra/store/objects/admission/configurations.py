@@ -1,12 +1,12 @@
-"""A cache of the webhook configurations, admission policies and policy bindings, in each API server.
+"""A cache of the webhook configurations, admission policies and policy bindings, in each master.
 
 Each write of such a configuration, except of its status, also writes the key STAMP_KEY. The "stamp" is the
 mod revision of that key, and so identifies one state of all configurations. A write of any other object, such
 as a Pod, checks in its transaction that the stamp is still that of the cache. If not, the cache is refreshed
 and the write is retried.
 
-A configuration is therefore in effect on every master (control plane server) as soon as its write returns,
-even on a master that has just started. This needs no watch, and no read while nothing changes.
+A configuration is therefore in effect on every master as soon as its write returns, even on a master that has
+just started. This needs no watch, and no read while nothing changes.
 """
 
 import asyncio
@@ -46,8 +46,8 @@ CONFIGURATION_KINDS: Final[tuple[Kind, ...]] = (
     VALIDATING_ADMISSION_POLICY_BINDING,
 )
 STAMP_KEY: Final = b"/registry/ranges/admission"
-# Added to the transaction that writes a configuration, so that the stamp changes. A `ReservationSet` holds
-# the extra operations of a write. Despite its name, `released` takes any unconditional operation.
+# Added to the transaction that writes a configuration, so that the stamp changes. Despite its name,
+# `released` takes any unconditional operation.
 STAMP_WRITE: Final = ReservationSet(released=(Put(STAMP_KEY, b""),))
 
 
@@ -82,10 +82,7 @@ class ConfigurationSnapshot:
 
 
 class ConfigurationCache:
-    """Holds the newest snapshot that this master has read, for all writes of API objects on this master.
-
-    `store` is the etcd-like key-value store, in a wrapper that puts a deadline on each call.
-    """
+    """Holds the newest snapshot that this master has read, for all writes of API objects on this master."""
 
     def __init__(
         self, store: GuardedStore, decoder: ObjectDecoder, authorize: Authorize | None = None

@@ -1,9 +1,8 @@
 """The interface of admission plugins (`Plugin`), and the write request that they see (`Request`).
 
-`writes/chain.py`, which takes each write through its steps, calls each plugin's `mutate` before validation,
-`admit` after it, and `after_commit` once the object is stored. This module also has the helpers that move
-CPU-heavy steps on large objects into a thread. A "pure" step is a function that does no I/O and touches no
-shared state.
+A plugin's `mutate` runs before validation, `admit` after it, and `after_commit` once the object is stored.
+This module also has the helpers that move CPU-heavy steps on large objects into a thread. A "pure" step is a
+function that does no I/O and touches no shared state.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -83,7 +82,6 @@ class Request(Generic[ObjectT_co]):
     # "binding" or "eviction". "allocation" marks the internal write that assigns cluster IPs or pod CIDRs.
     subresource: str = ""
     dry_run: bool = False
-    # Who makes the write, whether it is validated exactly as in Kubernetes (`strict`), and where warnings go.
     write_options: WriteOptions = DEFAULT_OPTIONS
     # None unless this is a delete with options.
     delete_options: meta.DeleteOptions | None = None
@@ -95,8 +93,8 @@ class Request(Generic[ObjectT_co]):
     # Whether the write removes the object from the store. A delete may only mark the object as terminating,
     # and an update removes it if it drops the last finalizer. The value is valid from `Plugin.admit` on.
     removes: bool = False
-    # Conditions, like etcd's Compare, that the other objects which admission has read are still unchanged.
-    # The commit fails unless all hold. They are indexed by the store key (or key prefix) that was read.
+    # Conditions that the other objects which admission has read are still unchanged. The commit fails unless
+    # all hold. They are indexed by the store key (or key prefix) that was read.
     preconditions: dict[bytes, Sequence[Compare]] = field(default_factory=dict)
     # Whether to skip admission webhooks and admission policies, usually because they have already run. For
     # example, they have checked the Eviction object of an eviction, so the deletion of its pod skips them.
@@ -150,7 +148,7 @@ class Request(Generic[ObjectT_co]):
         return error
 
     def refuse_if_strict(self, why: str) -> None:
-        """Reports a problem that Kubernetes refuses, but that the earlier release Orchestra 0.4.0 accepted.
+        """Reports a problem that Kubernetes refuses, but that Orchestra 0.4.0 accepted.
 
         Writes through the REST API, and writes of custom objects through Orchestra's own gRPC API, are
         strict, and fail with Forbidden. Other gRPC writes and those of Orchestra's controllers succeed, so

@@ -1,19 +1,13 @@
 """Evaluates the CEL expressions of webhooks and admission policies for a request, without blocking the loop.
 
-`webhooks/dispatching.py` uses it for match conditions, and `policy/evaluation.py` for validations. An
-evaluation first runs on the event loop with the cost budget QUICK_COST, which lasts about ten milliseconds,
-and is repeated in a thread if it exceeds that.
+An evaluation first runs on the event loop with the cost budget QUICK_COST, which lasts about ten
+milliseconds, and is repeated in a thread if it exceeds that.
 
 CEL evaluation is synchronous, but the variable `authorizer` needs an asynchronous authorization check. So an
 evaluation is aborted when it needs a decision that is not known yet, and is repeated once that is known.
 
-A "form" (class `Resource`) is a kind in one API version, such as Deployment in apps/v1. A webhook or policy
-may ask for another version than the client used. The parameter `form` is the version that it asks for, and
-its expressions see the objects converted to that. "Programs" are its compiled expressions.
-
-`Attributes` describes the request. `attributes.form` is the form that the client used, and `author` is the
-user who makes the request. `snapshot` is an immutable view of all webhook configurations and admission
-policies, which requests share until one of those changes.
+The parameter `form` is the API version that a webhook or policy asks for, and its expressions see the objects
+converted to that. "Programs" are its compiled expressions.
 """
 
 import asyncio
@@ -53,7 +47,6 @@ async def conditions_hold(conditions: Sequence[Any], attributes: Attributes, for
     Raises: ApiError if the objects cannot be converted.
     """
     texts = condition_texts(conditions)
-    # `memoized` calls `_new_program_cache` once for each snapshot, and afterwards returns the same cache.
     programs_by_texts = attributes.snapshot.memoized(_new_program_cache)
     if texts not in programs_by_texts:
         programs_by_texts[texts] = await compile_programs(texts)
@@ -71,7 +64,6 @@ def _new_program_cache(snapshot: ConfigurationSnapshot) -> dict[ExpressionTexts,
 
 async def compile_programs(source: ExpressionTexts) -> AdmissionPrograms:
     """Compiles the expressions of a policy or a webhook in a thread."""
-    # Calls with the same `queue_name` run one at a time.
     return await compute_in_thread(partial(compile_cached, source), queue_name="compiling")
 
 
@@ -112,7 +104,6 @@ class Expressions:
             except _AuthorizationNeeded as needed:
                 authorize = self._attributes.snapshot.authorize
                 access_check = needed.args[0]
-                # `authorize` is the server's authorizer. It is None if the server allows everything.
                 self._decisions[access_check] = (
                     AccessDecision(allowed=True)
                     if authorize is None
@@ -148,14 +139,12 @@ class Expressions:
 
     async def _namespace(self) -> Json | None:
         attributes = self._attributes
-        # `form.stored` is the kind itself, without a version. A request about a Namespace has no
-        # `namespaceObject`.
+        # A request about a Namespace has no `namespaceObject`.
         if attributes.form.stored is NAMESPACE:
             return None
         namespace = await attributes.namespace_object()
         if namespace is None:
             return None
-        # This is the namespace as JSON, as the REST API serves it.
         document = document_of(Resource(NAMESPACE), namespace)
         for field in _HIDDEN_NAMESPACE_FIELDS:
             document["metadata"].pop(field, None)

@@ -2,10 +2,7 @@
 
 The cache needs no watch. Each use of an entry adds a precondition to the write request: a comparison that
 holds while the entry is current. The write's transaction checks it. If it fails, the writer calls `forget`
-and retries. So admission nearly never reads the store, and yet no API server acts on an outdated entry.
-
-The store has etcd's data model: `Compare`, `Range` and `KeyValue` correspond to etcd's messages, and the
-target MOD is a key's mod_revision. `GuardedStore` is the store's client, which puts a deadline on each call.
+and retries. So admission nearly never reads the store, and yet no master acts on an outdated entry.
 """
 
 import asyncio

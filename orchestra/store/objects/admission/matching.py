@@ -1,11 +1,7 @@
 """Matches a request against the rules and selectors of a webhook, an admission policy or a policy binding.
 
-The API may serve one kind in several groups or versions, such as autoscaling/v1 and autoscaling/v2. Each of
-these is a "form" of the kind, described by a `Resource`. With `matchPolicy: Equivalent`, a rule that names
-one form also matches requests for the others.
-
-`Attributes` describes the request, like Kubernetes' admission.Attributes. A selector's `everything` is true
-if the selector is empty, and so matches every object.
+With `matchPolicy: Equivalent`, a rule that names one form of a kind, such as autoscaling/v1, also matches
+requests for the others.
 """
 
 from collections.abc import Iterable, Sequence
@@ -54,7 +50,6 @@ class MatchRule:
         )
 
     def matches_name(self, name: str) -> bool:
-        """Returns whether the rule matches an object of this name."""
         return not self._names or name in self._names
 
 
@@ -90,10 +85,9 @@ class MatchSelectors:
 
     async def matches(self, attributes: Attributes) -> bool:
         """Returns whether both selectors match. Raises: NotFound if the namespace is needed and missing."""
-        # `attributes.labels` has the label maps of the new and of the old object. One match is enough.
         if not self.objects.everything and not any(map(self.objects.matches, attributes.labels)):
             return False
-        # `form.stored` is the kind that the form belongs to. A Namespace is matched by its own labels.
+        # A Namespace is matched by its own labels.
         is_namespace = attributes.form.stored is NAMESPACE
         if self.namespaces.everything or not (is_namespace or attributes.namespace):
             return True

@@ -1,22 +1,11 @@
 """Connects the "reviewers", which are admission webhooks and admission policies, to the write chain.
 
-The write chain (`writes/chain.py`) takes each write through defaulting, admission, validation and the commit.
-It calls `ReviewDispatcher.begin`, and gets a `WriteReview` if a reviewer matches. Requests whose object is
-not stored, such as a Binding or an exec, use `ReviewDispatcher.review_subresource`.
+A write gets a `WriteReview` from `ReviewDispatcher.begin` if a reviewer matches. Requests whose object is not
+stored, such as a Binding or an exec, use `ReviewDispatcher.review_subresource`.
 
 The order is that of Kubernetes. The built-in plugins mutate, then the reviewers, and then both once more if a
 reviewer has changed the object. After validation the built-in plugins check the object, then the reviewers,
 and quotas come last.
-
-A "form" (a `Resource`) is a kind in one API version. `write_options.view` is the form that the client has
-used, such as HorizontalPodAutoscaler in autoscaling/v1, or None for the version in which the kind is stored.
-
-Admission reads objects from caches, which may be outdated. So `request.preconditions` maps the store key of
-each object that was read to comparisons (like etcd's Compare), which make the write's transaction fail if
-that object has changed. All webhook and policy configurations are covered by one key, STAMP_KEY, because each
-write of a configuration also writes that key.
-
-The store keeps metadata.managedFields in a compressed encoding, which is called "packed".
 """
 
 import asyncio
@@ -186,12 +175,11 @@ class WriteReview:
                 not request.subresource
                 and metadata.managedFields != with_expanded_fields(shown).metadata.managedFields
             ):
-                # This packs the webhook's managedFields. If they are invalid, it keeps the earlier ones.
+                # If the webhook's managedFields are invalid, the earlier ones are kept.
                 request.packed_managed_fields = recording.pack_from_webhook(
                     metadata, request.packed_managed_fields or b""
                 )
             request.obj = obj
-            # Sets the object's defaults again, because the patch may have added or removed fields.
             request.default_again()
         self._expose_object(request.packed_managed_fields)
 
@@ -199,7 +187,6 @@ class WriteReview:
         """Checks the preconditions before a webhook is called, each once. Raises: PreconditionsOutdated."""
         preconditions = self._request.preconditions
         unchecked = [each for key in preconditions.keys() - self._checked for each in preconditions[key]]
-        # `store.holds` evaluates the comparisons now, without writing.
         if not self._request.dry_run and not await self._configurations.store.holds(unchecked):
             raise PreconditionsOutdated
         # The cached configurations were up to date at this moment, while the write was already in progress. A
@@ -211,8 +198,7 @@ class WriteReview:
 class ReviewDispatcher:
     """Finds the reviewers for each request to one ObjectStore.
 
-    `author` returns the current request's `Author`: its user, and settings such as a time limit for webhooks.
-    `convert` converts objects to another form, and `lookups` caches the other objects that admission reads.
+    `author` returns the current request's `Author`.
     """
 
     def __init__(
@@ -241,13 +227,9 @@ class ReviewDispatcher:
         if kind in CONFIGURATION_KINDS:
             # Reviewers never see writes of their own configurations, so a broken one can always be removed.
             if not request.subresource:
-                # `reservations` holds the transaction's extra operations. STAMP_WRITE is a Put of STAMP_KEY.
                 request.reservations += STAMP_WRITE
             return None
-        # These comparisons fail if STAMP_KEY has been written since the configurations were cached.
         request.preconditions[STAMP_KEY] = snapshot.comparisons
-        # `is_reviewed` is set if reviewers must skip this write. For example, they review the Eviction object
-        # of an eviction, and then skip the resulting deletion of the pod.
         if snapshot.is_empty or request.is_reviewed:
             return None
         author = self._author()
@@ -273,7 +255,6 @@ class ReviewDispatcher:
             return None
         if request.subresource == "scale":
             attributes.subresource_type = _SCALE
-            # `existing` is `request.old`, asserted not to be None.
             attributes.old = scaling.scale_of(request.existing, request.write_options.view)
         _set_options(attributes, request.write_options, request.dry_run, request.delete_options)
         return WriteReview(request, attributes, matching, self.configurations)
@@ -358,7 +339,6 @@ class ReviewDispatcher:
         lookup_request: LookupRequest,
     ) -> Attributes:
         snapshot = self.configurations.current
-        # If it is set, this limits the total time of all webhooks for one write.
         budget_seconds = author.webhook_budget_seconds
         deadline = math.inf if budget_seconds is None else asyncio.get_running_loop().time() + budget_seconds
         return Attributes(
@@ -380,11 +360,7 @@ class ReviewDispatcher:
 def _set_options(
     attributes: Attributes, write_options: WriteOptions, dry_run: bool, options: "meta.DeleteOptions | None"
 ) -> None:
-    """Copies a request's options into its attributes. `options` are the DeleteOptions of a delete.
-
-    `write_options.parameters` has the query parameters fieldManager and fieldValidation, and
-    `write_options.warn` sends a warning to the client. `served_json` converts a protobuf message to JSON.
-    """
+    """Copies a request's options into its attributes. `options` are the DeleteOptions of a delete."""
     attributes.dry_run = dry_run
     attributes.warn = write_options.warn
     if attributes.operation != CONNECT:

@@ -1,15 +1,8 @@
-"""Allocates cluster IPs to Services, for the admission plugin that runs when a Service is written.
+"""Allocates cluster IPs to Services.
 
-Each allocated address is recorded as an IPAddress object. The allocator writes nothing itself. It returns a
-`ReservationSet`: the IPAddress objects to create (`acquired`) and the operations that delete others
-(`released`). The caller commits these in the transaction that writes the Service.
-
-Addresses come from the ServiceCIDRs. In Orchestra, the one named `kubernetes` (the constant KUBERNETES) also
-has annotations with the cluster's other ranges, such as the pod CIDRs; `ranges_of` reads them. A Service
-"holds" an address that is allocated to it already, and so needs no new reservation.
-
-A `GuardedStore` is the etcd-like key-value store, with a deadline on each call. A kind's `prefix` begins the
-keys of all its objects there.
+Each allocated address is recorded as an IPAddress object, which the transaction that writes the Service
+creates or deletes. Addresses come from the ServiceCIDRs. A Service "holds" an address that is allocated to it
+already, and so needs no new reservation.
 """
 
 import random
@@ -105,13 +98,12 @@ class ClusterIpAllocator:
     ) -> ReservationSet:
         """Sets the IP families and addresses of `new` in place. Returns the reservations to commit.
 
-        With `strict`, which the REST API sets, it refuses a requested address outside of the service ranges,
-        as Kubernetes does. Orchestra's own gRPC API does not set it, and so accepts such an address.
-        Raises: Invalid; Forbidden when all addresses are taken.
+        With `strict`, it refuses a requested address outside of the service ranges, as Kubernetes does.
+        Orchestra's own gRPC API does not set it, and so accepts such an address. Raises: Invalid; Forbidden
+        when all addresses are taken.
         """
         if old is not None and _allocation_fields(new.spec) == _allocation_fields(old.spec):
             return NO_RESERVATIONS
-        # `addresses_of` returns a Service's cluster IPs. A headless Service has none.
         held = rules.addresses_of(old)
         acquired = []
         cidrs = {} if new.spec.type == "ExternalName" else await service_cidrs(self._store, self._decoder)
@@ -119,15 +111,12 @@ class ClusterIpAllocator:
             ranges = ranges_of(cidrs[KUBERNETES])
             networks = service_networks(cidrs.values())
             errors = FieldErrors()
-            # This fills in spec.ipFamilies and spec.ipFamilyPolicy, and reports families without a range.
             rules.set_families(errors, new, networks)
             for index, address in enumerate(rules.addresses_of(new)):
                 if address in held:
                     continue
                 hint = f"leave it out, or use an address of {comma_separated(networks)}"
-                # Some addresses are never allowed, such as loopback addresses and those in a pod range.
                 if why := rules.why_address_forbidden(new, address, ranges):
-                    # `address_path` is the address's field: spec.clusterIP, or spec.clusterIPs[1].
                     errors.invalid(address_path(index), address, f"{why}: {hint}")
                 elif strict and not any(ip_address(address) in each for each in networks):
                     why = f"failed to allocate IP {address}: {_OUT_OF_RANGE_MESSAGE}: {hint}"
@@ -159,7 +148,6 @@ class ClusterIpAllocator:
                 held.append(address)
             if address in held or (kv is None and not rules.why_address_forbidden(service, address, ranges)):
                 kept.append(address)
-        # HEADLESS is the value "None".
         if spec.clusterIP != HEADLESS:
             spec.ClearField("clusterIP")
             spec.clusterIPs[:] = kept
@@ -197,7 +185,6 @@ class ClusterIpAllocator:
         del spec.clusterIPs[:]
         for index, family in enumerate(spec.ipFamilies):
             fitting = [each for each in networks if f"IPv{each.version}" == family]
-            # `api_address` is the cluster IP of the Service `kubernetes`.
             address = requested.get(family) or await self._pick_free_address(
                 service, fitting, str(ranges.api_address)
             )
@@ -247,7 +234,6 @@ class ClusterIpAllocator:
     def _already_allocated_error(self, service: core.Service, index: int, kv: KeyValue) -> Invalid:
         record = self._decoder.decode(IP_ADDRESS, kv)
         address = record.metadata.name
-        # This is the IPAddress's spec.parentRef, as in `services/default/web`.
         holder = parent_text(record)
         why = f'Invalid value: "{address}": provided IP is already allocated (by {holder})'
         return invalid(SERVICE.kind, service.metadata.name, [Violation(address_path(index), why)])

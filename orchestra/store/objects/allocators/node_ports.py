@@ -1,13 +1,9 @@
-"""Allocates node ports to Services, for the admission plugin `ServiceAllocation`.
+"""Allocates node ports to Services.
 
-An allocated port is a key, `/registry/ranges/nodeports/<port>`, in the cluster's key-value store, which has
-etcd's operations. Its value names the Service. The allocator writes nothing itself. It returns a
-`ReservationSet`: the keys to create for new ports, and the operations that delete the keys of released ports.
-Both become part of the transaction that writes the Service.
-
-A `Reservation` is one key to create, with its value. If the key exists already, the transaction fails. For a
-port that the user has chosen, the reservation also has a function that builds the error for that case. For a
-port that was picked at random it has none, and the write is retried with another port.
+An allocated port is a key, `/registry/ranges/nodeports/<port>`, whose value names the Service. The
+transaction that writes the Service creates the key, and fails if it exists already. For a port that the user
+has chosen, the user then gets an error. For a port that was picked at random, the write is retried with
+another port.
 """
 
 import random
@@ -42,7 +38,6 @@ _WITH_NODE_PORTS = ("NodePort", "LoadBalancer")
 
 
 def port_key(port: int) -> bytes:
-    """Returns the store key that records the allocation of a node port."""
     return PREFIX + b"%d" % port
 
 
@@ -56,7 +51,6 @@ def _node_ports_of(service: core.Service | None) -> dict[int, str]:
     found: dict[int, str] = {}
     for index, port in enumerate(service.spec.ports):
         found.setdefault(port.nodePort, f"spec.ports[{index}].nodePort")
-    # A LoadBalancer with externalTrafficPolicy: Local also has a node port for health checks.
     if has_health_check(service.spec):
         found.setdefault(service.spec.healthCheckNodePort, "spec.healthCheckNodePort")
     # 0 stands for a field without a node port.
@@ -103,7 +97,7 @@ def release_node_ports(old: core.Service, new: core.Service | None = None) -> li
 
 
 class NodePortAllocator:
-    """Allocates node ports. `store` is the key-value store, wrapped so that each call has a deadline."""
+    """Allocates node ports."""
 
     def __init__(self, store: GuardedStore, rng: random.Random) -> None:
         self._store = store

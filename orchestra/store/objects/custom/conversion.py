@@ -1,14 +1,7 @@
 """Converts custom objects between the versions of their CustomResourceDefinition, by webhook if it has one.
 
-`reading.py` converts stored objects to the version that a client asks for, and `operations.py` converts
-written objects to the storage version. A `CustomVersion` represents one version of a CustomResourceDefinition
-(its `definition`) with that version's schema.
-
 An object's `schemaHash` names the schema by which it was last pruned and defaulted. If that is the version's
 current schema, those steps are skipped.
-
-`run_in_thread_if_long(is_long, function)` calls a function in a thread if `is_long`, and otherwise on the
-event loop.
 """
 
 import asyncio
@@ -41,7 +34,7 @@ _GROWTH_BYTES: Final = 3 << 20
 
 
 class Converter:
-    """Converts the custom objects of one ObjectStore. `remote` sends the HTTP requests to the webhooks."""
+    """Converts the custom objects of one ObjectStore."""
 
     def __init__(self, remote: ExtensionClient, new_uid: Callable[[], str]) -> None:
         self._remote = remote
@@ -95,7 +88,6 @@ class Converter:
     ) -> "list[custom.CustomObject]":
         """Calls the conversion webhook to convert objects to the version `target`. Raises: InternalError."""
         webhook = target.definition.webhook
-        # `review.request` encodes the body to send, and `review.converted` extracts the response's objects.
         review = ConversionReview(
             webhook.conversionReviewVersions, self._new_uid(), objects, target.api_version
         )
@@ -103,8 +95,6 @@ class Converter:
             body = await run_in_thread_if_long(
                 sum(obj.ByteSize() for obj in objects) > OFFLOAD_THRESHOLD_BYTES, review.request
             )
-            # The context variable `AUTHOR` says who makes the request. If that is a controller, `waiting()`
-            # tells it that one of its workers is blocked, so that it can start an extra one.
             with AUTHOR.get().waiting():
                 response_body = await self._remote.post(
                     webhook.clientConfig, body, seconds=WEBHOOK_SECONDS, limit=2 * len(body) + _GROWTH_BYTES
@@ -136,7 +126,6 @@ def _needs_thread(pairs: "Sequence[tuple[CustomVersion, custom.CustomObject]]") 
     Each object is paired with the version by which it is pruned, which need not be the target version.
     """
     size = sum(obj.ByteSize() for _, obj in pairs)
-    # A version is slow to load while its schema is large and has not been compiled yet.
     return size > OFFLOAD_THRESHOLD_BYTES or any(version.is_slow_to_load for version, _ in pairs)
 
 
@@ -146,7 +135,6 @@ def _prune_and_default(
     """Prunes and defaults each object by the schema of the version that it is paired with."""
     results = []
     for version, obj in pairs:
-        # `adopt` overwrites an object's apiVersion and kind, without converting its content.
         relabeled = obj if obj.apiVersion == version.api_version else version.adopt(copy_of(obj))
         pruned_and_defaulted = version.read(relabeled)
         results.append(pruned_and_defaulted)

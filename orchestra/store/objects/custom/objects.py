@@ -1,8 +1,4 @@
-"""Bundles everything that an ObjectStore, the API server's storage layer, needs for custom objects.
-
-Custom objects are those whose kind a CustomResourceDefinition defines. The ObjectStore imports this module
-only when it first needs it.
-"""
+"""Bundles everything that an ObjectStore needs for custom objects."""
 
 from collections.abc import Callable
 
@@ -18,9 +14,7 @@ from orchestra.store.objects.writes.chain import FieldManagers
 class CustomObjects:
     """The version converter for custom objects, and the reader and the writer that use it.
 
-    `kinds` has the kinds that the cluster knows, and `decoder` parses stored objects. `managers` records
-    metadata.managedFields. `remote` calls conversion webhooks, and `new_uid` generates the uid of each
-    ConversionReview.
+    `new_uid` generates the uid of each ConversionReview.
     """
 
     def __init__(

@@ -1,21 +1,12 @@
 """The write requests that create and update custom objects.
 
-`writing.py` builds these requests, and `writes/chain.py` calls their methods. The attribute `form` is the CRD
-version that the request uses, such as v1beta1. An object goes through defaulting, admission and validation in
-that version. In `commit`, the `converter` converts it to the storage version, if necessary through the
-conversion webhook.
+The attribute `form` is the CRD version that the request uses, such as v1beta1. An object goes through
+defaulting, admission and validation in that version. In `commit`, the `converter` converts it to the storage
+version, if necessary through the conversion webhook.
 
 A custom object has typed metadata, and keeps all its other fields as JSON in `content`. To "settle" the
 content is to prune it and set its defaults by the version's schema. An object's `schemaHash` is the hash of
 the schema by which it was settled, or 0 if it is not known to be settled.
-
-A client's write through the REST or gRPC API is "strict": it gets exactly Kubernetes' checks. The writes of
-Orchestra's own controllers are not strict, and skip some of them.
-
-The base classes supply `obj` (the object to store), `old` (the object before an update), `existing` (`old`,
-where that cannot be None), `is_large` (whether `obj` or `old` is so large that it is processed in a thread),
-and `removes` (whether the write deletes the object, because it drops the last finalizer). After the mutating
-admission, `prepare` turns `obj` into its final form, and returns False if the write would change nothing.
 """
 
 from collections.abc import Callable
@@ -75,18 +66,13 @@ class _CustomWrite(WriteRequest[CustomObject]):
 
     def set_defaults(self) -> None:
         obj = self.obj
-        # Clears the namespace if the kind is cluster-scoped.
         self._drop_misplaced_namespace()
         if self.is_verbatim:
             return
-        # Sets the object's apiVersion and kind to those of the request.
         self.form.adopt(obj)
-        # Removes duplicate ownerReferences from a strict write.
         self._drop_repeated_owners()
         if obj.content == self._settled:
             return
-        # `normalize` settles the content, and returns the problems that it has found. The reason UNKNOWN
-        # means a field that the schema does not have.
         for each in self.form.normalize(obj):
             if each.reason != UNKNOWN:
                 raise BadRequest(f'{self.form.singular} "{self.name}": {each.violation()}')
@@ -105,22 +91,18 @@ class _CustomWrite(WriteRequest[CustomObject]):
             return []
         warnings: list[str] = []
         is_status = self.subresource == "status"
-        # Validates the object by the rules of its CRD version.
         found = rules.violations(self.form, self.obj, self.old, status_only=is_status, warnings=warnings)
         for each in warnings:
             self.write_options.warn(each)
         return found
 
     def warnings(self) -> list[Violation]:
-        # The client is warned about each new finalizer whose name lacks a slash.
         return rules.finalizer_warnings(self.obj, self.old)
 
     async def commit(self, committer: Committer, kv: KeyValue | None) -> Written | WriteConflict:
         """Commits the object in the storage version, and returns it as a read would.
 
-        `kv` is the store's entry that is replaced, or None for a create. The `committer` runs the
-        transaction. `Written` wraps the object for the response, and a `WriteConflict` means that the attempt
-        must be repeated.
+        `kv` is the store's entry that is replaced, or None for a create.
         """
         if self.is_verbatim or self.removes:
             return await committer.commit(self, kv)
@@ -141,9 +123,7 @@ class _CustomWrite(WriteRequest[CustomObject]):
         obj = self.obj
         obj.schemaHash = self.form.schema_hash if obj.content == self._settled else 0
         [obj] = await self.converter.converted([obj], storage)
-        # `is_slow_to_load` means that the version has a large schema that is not compiled yet.
         is_long = estimate_work_bytes(obj.content) > OFFLOAD_THRESHOLD_BYTES or storage.is_slow_to_load
-        # `read` returns a settled copy, or `obj` itself if its `schemaHash` shows that it is settled already.
         as_read: CustomObject = await run_in_thread_if_long(
             is_long and not obj.schemaHash, lambda: storage.read(obj)
         )
@@ -175,8 +155,7 @@ class CustomCreate(_CustomWrite, CreateWrite[CustomObject]):
         # A webhook may have changed the object.
         self.set_defaults()
         if self.form.has_status:
-            # With a status subresource, a create cannot set the status. `with_status_of` gives the first
-            # content the status of the second, so this removes it.
+            # With a status subresource, a create cannot set the status.
             self.obj.content = rules.with_status_of(self.obj.content, b"")
         return CreateWrite.prepare(self, now_ns)
 
@@ -203,12 +182,9 @@ class CustomUpdate(_CustomWrite, UpdateWrite[CustomObject]):
         wanted = self.obj
         old = self.old
         if self.write_options.strict:
-            # Rejects changes to metadata that only the server may make. `_strategy_subresource` is the
-            # subresource, except that "scale" becomes "", an update of the object itself.
             strict.check_update(wanted, old, self._strategy_subresource)
         if self.subresource == "status":
             given = wanted.metadata
-            # Raises Conflict if the request names another uid or resourceVersion than `old` has.
             lifecycle.check_same_object(self.kind, old.metadata, given.uid, given.resourceVersion)
             self.obj = copy_of(old)
             self.obj.content = rules.with_status_of(old.content, wanted.content)
@@ -218,8 +194,6 @@ class CustomUpdate(_CustomWrite, UpdateWrite[CustomObject]):
             # A different `schemaHash` must not count as a change. `_convert` sets the hash that is stored.
             wanted.schemaHash = old.schemaHash
             self.obj = lifecycle.prepare_update(wanted, old, subresource="", now_ns=now_ns)
-        # Stores the new managedFields, which are encoded as bytes (a "pack"), in the metadata of `obj`. If
-        # the write would change only their timestamps, `obj` gets the managedFields of `old` instead.
         recording.attach_pack(self.obj, old, self.packed_managed_fields or b"")
         self.removes = lifecycle.is_ready_for_removal(self.obj)
         return not _is_same(self.obj, old) or (not self.is_verbatim and self._is_outdated)

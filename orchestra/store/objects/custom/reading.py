@@ -1,16 +1,7 @@
 """Lists and watches custom objects in the version that the client asks for.
 
-`ObjectStore` calls this module. A `CustomVersion` is one API version of a custom resource, such as v1beta1.
 Objects are converted to the requested version before a field selector is applied to their content, because
-each version declares its own selectableFields.
-
-`version.can_serve_unchanged(value)` tells whether stored bytes are already in that version, pruned and
-defaulted. Such objects are sent without being parsed. Despite its name, `version.stored` is not the storage
-version but the `Kind`: the description of the custom resource that all its versions share. A *served* object
-has been converted to the requested version. The *content* of an object is all its fields except the metadata.
-
-`Converter` converts objects between versions, if necessary through a webhook. A `KeyValue` is an entry of the
-key-value store. Its `value`, like that of a watch event, is the object's stored bytes.
+each version declares its own selectableFields. A *served* object has been converted to the requested version.
 """
 
 import asyncio
@@ -55,8 +46,6 @@ class CustomReader:
         Raises: BadRequest.
         """
         metadata_selector, content_selector = selection.split(version, fields)
-        # `everything` is true for an empty selector. The Filter first applies the selectors for metadata,
-        # and then lists only those of the matching objects that `refine` returns.
         filter_by_content = partial(self._filter_by_content, version, content_selector)
         refine = None if content_selector.everything else filter_by_content
         return Filter(version.stored, namespace, labels, metadata_selector, refine)
@@ -76,7 +65,6 @@ class CustomReader:
         Raises: InternalError.
         """
         if all(version.can_serve_unchanged(kv.value) for kv in kvs):
-            # This sequence builds each object's bytes only when they are accessed.
             return LazilyEncoded(version.stored, kvs)
         served: list[KeyValue] = []
         for batch in _batches(kvs):
@@ -113,11 +101,10 @@ class ConvertingWatch(ObjectWatch[Any]):
     """A watch whose events are converted to one version. Iterating raises InternalError if that fails.
 
     All watchers share the same event objects. Each event has a dictionary, `versions`, that caches its
-    converted copies. Its key is `version.serial`, a number that identifies the CustomVersion. `with_object`
-    makes such a copy: it replaces an event's type and the bytes of its object.
+    converted copies. Its key is `version.serial`, a number that identifies the CustomVersion.
 
-    `store` is the key-value store, wrapped so that each call has a deadline. `initial` says whether to begin
-    with events for the existing objects. If it is None, the watch does so when `revision` is 0.
+    `initial` says whether to begin with events for the existing objects. If it is None, the watch does so
+    when `revision` is 0.
     """
 
     def __init__(
@@ -189,7 +176,6 @@ class ConvertingWatch(ObjectWatch[Any]):
 
         An object that begins to match is ADDED, and an object that stops matching is DELETED.
         """
-        # `previous` is the object before the change, or None if that revision has been compacted.
         earlier = [each.previous if each.type == "MODIFIED" else None for each in events]
         converted = iter(
             await self._converter.served([obj for obj in earlier if obj is not None], self._version)

@@ -1,20 +1,8 @@
 """Builds the write requests for custom objects: chooses their version, and computes their managed fields.
 
-The write verbs in `verbs/`, such as patch and apply, call `CustomWriter` for every kind that is not built in.
-A `CustomVersion` is one API version of a CustomResourceDefinition (CRD), such as example.com/v1. Both `view`
-(in the write options) and `form` (everywhere else) hold the CustomVersion in which a request is made.
-
-A `WriteScope` is the context in which managed fields are recorded: the field manager, the version, a lookup
-of the other versions (`form_of`), the subresource and the time. The store keeps managed fields in a
-compressed encoding, which is called "packed". A custom object's `content` is the JSON of all its fields
-except apiVersion, kind and metadata.
-
 Each entry of managedFields lists field paths in the API version that its manager used. Updating the entries
 may therefore call the conversion webhook, which must be awaited. So it happens here, and not in
 `writes/chain.py`, which records the managed fields of built-in kinds synchronously.
-
-`run_in_thread_if_long` and a request's `run_pure_step` call a function, in a thread if it may be slow. That
-is the case for a large object, and for a version whose large schema is not compiled yet (`is_slow_to_load`).
 """
 
 from collections.abc import Callable
@@ -45,10 +33,7 @@ T = TypeVar("T")
 
 
 class CustomWriter:
-    """Builds the write requests for custom objects.
-
-    `kinds` has the current CRDs. Of `scope_factory`, only the method `scope` is used, to create WriteScopes.
-    """
+    """Builds the write requests for custom objects."""
 
     def __init__(self, kinds: Registry, converter: Converter, scope_factory: FieldManagers) -> None:
         self._kinds = kinds
@@ -83,7 +68,6 @@ class CustomWriter:
         """Turns a plain CreateWrite into a CustomCreate, in the version that its write options name."""
         write_options = self.with_current_version(generic.kind, generic.write_options)
         form = cast("CustomVersion", write_options.view)
-        # `with_version` sets the request's attributes `form` and `converter`, and returns the same request.
         request: CustomCreate = CustomCreate(
             generic.kind,
             generic.obj,
@@ -126,13 +110,11 @@ class CustomWriter:
                 f'{kind.resource} have no subresource "{subresource}"', kind=kind.resource, name=name
             )
         if not is_unconverted:
-            # This prunes and defaults the stored object, and converts it to the request's version.
             [old] = await self._converter.served([stored], form)
         scope = self._scope_factory.scope(kind, subresource, write_options)
         if is_unconverted:
             new, packed_fields = make(scope, write_options, old)
         else:
-            # `weight_of` estimates the work on an object, in bytes.
             is_long = weight_of(old) > OFFLOAD_THRESHOLD_BYTES or size > OFFLOAD_THRESHOLD_BYTES
             new, packed_fields = await self.run_with_conversions(
                 scope, is_long, lambda scope: make(scope, write_options, old)
@@ -156,7 +138,6 @@ class CustomWriter:
         new = request.obj
         old = request.old
         scope = self._scope_factory.scope(request.kind, request.subresource, request.write_options)
-        # Computes the packed managed fields that the object has after this write.
         pack = partial(recording.pack_after_write, new=new, old=old)
         if old is not None and new.content != old.content and request.form.definition.webhook:
             # A failure of the webhook (InternalError) must not fail the write. The managed fields are then
@@ -203,8 +184,7 @@ class _CachedConversions(CustomVersionForm):
 
     If the result is not in the cache, `from_stored` raises `_ConversionNeeded`.
 
-    It offers what the recording of managed fields needs of a version. `message` is the protobuf class of the
-    objects, `layout` the schema by which they are merged, and `replicas_path` the field that a Scale sets.
+    It offers what the recording of managed fields needs of a version.
     """
 
     def __init__(
@@ -238,5 +218,5 @@ class _CachedConversions(CustomVersionForm):
 
     def to_stored(self, obj: Any) -> Any:
         # Like CustomVersion's `to_stored`, this does not convert to the storage version, so it needs no
-        # webhook. `adopt` only sets the object's apiVersion and kind to this version's.
+        # webhook.
         return self._form.adopt(obj)

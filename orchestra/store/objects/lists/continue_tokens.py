@@ -1,8 +1,8 @@
-"""Encodes and decodes the continue tokens of paginated lists, for `lister.py`.
+"""Encodes and decodes the continue tokens of paginated lists.
 
 A token is base64-encoded JSON with the key and the store's revision (the list's resourceVersion) at which the
-next page begins. A token expires when that revision is compacted. A token that Orchestra issues through the
-Kubernetes REST API also expires after TOKEN_SECONDS. One issued through its own gRPC API has no age limit.
+next page begins. A token expires when that revision is compacted. A token that is issued through the REST API
+also expires after TOKEN_SECONDS. One issued through the gRPC API has no age limit.
 """
 
 import base64

@@ -3,9 +3,6 @@
 Decoding is the main cost of a selector, so it is avoided in two ways. An object whose bytes lack a string
 that the selector requires cannot match. And `BulkFilter` evaluates the selector on "excerpts": the encoded
 object cut down to the fields that the selector reads.
-
-The store works like etcd. A `KeyValue` is one of its entries, whose `value` is an encoded object. A `Compare`
-is a precondition of a transaction. `kind.message` is the protobuf class of a kind.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -45,8 +42,8 @@ class Filter(Generic[ObjectT_co]):
     namespace: str = ""
     labels: Selector | None = None
     fields: FieldSelector | None = None
-    # A second filter for custom resources, which `lister.py` runs on the objects that this Filter selects. It
-    # applies the part of the field selector that is about the CRD's selectableFields.
+    # A second filter for custom resources, which runs on the objects that this Filter selects. It applies the
+    # part of the field selector that is about the CRD's selectableFields.
     refine: Callable[[Sequence[KeyValue]], Awaitable[Sequence[KeyValue]]] | None = None
     # Whether every object in the key range of `keys()` matches, so that none has to be decoded.
     everything: bool = field(init=False, compare=False)
@@ -56,7 +53,6 @@ class Filter(Generic[ObjectT_co]):
     def __post_init__(self) -> None:
         labels = self.labels
         fields = self.fields
-        # A selector's `everything` says whether it matches all objects.
         everything = (labels is None or labels.everything) and (fields is None or fields.everything)
         object.__setattr__(self, "everything", everything and self.refine is None)
         texts = (
@@ -70,7 +66,6 @@ class Filter(Generic[ObjectT_co]):
         if self.fields is not None:
             yield from self.fields.required_substrings(self.kind.message)
         if self.labels is not None:
-            # `exact` returns the labels for which the selector allows only one value.
             for key, value in self.labels.exact().items():
                 yield from (value, key)
 
@@ -90,7 +85,6 @@ class Filter(Generic[ObjectT_co]):
         name = self.exact("metadata.name")
         if name and (namespace or not kind.namespaced):
             return kind.key(namespace, name).encode(), b""
-        # `kind.prefix` is the start of the store's keys for all objects of the kind.
         prefix = (f"{kind.prefix}{namespace}/" if namespace else kind.prefix).encode()
         return prefix, prefix_end(prefix)
 
@@ -186,7 +180,6 @@ class BulkFilter:
         taken: list[KeyValue] = []
         for number, step in enumerate(_steps(kvs)):
             if number:
-                # Yield if building API responses has used up its time limit for this event loop iteration.
                 await yield_if_due(for_response=True)
             taken += self.selected(step)
             if 0 < limit <= len(taken):

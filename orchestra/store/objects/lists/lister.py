@@ -1,24 +1,5 @@
-"""Lists stored objects, with selectors and pagination. All pages of one list are read at the same revision.
-
-`ObjectStore.list` uses it, and so do quota admission, eviction and the deletion of collections.
-
-A `Filter` describes the objects to list. It has these members:
-
-- `keys` returns the start and the end of the range of store keys to read.
-- `everything` is true if every object in that range matches, so that no selector has to be evaluated.
-- `scope` is the only namespace that can match, or "".
-- `refine` is None, or a function that filters custom objects by a selector on their CRD's selectableFields.
-- `check` rejects a field selector with unknown fields.
-- `exact(field)` returns the value that the field selector requires of a field.
-
-A `BulkFilter` applies a Filter to many stored objects, and decodes almost none of them.
-
-A `ListPosition` is the content of a continue token: the list's key prefix, the next key, the revision to read
-at, and the time of the first page (`began`). The revision NEWEST (-1) means the store's current revision. A
-token is "aged", and so due to expire, once TOKEN_SECONDS (five minutes) have passed since `began`. A `began`
-of 0 turns this off.
-
-A `GuardedStore` wraps the key-value store (its attribute `unguarded`), and adds a deadline to each call.
+"""Lists stored objects, with selectors and pagination. All pages of one list are read at the same
+revision.
 """
 
 import asyncio
@@ -110,7 +91,6 @@ class LazilyEncoded(Sequence[bytes]):
 
     def __iter__(self) -> Iterator[bytes]:
         kind = self._kind
-        # `with_revision` returns the stored bytes with metadata.resourceVersion set.
         return (with_revision(kind, kv.key, kv.value, kv.mod_revision) for kv in self._kvs)
 
 
@@ -229,7 +209,6 @@ class ObjectLister:
         taken: list[KeyValue] = []
         start = position.start
         end = object_filter.keys()[1]
-        # A `Range` with the revision 0 reads at the newest revision.
         revision = max(position.revision, 0)
         bulk_filter = BulkFilter(object_filter, self._decoder)
         size = CHUNK_KEYS
@@ -315,14 +294,13 @@ class ObjectLister:
             kvs, _DECODE_BATCH_OBJECTS, lambda kv: len(kv.value), _DECODE_BATCH_BYTES
         ):
             if objects:
-                # Yields if building API responses has already taken too long in this event loop iteration.
                 await yield_if_due(for_response=True)
             objects.extend(decode(kind, kv) for kv in batch)
         return objects
 
 
 async def newest_revision(store: GuardedStore) -> int:
-    """Returns the revision of the newest write that any API server of the cluster has acknowledged."""
+    """Returns the revision of the newest write that any master has acknowledged."""
     # Any key would do: the response to every read has the store's current revision.
     return (await store.range(Range(_REVISION_KEY, count_only=True))).revision
 
@@ -345,6 +323,5 @@ async def wait_for_revision(store: GuardedStore, revision: int) -> None:
         f"Timeout: Too large resource version: {revision}, current: {newest}",
         violations=[Violation("", "Too large resource version", "ResourceVersionTooLarge")],
         retry_after_ms=1000,
-        # This tells the client that the request has had no effect.
         not_done=True,
     )

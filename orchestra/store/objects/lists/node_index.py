@@ -1,10 +1,7 @@
 """An index of the keys of pods by their node, so that listing one node's pods does not read all pods.
 
-`lister.py` uses it for lists with the field selector `spec.nodeName`. Programs that run as DaemonSets often
-list their own node's pods when they start. Without the index, that would read all pods once for each node.
-
-The key-value store is Orchestra's own, which has etcd's data model and calls, or an external etcd.
-`GuardedStore` wraps it to add a deadline to each call, and `as_api_errors` converts its errors to API errors.
+Programs that run as DaemonSets often list their own node's pods when they start. Without the index, that
+would read all pods once for each node.
 """
 
 import asyncio
@@ -110,7 +107,6 @@ class NodeIndex:
             return True
         with (
             as_api_errors(),
-            # GuardedStore has no `watch`, so this uses the key-value store that it wraps.
             self._store.unguarded.watch(*self._range, start_revision=self._revision + 1) as watch,
         ):
             while self._revision < revision:
@@ -123,8 +119,6 @@ class NodeIndex:
                     return False
                 self._partial_revision = max(self._partial_revision, batch.revision)
                 for event in batch.events:
-                    # Yields to the event loop once this loop iteration's time budget is spent. `for_response`
-                    # selects the budget for answering API calls, instead of that for background work.
                     await yield_if_due(for_response=True)
                     if event.type is EventType.DELETE:
                         self._remove(event.kv.key)

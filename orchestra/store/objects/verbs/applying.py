@@ -1,23 +1,8 @@
 """The two apply verbs of `ObjectStore`.
 
 `apply` has the semantics of client-side `kubectl apply`, a three-way merge with the last-applied annotation,
-but runs in the API server; Orchestra's gRPC API calls it. `server_apply` is Kubernetes' server-side apply,
-whose merge rules are in `orchestra.objects.ownership`. Both create the object if it does not exist.
-
-A `Resource` is a kind in one API version, such as Deployment in apps/v1. `write_options.view` is the Resource
-that the request addresses. A `WriteScope` has what is needed to record managed fields: the field manager, the
-Resource (as `form`), the subresource and the time. "Packed" managed fields are in the store's compressed
-encoding. A custom kind is one that a CustomResourceDefinition (CRD) defines.
-
-The base class `Writer` provides these helpers:
-
-- `_run_pure` runs a step without I/O, in a thread if `work_bytes`, the size of its input, is large.
-  `weight_of` estimates that size for an object.
-- `_with_custom_version` looks up the request's API version in a custom kind's CRD, and sets `view` to it.
-- `_custom.writer` builds the CreateWrite or UpdateWrite for a custom kind.
-- `_managers` records managed fields. Its `form_in_version` returns a kind's Resource for an apiVersion.
-- `_retrier` builds and commits a write, and repeats both after a conflict.
-- `_rewrite` reads an object, passes it to a function and stores the result. It also retries after a conflict.
+but runs in the master, for the gRPC API. `server_apply` is Kubernetes' server-side apply. Both create the
+object if it does not exist.
 """
 
 from contextlib import suppress
@@ -99,7 +84,6 @@ class ApplyingWriter(Writer):
                 )
             except NotFound:
                 with suppress(AlreadyExists):
-                    # `first_applied` returns a copy of `obj` with the last-applied annotation.
                     annotated = await self._run_pure(
                         kind, write_options, work_bytes, partial(patching.first_applied, obj, manifest)
                     )
@@ -153,7 +137,6 @@ class ApplyingWriter(Writer):
             if not kind.is_built_in:
                 # Called only for its check: it raises if the body is too large.
                 json_size(body, PATCH_BYTES_MAX)
-            # SCALE describes the kind Scale. The result is the body without its apiVersion and kind.
             return validate_configuration(SCALE if subresource == "scale" else scope.form, body)
 
         config = await self._run_pure(kind, write_options, work_bytes, parse_manifest)
@@ -228,12 +211,8 @@ def _merge_manifest(
         if view is not None:
             # For a custom kind, this rejects nulls that the schema does not allow.
             view.check_applied(new, config, scope.subresource)
-        # Orchestra can scale workloads of the SCALE_TO_ZERO_KINDS to zero while they are idle. Such a
-        # workload has the annotation ASLEEP, with the replicas that it gets back when traffic arrives for it.
-        # `waking_replicas` returns that number, or 0 for any other workload.
         if kind_of(new) in SCALE_TO_ZERO_KINDS and waking_replicas(new) and sets_zero_replicas(config):
             # The manifest asks for zero replicas explicitly, so traffic must not start the workload again.
-            # The value STAYS_DOWN is never stored: it makes a later step of the update remove the annotation.
             new.metadata.annotations[ASLEEP] = STAYS_DOWN
         return new, packed_managed_fields
     # Only an apply of a whole object can create one.
@@ -241,7 +220,6 @@ def _merge_manifest(
     scale, packed_managed_fields = recording.apply_to_scale(
         scope, old, scaling.scale_of(old, view), config, force=force
     )
-    # `current_replicas` is an optional precondition, like `kubectl scale --current-replicas`.
     new = scaling.with_scale(old, scale, current_replicas=None, version=view)
     new.metadata.name = scale.metadata.name
     new.metadata.namespace = scale.metadata.namespace

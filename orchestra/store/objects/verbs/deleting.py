@@ -1,4 +1,4 @@
-"""Helpers for the delete verbs in `writer.py`: dry runs, deleting a collection, and undecodable objects."""
+"""Helpers for the delete verbs: dry runs, deleting a collection, and undecodable objects."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -41,7 +41,6 @@ async def delete_matching(
     """
 
     async def delete_one(obj: ObjectT) -> None:
-        # This lets other tasks run if this iteration of the event loop has taken too long.
         await yield_if_due()
         await delete(obj.metadata.namespace, obj.metadata.name)
 
@@ -50,7 +49,6 @@ async def delete_matching(
     try:
         while True:
             page = await lister.page(object_filter, COLLECTION_PAGE_SIZE, after=after)
-            # `kvs` are the page's entries in the key-value store, whose values are the encoded objects.
             objects = await lister.decoded(object_filter.kind, page.kvs)
             for first in range(0, len(objects), COLLECTION_CONCURRENCY):
                 batch = objects[first : first + COLLECTION_CONCURRENCY]
@@ -67,9 +65,8 @@ async def delete_matching(
                         on_deleted(obj)
                         # The callback may encode the object, which can have a megabyte.
                         await yield_if_due()
-            # `continue_` is the token for the next page, and is empty on the last page. Passing it to
-            # `lister.page` would keep reading at the first page's revision. Passing the last key reads the
-            # next page at the newest revision.
+            # The continue token would keep reading at the first page's revision. Passing the last key reads
+            # the next page at the newest revision.
             if not page.continue_:
                 return count
             after = page.kvs[-1].key
@@ -82,14 +79,12 @@ async def delete_matching(
 async def remove_unreadable(store: GuardedStore, kind: Kind[ObjectT], kv: KeyValue) -> ObjectT:
     """Deletes a key whose value cannot be decoded, and returns an object with only its name.
 
-    `store` is the cluster's etcd-like key-value store.
     Raises: Conflict if the value is decodable after all, or has changed since it was read.
     """
     obj = name_only(kind, kv.key)
     try:
         ObjectDecoder().decode(kind, kv)
     except UnreadableObject:
-        # As in an etcd transaction, the key is deleted only if its mod_revision is still the same.
         unchanged = Compare(kv.key, CompareTarget.MOD, CompareResult.EQUAL, kv.mod_revision)
         if (await store.commit([unchanged], [DeleteRange(kv.key)])).succeeded:
             return obj

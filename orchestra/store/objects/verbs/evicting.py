@@ -1,12 +1,11 @@
 """Eviction: builds the `DeleteWrite` that deletes a pod if its PodDisruptionBudgets allow that.
 
-`ObjectStore.evict` (in `pods.py`) calls it. This module counts the healthy pods itself, because a budget's
-status may lag. The transaction that deletes the pod also writes each budget's status, and fails if a budget
-has changed since it was read. So if two evictions have counted the same pods, only one succeeds.
+This module counts the healthy pods itself, because a budget's status may lag. The transaction that deletes
+the pod also writes each budget's status, and fails if a budget has changed since it was read. So if two
+evictions have counted the same pods, only one succeeds.
 
 To "charge" an eviction to a budget is to check that the budget allows it, and to write the budget's status as
-it will be without the pod. Such an extra write in the pod's transaction is called a "reservation". A
-`ReservationSet` has these writes (`acquired`), and `preconditions`, which check that objects are unchanged.
+it will be without the pod.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -61,10 +60,7 @@ EVICTION_API_CAUSE = EvictionCause("EvictionByEvictionAPI", "Eviction API: evict
 
 
 class Evictor:
-    """Builds the delete requests that evict pods.
-
-    `store` is the key-value store, with a deadline on each call. `kinds` has all built-in and custom kinds.
-    """
+    """Builds the delete requests that evict pods."""
 
     def __init__(self, store: GuardedStore, decoder: ObjectDecoder, clock: Clock, kinds: Registry) -> None:
         self._kinds = kinds
@@ -93,12 +89,11 @@ class Evictor:
             write_options=write_options,
             delete_options=options,
         )
-        # `is_reviewed` makes the write skip webhooks and admission policies. Unless `cause.is_delete`,
-        # `ObjectStore.evict` has already run them on the Eviction object.
+        # Unless `cause.is_delete`, `ObjectStore.evict` has already run the webhooks and admission policies on
+        # the Eviction object.
         request.is_reviewed = not cause.is_delete
         if not pod.metadata.HasField("deletionTimestamp") and pod.status.phase not in FINISHED:
             budgets.mark_disrupted(request.obj, cause.reason, cause.message, self._clock.wall_ns())
-        # Budgets do not protect a pod that is pending, finished or being deleted.
         if budgets.is_protected(pod) and not cause.overrides_budgets:
             try:
                 request.reservations = await self._charge_budgets(pod)
@@ -107,16 +102,14 @@ class Evictor:
                 # caller that meant another pod of this name should get that error, and not wait for a budget.
                 request.prepare(self._clock.wall_ns())
                 if write_options.strict:
-                    # `strict` is set for an eviction through the REST API. Kubernetes' clients compare the
-                    # exact message, and would retry by themselves if the response had a Retry-After. Other
-                    # callers, such as clients of Orchestra's own gRPC API, get the detailed error.
+                    # Kubernetes' clients compare the exact message, and would retry by themselves if the
+                    # response had a Retry-After. Callers that are not strict get the detailed error.
                     raise TooManyRequests(f"{_REFUSED}.", violations=error.violations) from None
                 raise
         return request
 
     async def _charge_budgets(self, pod: core.Pod) -> ReservationSet:
         """Charges the eviction to each budget that selects the pod. Raises: TooManyRequests."""
-        # `current` lists the objects, and also returns a precondition: none was created or changed since.
         found, budgets_unchanged = await self._lister.current(
             Filter(POD_DISRUPTION_BUDGET, pod.metadata.namespace)
         )
@@ -161,7 +154,6 @@ class Evictor:
         waiting: list[ApiObject] = list(pods)
         while waiting:
             obj = waiting.pop()
-            # The kind and the name of the controlling owner of `obj`, if it is a built-in kind with replicas.
             owner = budgets.scalable_controller(obj)
             if owner is None or owner in found:
                 continue
@@ -184,8 +176,7 @@ async def custom_replicas(
 
     read: reads an object by kind, namespace and name, and returns None if it does not exist.
     """
-    # An ordered set of (the owner's resource, namespace, name). A `Resource` is one API version of a kind,
-    # which `kinds.named` looks up. `resource.stored` is the version-independent `Kind`, which `read` takes.
+    # An ordered set of (the owner's resource, namespace, name).
     owners: dict[tuple[Resource, str, str], None] = {}
     for pod in pods:
         for owner in pod.metadata.ownerReferences:

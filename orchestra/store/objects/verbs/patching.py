@@ -1,20 +1,6 @@
-"""Computes the result of a patch or of an apply, on the JSON form of an object. It does no I/O.
+"""Computes the result of a patch or of a client-side apply, on the JSON form of an object. It does no I/O.
 
-`writer.py` calls it for JSON patches, merge patches and strategic merge patches. `applying.py` calls it for
-an apply: the three-way merge of client-side `kubectl apply`, which Orchestra's own gRPC API offers as a verb.
-
-A `Resource` is a kind in one API version, such as autoscaling/v1 of HorizontalPodAutoscaler. Its methods
-`from_stored` and `to_stored` convert objects from and to the version in the store, and its attribute `stored`
-is the Kind in the store. `write_options.view` and the variables named `form` hold the Resource that the
-request addresses, or None if that is simply the stored version.
-
-`write_options.strict` asks for exactly Kubernetes' behaviour and error messages. All REST writes are strict.
-So are gRPC writes of custom resources, while those of built-in kinds are more tolerant by default. It is
-unrelated to the value "Strict" of `write_options.unknown_fields`, which is Kubernetes' fieldValidation.
-
-`to_json` converts a protobuf message to its JSON form, and `to_manifest` also adds apiVersion and kind. With
-`fill_required=False`, they leave out required fields that are unset. `large_json` is like the module `json`,
-but lets other threads run while it works on a large document.
+`write_options.strict` is unrelated to the value "Strict" of `write_options.unknown_fields`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -156,7 +142,6 @@ def patched_scale(
     )
     if write_options.strict:
         check_same_name(scale.metadata, old.metadata)
-    # A patch does not require the object to have a certain number of replicas, so `current_replicas` is None.
     return with_scale(old, scale, current_replicas=None, version=write_options.view)
 
 
@@ -177,7 +162,7 @@ def _apply_patch(
                 document.setdefault(part, {})
         body = json_patch(document, patch)
     elif patch_type == "merge":
-        # `prunes_lists` also drops the null fields of objects inside lists, as kube-apiserver does.
+        # As kube-apiserver does, this also drops the null fields of objects inside lists.
         body = merge_patch(document, patch, prunes_lists=True)
     elif patch_type == "strategic":
         body = strategic_merge(type(old), document, patch)
@@ -192,8 +177,6 @@ def _apply_patch(
     elif write_options.strict and patch_type == "merge":
         raise BadRequest("error decoding patch: a merge patch is a JSON object")
     reports_unknown_fields = write_options.unknown_fields != "Ignore"
-    # The argument `strict` of `decode` only makes it report unknown fields. With `null_items`, a null in a
-    # list is read as the zero value of the list's items.
     decoded = decode(type(old), body, strict=reports_unknown_fields, null_items=write_options.strict)
     problems = [*decoded.problems]
     if patch_type == "strategic" and not write_options.strict:
@@ -201,7 +184,6 @@ def _apply_patch(
         # not reported as unknown fields.
         problems = [each for each in problems if not (each.path and is_directive(str(each.path[-1])))]
     if schema_of(type(old)).is_custom:
-        # Prunes and defaults the custom object by its schema, and returns its unknown and malformed fields.
         problems += cast("Any", write_options.view).normalize(decoded.message)
     if problems or parse_problems:
         _report_problems(problems, parse_problems, type_[1], old.metadata.name, write_options)
@@ -257,8 +239,6 @@ def _json_to_patch(old: ApiObject, patch_type: str, write_options: WriteOptions)
     It includes managedFields only for a JSON patch, whose operations, such as `test`, can read them.
     """
     if patch_type == "json":
-        # The store keeps managedFields compressed, so they are expanded first. Unlike `to_json`,
-        # `served_json` writes empty fields just where kube-apiserver does, such as `resources: {}`.
         return (served_json if write_options.strict else to_json)(with_expanded_fields(old))
     document = to_json(old, fill_required=False)
     document.get("metadata", {}).pop("managedFields", None)
@@ -308,7 +288,7 @@ def applied_manifest(obj: ApiObject, form: Resource | None = None) -> dict[str, 
         obj = copy_of(obj)
         fold_string_data(obj)
     manifest = to_manifest(obj, fill_required=False)
-    # The status is kept only for a custom kind without the status subresource (`has_status`).
+    # The status is kept only for a custom kind without the status subresource.
     if form is None or form.stored.is_built_in or form.has_status:
         manifest.pop("status", None)
     metadata = manifest.setdefault("metadata", {})
@@ -366,8 +346,8 @@ def first_applied(obj: ObjectT, manifest: Mapping[str, Any]) -> ObjectT:
     """Returns the object that the first apply creates: a copy of `obj` with the last-applied annotation."""
     new = copy_of(obj)
     if schema_of(type(obj)).is_custom:
-        # `content` is the encoded JSON of all fields except apiVersion, kind and metadata. Merging it into {}
-        # drops the null fields, because in an applied manifest null means to remove a field.
+        # Merging the content into {} drops the null fields, because in an applied manifest null means to
+        # remove a field.
         cast("custom.CustomObject", new).content = encoded_content(merge_patch({}, content_of(obj)))
     new.metadata.annotations[LAST_APPLIED] = manifest["metadata"]["annotations"][LAST_APPLIED]
     return new
@@ -389,7 +369,6 @@ def three_way_merged(
     if not isinstance(original, dict):
         original = {}
     present = to_manifest(current, fill_required=False)
-    # `three_way` computes a strategic merge patch, and `three_way_merge` a JSON merge patch.
     if kind.is_built_in:
         patch = three_way(kind.message, original, dict(manifest), present)
     else:

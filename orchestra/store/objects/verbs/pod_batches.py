@@ -4,12 +4,9 @@ The first pod goes through the whole write chain: defaulting, admission and vali
 prototype. Further pods with the same creationTimestamp (which has whole seconds) are byte-level copies of it.
 Each copy gets its own name, its own uid, and its own name for the ServiceAccount token volume.
 
-A copy goes only through the commit, which is the last step and writes the pod to the key-value store. It is
-charged to the ResourceQuotas. Its commit fails if an object that admission read for the prototype, such as
-the Namespace or the ServiceAccount, has changed since. The pod then goes through the whole chain. So does
-every pod that a webhook or an admission policy matches.
-
-A "request" is a `CreateWrite`, which holds the state of one attempt to create a pod.
+A copy goes only through the commit. It is charged to the ResourceQuotas. Its commit fails if an object that
+admission read for the prototype, such as the Namespace or the ServiceAccount, has changed since. The pod then
+goes through the whole chain. So does every pod that a webhook or an admission policy matches.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -29,7 +26,6 @@ from orchestra.store.objects.writes.commit import Committer, WriteConflict, Writ
 from orchestra.store.objects.writes.operations import CreateWrite
 
 
-# `record` makes a hashable dataclass with slots.
 @fast_frozen
 class _Prototype:
     """An admitted pod as protobuf bytes, and the random strings in those bytes that each copy replaces."""
@@ -41,8 +37,8 @@ class _Prototype:
     volume: bytes
     # The pod's creationTimestamp. The prototype is valid only during this second.
     seconds: int
-    # For each store key that admission has read: the checks, like etcd's Compare, that it is unchanged. The
-    # transaction of each copy includes them.
+    # For each store key that admission has read: the checks that it is unchanged. The transaction of each
+    # copy includes them.
     preconditions: dict[bytes, Sequence[Compare]]
 
 
@@ -59,11 +55,7 @@ class _FullCreate(CreateWrite[core.Pod]):
 
 
 class PodSeries:
-    """Creates the pods that a controller needs from one template in one reconciliation.
-
-    `new_uid` returns a new uid, and `suffix` the random suffix of a generated name. `retrier` runs a write,
-    and repeats it with a new request after a conflict.
-    """
+    """Creates the pods that a controller needs from one template in one reconciliation."""
 
     def __init__(
         self,
@@ -105,16 +97,14 @@ class PodSeries:
         data = data.replace(prototype.uid, uid.encode())
         if prototype.volume:
             data = data.replace(prototype.volume, (token_volume.PREFIX + self._suffix()).encode())
-        # `is_preadmitted` makes the write skip every step before the commit.
         return CreateWrite(
             POD, core.Pod.FromString(data), preconditions=prototype.preconditions, is_preadmitted=True
         )
 
     def _save_prototype(self, request: CreateWrite[core.Pod]) -> None:
         """Makes an admitted pod the prototype, unless its copies could differ from fully admitted pods."""
-        # `is_reviewed` means that webhooks or admission policies have run, and they must see each pod.
-        # `reservations` are store operations that admission has added to the transaction of only this pod.
-        # A copy needs a generated name, so the template must not have a fixed one.
+        # Webhooks and admission policies must see each pod, and reservations belong to only this one. A copy
+        # needs a generated name, so the template must not have a fixed one.
         if request.is_reviewed or request.reservations is not NO_RESERVATIONS or self._template.metadata.name:
             return
         metadata = request.obj.metadata

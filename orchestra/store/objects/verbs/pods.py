@@ -2,12 +2,6 @@
 
 As in Kubernetes, admission webhooks and admission policies see a binding as the CREATE of a Binding, and an
 eviction as the CREATE of an Eviction. They do not see the write of the pod that follows.
-
-`_retrier` reads the stored pod, passes it to a function `request` that returns the write, and repeats that
-after a conflict. `run_optimistically` first tries with this server's local, possibly stale, copy of the pod.
-`review_dispatcher` calls the webhooks and policies, and caches their configurations in
-`configurations.current`. `write_options.strict` asks for exactly Kubernetes' validation, as the REST API
-does; Orchestra's gRPC API is laxer by default. The module `strict` has helpers for Kubernetes' checks.
 """
 
 from collections.abc import Callable, Mapping
@@ -29,20 +23,19 @@ from orchestra.store.objects.writes.operations import BindWrite, PhaseChangeWrit
 
 _BINDING: Final = ObjectType("v1", "Binding")
 _EVICTION: Final = ObjectType("policy/v1", "Eviction")
-# The legacy resource `bindings`, an alternative to `pods/binding`. The first argument of `Kind` is the kind's
-# number in Orchestra's gRPC API. A Binding is never stored and has no number, hence 0.
+# The legacy resource `bindings`, an alternative to `pods/binding`. A Binding is never stored and has no
+# number in the gRPC API, hence 0.
 _BINDINGS: Final = Resource(Kind(0, "Binding", "bindings"))
 
 
 class PodWriter(ApplyingWriter):
-    """Adds the verbs for pods to the write verbs of its base classes, such as `mutate` and `apply`."""
+    """Adds the verbs for pods."""
 
     def series(self, template: core.Pod) -> PodSeries:
         """Returns a factory that creates many pods from one template.
 
         The caller must not change the template while it uses the factory.
         """
-        # `_suffix` generates the random suffix of a pod's name.
         return PodSeries(template, self._retrier, self.clock, self.new_uid, self._suffix)
 
     async def report_status(
@@ -60,7 +53,6 @@ class PodWriter(ApplyingWriter):
                 return None
             new = copy_of(old)
             new.status.CopyFrom(status)
-            # A PhaseChangeWrite is an UpdateWrite that skips comparing the pods, which are known to differ.
             request_type = PhaseChangeWrite if status.phase != old.status.phase else UpdateWrite
             return request_type(POD, new, old, subresource="status")
 
@@ -80,8 +72,6 @@ class PodWriter(ApplyingWriter):
         `cause` has the reason for the pod's condition DisruptionTarget. The default is the Eviction API's.
         Raises: the errors of `delete`, and TooManyRequests if a budget forbids the eviction.
         """
-        # Some causes, such as preemption by the scheduler, set `is_delete`. Webhooks then see a DELETE of the
-        # pod instead of an Eviction.
         if not cause.is_delete:
             # Webhooks run before the budgets are checked, because some operators use an eviction webhook as
             # the signal to move the pod themselves.
@@ -104,7 +94,6 @@ class PodWriter(ApplyingWriter):
                 # A mutating webhook has changed the Eviction. Its options apply, except for dryRun.
                 options = copy_of(eviction.deleteOptions)
                 options.dryRun[:] = ["All"] if dry_run else []
-        # `_evictor.request` checks the budgets, and builds the write that deletes the pod.
         request = partial(self._evictor.request, options, cause, write_options)
         written = await self._retrier.run(POD, namespace, name, request)
         return written.obj, written.removed
@@ -177,7 +166,6 @@ class PodWriter(ApplyingWriter):
                 strict.annotate(bound.metadata, added)
             if own_annotations:
                 bound.metadata.annotations.update(own_annotations)
-            # `is_reviewed` keeps the webhooks and policies from being called for the write of the pod.
             return BindWrite(
                 POD,
                 bound,
@@ -188,9 +176,9 @@ class PodWriter(ApplyingWriter):
                 is_reviewed=True,
             )
 
-        # `manager`, the field manager, is set for every API request, and empty for the built-in scheduler.
-        # The scheduler may start from a stale copy of the pod, unless webhooks or policies are configured:
-        # those must not be called for a pod that has changed or is gone.
+        # Unlike an API request, the built-in scheduler has no field manager. It may start from a stale copy
+        # of the pod, unless webhooks or policies are configured: those must not be called for a pod that has
+        # changed or is gone.
         is_optimistic = (
             not dry_run
             and not write_options.manager

@@ -1,21 +1,7 @@
 """The basic write verbs of `ObjectStore`: create, update, patch, scale and delete.
 
-`ObjectStore` keeps the API objects in the etcd-like key-value store. Each verb defines a function that builds
-a write request from the stored object. `Retrier` calls it, passes the request through the write chain
-(defaulting, admission, validation and commit; see `writes/chain.py`), and calls it again after a conflict.
-"Plugins" are admission plugins, and a "review" is admission by webhooks and admission policies.
-
-`write_options.view` describes the API version that the request uses, such as autoscaling/v1. For a built-in
-kind, None means the version in which the object is stored.
-
-`write_options.strict` is true for all REST requests, and for writes of custom objects (custom resources)
-through Orchestra's own gRPC API. Such a write is validated exactly as in Kubernetes, with the extra checks in
-the module `strict`. For backward compatibility, other writes only get a warning for errors that an earlier
-release, Orchestra 0.4.0, did not detect.
-
-`estimate_work_bytes` and `weight_of` estimate the CPU cost of processing data. The estimate is the data's
-size in bytes, or more if it has many small values. Work above OFFLOAD_THRESHOLD_BYTES runs in a thread.
-`run_pure_for_kind` does that. It has separate queues, so that built-in kinds do not wait for custom ones.
+Each verb defines a function that builds a write request from the stored object. `Retrier` calls it, passes
+the request through the write chain, and calls it again after a conflict.
 """
 
 import asyncio
@@ -95,7 +81,7 @@ class Writer:
     that is None. All verbs except the deletes return the object in that version.
     """
 
-    # ObjectStore sets these three attributes. `kinds` has all known kinds, built-in and custom.
+    # ObjectStore sets these three attributes.
     kinds: Registry
     # The client for calls to webhooks, which custom kinds need for their conversions.
     remote: ExtensionClient
@@ -113,32 +99,22 @@ class Writer:
         make_review_dispatcher: Callable[[LookupCache], ReviewDispatcher],
         defined: DefinedKinds,
     ) -> None:
-        """Creates the parts of the write chain.
-
-        store: the key-value store, wrapped to add deadlines, and to reject the writes of controllers whose
-            server has lost the leader election.
-        make_review_dispatcher: creates the object that finds the webhooks and policies for each request.
-        defined: the cache of the CustomResourceDefinitions.
-        """
+        """Creates the parts of the write chain."""
         self.clock = clock
         self.rng = rng
         self.decoder = decoder
         self._guarded_store = store
         self._lister = ObjectLister(store, decoder)
-        # The cache of the objects that admission reads besides the one being written, such as namespaces.
         self._lookups = LookupCache(store, decoder)
         self._cluster_ips = ClusterIpAllocator(store, decoder, rng, self._prepare_create)
         self._committer = Committer(store, decoder, clock, rng)
-        # Returns a random suffix for a `generateName`.
         self._suffix = partial(lifecycle.random_suffix, rng.choices)
         built_in = admission.built_in_plugins(
             self._lookups, NodePortAllocator(store, rng), self._cluster_ips, self._suffix
         )
-        # Records metadata.managedFields.
         self._managers = FieldManagers(kinds, clock)
         self.review_dispatcher = make_review_dispatcher(self._lookups)
         self._chain = WriteChain(
-            # ClusterLimits caps the number of some objects in the cluster, such as CustomResourceDefinitions.
             (
                 *built_in,
                 ClusterLimits(store, decoder),
@@ -153,9 +129,7 @@ class Writer:
             self.review_dispatcher,
             defined,
         )
-        # `pipeline` has the writes that still wait for their commit. A patch can build on their results.
         self._retrier = Retrier(store, decoder, self._chain, self._committer.pipeline, rng)
-        # Builds the writes that evict pods, for the verbs in `pods.py`.
         self._evictor = Evictor(store, decoder, clock, kinds)
 
     @cached_property
@@ -181,19 +155,14 @@ class Writer:
         self, kind: Kind, write_options: WriteOptions, work_bytes: int, step: Callable[[], T]
     ) -> T:
         """Runs `step`, which does no I/O. It runs in a thread if it may take long."""
-        # A custom kind's OpenAPI schema is compiled at its first use, which is slow for a large schema.
         is_slow = write_options.view is not None and write_options.view.is_slow_to_load
         return await run_pure_for_kind(kind, work_bytes > OFFLOAD_THRESHOLD_BYTES or is_slow, step)
 
     def new_uid(self) -> str:
-        """Returns a new random uid."""
         return uuid4_of(self.rng.getrandbits(128))
 
     def _prepare_create(self, obj: ObjectT) -> ObjectT:
-        """Returns a new object with the server-assigned metadata, such as uid and creationTimestamp.
-
-        ClusterIpAllocator calls it for the IPAddress objects that it creates.
-        """
+        """Returns a new object with the server-assigned metadata, such as uid and creationTimestamp."""
         return lifecycle.prepare_create(obj, now_ns=self.clock.wall_ns(), uid=self.new_uid(), name_suffix="")
 
     async def create(
@@ -240,8 +209,6 @@ class Writer:
             if write_options.strict:
                 if wanted.metadata.resourceVersion == "0":
                     wanted.metadata.ClearField("resourceVersion")
-                # These reject a uid other than the stored one, and a missing resourceVersion if the kind
-                # requires one.
                 strict.check_uid(kind, namespace, name, wanted.metadata.uid, old.metadata.uid)
                 strict.check_version_given(wanted)
             return wanted
@@ -373,8 +340,6 @@ class Writer:
         """
         write_options = self._with_custom_version(kind, write_options)
         read = partial(patching.read_patch, patch, patch_type)
-        # `parse_problems` has a message for each duplicate field, and for each unknown field in an operation
-        # of a JSON patch.
         body, parse_problems = await self._run_pure(kind, write_options, estimate_work_bytes(patch), read)
         # A short JSON patch with "copy" operations can make an object large. The word "copy" could also be
         # spelled with \u escapes.
@@ -424,7 +389,6 @@ class Writer:
         scaling.check_scalable(write_options.view or kind, name)
 
         def make(old: Any, write_options: WriteOptions) -> Any:
-            # Raises Conflict if the Scale has a uid, and it is not the stored object's.
             lifecycle.check_same_object(kind, old.metadata, scale.metadata.uid)
             return scaling.with_scale(old, scale, current_replicas, write_options.view)
 
@@ -523,8 +487,8 @@ class Writer:
         async def request(old: ObjectT) -> AllocateWrite:
             new = copy_of(old)
             reservations = await plan(new)
-            # The subresource "allocation" is internal, and not in the API. `is_reviewed=True` marks the write
-            # as already reviewed, so that no webhook or admission policy is called.
+            # The subresource "allocation" is internal, and not in the API. No webhook or admission policy is
+            # called.
             return AllocateWrite(
                 kind, new, old, subresource="allocation", reservations=reservations, is_reviewed=True
             )
@@ -548,12 +512,11 @@ class Writer:
             EVENT.key(namespace, each.metadata.name).encode(): encode_for_storage(each) for each in events
         }
         for _ in range(CREATE_TRIES):
-            # The plugin NamespaceLifecycle rejects a write if its namespace is missing or terminating. It
-            # needs a write request, so it gets this dummy, which is never stored.
+            # NamespaceLifecycle needs a write request, so it gets this dummy, which is never stored.
             dummy = CreateWrite(EVENT, core.Event(metadata=meta.ObjectMeta(namespace=namespace, name=name)))
             try:
-                # The plugin's admission hook reads the namespace from a cache. It sets the dummy's
-                # `precondition_comparisons`: transaction conditions that hold only if the cache is current.
+                # This sets the dummy's `precondition_comparisons`, which hold only if the cached namespace is
+                # current.
                 await NamespaceLifecycle(self._lookups).mutate(dummy)
             except (Forbidden, NotFound):
                 is_cache_current = await self._guarded_store.holds(dummy.precondition_comparisons)

@@ -3,6 +3,5 @@
 Start with `object_watch.py`, which is one client's watch. It reads from the cache in `watch_cache.py`, or
 from the key-value store's history while the client has to catch up. Like kube-apiserver's cacher, the cache
 has one watch of the store for each kind, and uses `watcher_index.py` to find the watchers that a change
-concerns. `events.py` turns the store's changes into ADDED, MODIFIED and DELETED events. `coalescing.py`
-merges several quick changes of one object into one event, for informers that need only its last state.
+concerns.
 """

@@ -1,8 +1,8 @@
 """Merges bursts of watch events for an informer whose cache no controller uses yet.
 
-Of the masters (the control plane servers), only the leader runs the controllers. The others keep their
-informers filled, so that they can take over quickly. They need only the last state of each object, whereas a
-new pod is written several times within moments, such as when it is created and when it is bound to a node.
+The masters that do not lead keep their informers filled, so that they can take over quickly. They need only
+the last state of each object, whereas a new pod is written several times within moments, such as when it is
+created and when it is bound to a node.
 """
 
 import asyncio
@@ -40,7 +40,6 @@ class Coalescer:
         self, first: ObjectBatch[ObjectT], watch: ObjectWatch[ObjectT]
     ) -> ObjectBatch[ObjectT]:
         """Returns `first`, merged with the following batches during a burst. Raises the watch's errors."""
-        # `spend` returns the time until the deficit is refilled, or 0 if there were enough tokens.
         is_burst = self._rate_meter.spend(self._now_ns(), tokens=len(first.events)) > 0
         if not is_burst:
             return first

@@ -1,8 +1,7 @@
 """Turns changes of the key-value store into the ADDED, MODIFIED and DELETED events of a watch of objects.
 
-`object_watch.py` and `watch_cache.py` call it. The event for a change depends on the watch's selectors: an
-object that begins to match is ADDED, and an object that stops matching is DELETED. The "weight" of a change
-or an event is its approximate size in bytes.
+The event for a change depends on the watch's selectors: an object that begins to match is ADDED, and an
+object that stops matching is DELETED. The "weight" of a change or an event is its approximate size in bytes.
 """
 
 from collections import OrderedDict
@@ -90,7 +89,6 @@ class ObjectEvent(Generic[ObjectT_co]):
     def encoded(self) -> bytes:
         """Returns `obj` as protobuf bytes for a client."""
         if self._encoded is None:
-            # This sets metadata.resourceVersion in the stored bytes.
             self._encoded = with_revision(self._kind, self._key, self._value, self.revision)
         return self._encoded
 
@@ -195,6 +193,5 @@ class CachingEventFactory(EventFactory):
         return event
 
     def clear(self) -> None:
-        """Forgets the events."""
         self._events.clear()
         self._weight = 0

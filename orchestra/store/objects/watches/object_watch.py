@@ -4,15 +4,9 @@ A watch reads from up to three sources in turn:
 
 1. a list of the existing objects, if the client wants initial events;
 2. its own watch of the key-value store, to catch up from the store's history;
-3. a cursor in the watch cache (`watch_cache.py`), which all watchers of the kind share.
+3. a cursor in the watch cache, which all watchers of the kind share.
 
-If the client is too slow, the cache drops the cursor, and the watch goes back to the second source. The
-"weight" of an event is about its size in bytes. A bookmark is a batch without events. `store.unguarded` is
-the plain key-value store, without the deadlines and the translation of errors that `GuardedStore` adds.
-
-A `Filter` has the kind, the key range and the selectors of a watch. An `EventFactory` turns stored values and
-their changes into the events that the client sees. Of the watches that await `WatchCache.throttle`, only one
-proceeds in each event loop iteration, so that they do not delay the store's replication on the same loop.
+If the client is too slow, the cache drops the cursor, and the watch goes back to the second source.
 """
 
 import asyncio
@@ -61,7 +55,6 @@ class ObjectWatch(Generic[ObjectT_co]):
         initial: bool | None = None,
         cache: WatchCache | None = None,
     ) -> None:
-        # Raises BadRequest if the field selector names a field that the kind lacks.
         object_filter.check()
         self._store = store
         self._filter = object_filter
@@ -127,7 +120,6 @@ class ObjectWatch(Generic[ObjectT_co]):
                 self._must_yield = True
             else:
                 batch = cursor.take()
-                # `next_link_weight` is above 0 if the cursor still has unread events.
                 self._must_yield = cursor.next_link_weight > 0
                 if batch is None and not self._must_yield:
                     await cursor.changed()
@@ -143,9 +135,7 @@ class ObjectWatch(Generic[ObjectT_co]):
             await wait_for_revision(self._store, self._revision)
             await self._throttle()
             result = await self._store.range(Range(*object_filter.keys()))
-            # A BulkFilter applies the selectors to a whole list, without decoding most of the objects.
             bulk_filter = BulkFilter(object_filter, self._events.decoder)
-            # `everything` is true if the filter accepts every object in its key range.
             selected = result.kvs if object_filter.everything else await bulk_filter.all_selected(result.kvs)
             self._revision = result.revision
             self._existing = deque(selected)
@@ -161,7 +151,6 @@ class ObjectWatch(Generic[ObjectT_co]):
             if weight >= BATCH_BYTES:
                 break
         self._initial = self._must_yield = bool(kvs)
-        # `initial_end` marks the last batch of the initial events.
         return ObjectBatch(self._revision, events, initial_end=not kvs)
 
     async def _throttle(self) -> None:
@@ -245,8 +234,8 @@ class ObjectWatch(Generic[ObjectT_co]):
         """
         if self._revision <= self._store.unguarded.revision:
             return
-        # This server's copy of the store may only be lagging, so get the revision of the newest write that
-        # any server has acknowledged.
+        # This master's copy of the store may only be lagging, so get the revision of the newest write that
+        # any master has acknowledged.
         newest = await newest_revision(self._store)
         if self._revision > newest:
             raise Expired(

@@ -1,9 +1,7 @@
 """The watch cache: serves all API watches of a kind from one watch of the key-value store.
 
 A "change" is a write to one key, as the store reports it (its class is `Event`). An "event" (`ObjectEvent`)
-is what a watcher sees of a change. The "weight" of either is an estimate of its size in bytes. The store
-sends changes in a `WatchBatch`. A watcher gets events in an `ObjectBatch`, which is filled until its weight
-reaches BATCH_BYTES.
+is what a watcher sees of a change.
 
 A `KindFeed` reads the changes of one kind. Its watchers with equal filters form a group. A group's events are
 a singly linked list, and each watcher (an `ObjectWatch`) has a `Cursor` into that list. So each event is
@@ -11,9 +9,6 @@ built once, and a link is freed when the last cursor has passed it.
 
 A feed never waits for a watcher. It drops a cursor that is too far behind, and that watcher then catches up
 from the store's history.
-
-A `Filter` has the kind, the key range (`keys()`) and the selectors of a watch. A bookmark is an `ObjectBatch`
-without events, which only tells the watcher the current revision.
 """
 
 import asyncio
@@ -193,7 +188,7 @@ class KindFeed:
         self.kind = kind
         self.revision = cache.store.revision
         self._cache = cache
-        # The groups by their filters. `candidates(change)` returns those whose filter may match a change.
+        # The groups by their filters.
         self._groups: WatcherIndex[_WatcherGroup] = WatcherIndex(kind, cache.events.decoder)
         # Every change of the kind after `_recent_since` is in `_recent`, with the event loop time at which
         # the feed has read it.
@@ -242,7 +237,6 @@ class KindFeed:
         return [event for change in changes if (event := event_of(change, object_filter)) is not None]
 
     def leave(self, cursor: Cursor, group: _WatcherGroup) -> None:
-        """Forgets a cursor."""
         del group.cursors[cursor]
         self._bookmark_requesters.pop(cursor, None)
         if not group.cursors:
@@ -365,7 +359,6 @@ class WatchCache:
 
     def __init__(self, store: Store, decoder: ObjectDecoder) -> None:
         self.store = store
-        # Builds events: `events.of(change, filter)` returns what a watcher with that filter sees, or None.
         self.events = CachingEventFactory(decoder)
         self._feeds: dict[Kind, KindFeed] = {}
         self._catch_up_lock = asyncio.Lock()

@@ -1,12 +1,8 @@
 """Indexes the watchers of one kind by their filters, so that a change costs unrelated watchers nothing.
 
-`watch_cache.py` groups the watchers that have equal filters, and stores each group here. A group is indexed
-by its namespace and by one "term": a name, a `spec.nodeName` or a label that an object must have to match the
-filter. The index only finds candidates, to which the caller still applies the whole filter.
-
-`Filter.scope` is the filter's namespace, or "" for all. `Filter.exact("spec.nodeName")` returns "a" if the
-field selector has `spec.nodeName=a`, and None if it requires no single value. Likewise, `labels.exact()`
-returns {"app": "web"} for the label selector `app=web`.
+A group of watchers with equal filters is indexed by its namespace and by one "term": a name, a
+`spec.nodeName` or a label that an object must have to match the filter. The index only finds candidates, to
+which the caller still applies the whole filter.
 """
 
 from collections import Counter
@@ -62,7 +58,6 @@ class WatcherIndex(Generic[GroupT]):
         self._term_counts[term[0]] += 1
 
     def remove(self, object_filter: Filter) -> None:
-        """Removes the group of a filter."""
         term = _index_term(object_filter)
         terms = self._index[object_filter.scope]
         del self.by_filter[object_filter], terms[term][object_filter]
@@ -77,8 +72,8 @@ class WatcherIndex(Generic[GroupT]):
         key = change.kv.key
         if lacks_previous_state(change):
             # The store has discarded the object's previous version when it compacted its history, so the old
-            # labels and node are unknown. Every filter whose range of store keys (`keys()` returns the start
-            # and the end) includes the object is a candidate.
+            # labels and node are unknown. Every filter whose range of store keys includes the object is a
+            # candidate.
             yield from (
                 group
                 for object_filter, group in self.by_filter.items()

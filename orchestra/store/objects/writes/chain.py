@@ -1,34 +1,16 @@
 """The write chain: the steps that every write goes through, from any API or controller.
 
-The modules in `verbs/` implement the API's verbs, such as update and patch, and build a write request with
-the desired object. `WriteChain` sets defaults, records field managers, runs mutating admission, validates,
-runs validating admission, and commits. If another write came between the reads and the transaction, `Retrier`
-asks its caller for a new request, and repeats the steps.
+A verb builds a write request with the desired object. `WriteChain` sets defaults, records field managers,
+runs mutating admission, validates, runs validating admission, and commits. If another write came between the
+reads and the transaction, `Retrier` asks its caller for a new request, and repeats the steps.
 
 Rules for specific kinds are in their strategies and in the admission plugins. Webhooks and admission policies
-("reviewers") run after the plugins. Admission reads other objects from caches, and records their revisions as
-the request's preconditions, which the transaction checks.
+run after the plugins. Admission reads other objects from caches, and records their revisions as the request's
+preconditions, which the transaction checks.
 
-Steps on large objects run in a thread, so that they do not block the event loop. `run_pure_for_kind` runs a
-step that does no I/O, in a thread if its second argument is true. Between the steps,
-`yield_if_due(for_response=True)` lets other tasks run if the current loop iteration has already spent its
-time budget for API responses.
-
-A "value" in this module is one field or list item of an object, at any depth. Orchestra limits the number of
-values in an object, because it determines the cost of a write.
-
-`GuardedStore` is the etcd-like key-value store, and its `holds` tells whether comparisons are still true.
-`DefinedKinds` is the cache of the CustomResourceDefinitions. A "pending" write is one that is not committed
-yet, and has a negative placeholder as its revision. `WritePipeline` tracks pending writes, so that the next
-patch of the same object need not wait for the commit.
-
-In a request, `obj` is the desired object and `old` the stored one, which is None for a create. `existing`
-returns `old`, and asserts that it is not None. `write_options.strict` asks for exactly Kubernetes'
-validation, as the REST API does. `write_options.manager`, the field manager, is set for every request to the
-REST or gRPC API, and empty for Orchestra's own controllers.
-
-When a controller creates many pods from one template, only the first pod goes through all steps. The other
-pods can be copies of its result. Their requests are "preadmitted": they skip every step but the commit.
+Steps on large objects run in a thread, so that they do not block the event loop. A "value" in this module is
+one field or list item of an object, at any depth. Orchestra limits the number of values in an object, because
+it determines the cost of a write.
 """
 
 import asyncio
@@ -129,11 +111,10 @@ class FieldManagers:
         self._clock = clock
 
     def record(self, request: WriteRequest) -> None:
-        """Computes the compressed ("packed") managedFields, after defaulting and before mutating admission.
+        """Computes the packed managedFields, after defaulting and before mutating admission.
 
         A server-side apply has computed them already. Deletes, pod bindings and the allocation of pod CIDRs
-        and cluster IPs do not change them. Nor does a write with the option `keeps_managers`, with which a
-        controller changes a field without taking it from its current manager.
+        and cluster IPs do not change them. Nor does a write with the option `keeps_managers`.
         """
         write_options = request.write_options
         if write_options.keeps_managers:
@@ -155,7 +136,6 @@ class FieldManagers:
         """Returns the context for recording a write: its field manager, API version, subresource and time."""
         return WriteScope(
             write_options.manager,
-            # `view` is the API version that the request uses. None means the kind's storage version.
             write_options.view or self.form_in_version(kind, kind.api_version) or Resource(kind),
             subresource,
             self._clock.wall_ns() // NS_PER_SECOND,
@@ -165,10 +145,7 @@ class FieldManagers:
         )
 
     def form_in_version(self, kind: Kind, api_version: str) -> Resource | None:
-        """Returns the kind's Resource in an API version, or None. It also finds unserved versions of CRDs.
-
-        A `Resource` describes one API version of a kind. Its `stored` is the version-independent `Kind`.
-        """
+        """Returns the kind's Resource in an API version, or None. It also finds unserved versions of CRDs."""
         if (defined := self._kinds.definition(kind)) is not None:
             return defined.versions.get(api_version)
         group, _, version = api_version.rpartition("/")
@@ -257,7 +234,6 @@ class WriteChain:
                     f'{request.kind.resource} "{request.name}" was not written: an object on which the write '
                     "depends has changed"
                 )
-            # Drop the cached objects that admission has read, so that the retry reads them again.
             self._lookups.forget(request)
             if written.kv == kv:
                 # The object itself is unchanged, so a precondition has failed. Also refresh the caches of
@@ -273,16 +249,13 @@ class WriteChain:
             # A dry run has no transaction that would detect outdated webhook and policy configurations.
             await self._review_dispatcher.configurations.refresh()
         if not request.kind.is_built_in:
-            # Make the cached revision of the kind's CustomResourceDefinition a precondition.
             await self._defined.admit(request)
-        # `review` runs the webhooks and admission policies that match this write. It is None if none does.
         review = self._review_dispatcher.begin(request)
         if review is not None and kv is not None and is_pending(kv.mod_revision):
             # `kv` comes from a pending write. A reviewer must not see an object that may never be stored.
             return WriteConflict(kv)
         if request.write_options.hidden_annotations and request.operation is UPDATE:
             _keep_hidden_annotations(request)
-        # `request.is_large` applies the same threshold to the estimated size of `obj` and `old`.
         is_large = (kv is not None and len(kv.value) > OFFLOAD_THRESHOLD_BYTES) or request.is_large
         if is_large:
             await run_pure_for_kind(request.kind, is_large, partial(self._default_large, request))
@@ -304,13 +277,11 @@ class WriteChain:
         now = self._clock.wall_ns()
         if request.is_mutated and not is_large:
             is_large = request.is_large
-        # `prepare` turns `request.obj` into the object to store, and returns whether the write changes it.
         prepare = partial(request.prepare, now)
         if is_large:
             is_changed = await run_pure_for_kind(request.kind, is_large, prepare)
         else:
-            # `run_pure_step` calls `prepare`, in a thread if the custom kind's schema is large and not
-            # compiled yet.
+            # A custom kind may need a thread, if its schema is large and not compiled yet.
             is_changed = prepare() if request.kind.is_built_in else await request.run_pure_step(prepare)
         if not is_changed:
             # As in Kubernetes, an API request gets its warnings and is reviewed even if it changes nothing.
@@ -323,15 +294,15 @@ class WriteChain:
                 if not await self._store.holds(request.precondition_comparisons):
                     return WriteConflict(kv)
             return Written(request.existing)
-        # `run_inline` calls `_validate` directly, but aborts it with TooSlowForInline if it would take more
-        # than some tens of milliseconds. The validation is then repeated in a thread.
+        # A validation that would take more than some tens of milliseconds is aborted, and repeated in a
+        # thread.
         try:
             if is_large:
                 await run_pure_for_kind(request.kind, is_large, partial(run_inline, _validate, request))
             else:
                 run_inline(_validate, request)
         except TooSlowForInline:
-            # Calls with the same `queue_name` run one at a time, so slow validations take only one thread.
+            # The named queue keeps slow validations to one thread.
             await compute_in_thread(partial(_validate, request), queue_name="schemas")
         for plugin in plugins.admitting:
             if is_large:
@@ -339,7 +310,7 @@ class WriteChain:
             await plugin.admit(request)
         if review is not None:
             await review.validate()
-            # `verbs/pod_batches.py` checks this flag, and makes no preadmitted copies of a reviewed pod.
+            # `PodSeries` checks this flag, and makes no preadmitted copies of a reviewed pod.
             request.is_reviewed = True
         if is_large:
             await yield_if_due(for_response=True)
@@ -464,7 +435,6 @@ class Retrier:
         accepted only after a linearizable read has confirmed the object. `attempt` must have no side effects.
         """
         key = kind.key(namespace, name).encode()
-        # As in etcd, a serializable read uses only the local copy.
         if (kv := await self._store.get(key, serializable=True)) is not None:
             try:
                 written = await self._attempt_once(kind, kv, attempt)
@@ -512,11 +482,7 @@ class Retrier:
 
 
 def _keep_hidden_annotations(request: WriteRequest) -> None:
-    """Restores the annotations that an update lacks because the API has hidden them from this client.
-
-    Orchestra adds some annotations of its own to objects. The REST API omits them from its responses to
-    Terraform, which would otherwise see them as drift from its configuration, and remove them.
-    """
+    """Restores the annotations that an update lacks because the API has hidden them from this client."""
     from orchestra.objects.ownership.hidden_annotations import hidden_from
 
     stored = request.existing.metadata.annotations
@@ -553,7 +519,6 @@ def check_size_limits(request: WriteRequest) -> None:
     # Imported here, because few clusters have a large object.
     from orchestra.objects.validation.size_limits import exceeded_size
 
-    # The result is None, or a limit that the write exceeds: `most` is the number, and `unit` what it counts.
     if (size := exceeded_size(new, old)) is not None:
         raise TooLarge(f"Request entity too large: {subject} has more than {size.most} {size.unit}")
 
@@ -579,8 +544,6 @@ def _validate(request: WriteRequest) -> None:
     """Validates a write. Raises Invalid for violations that refuse it, and sends the others as warnings."""
     write_options = request.write_options
     found = request.violations()
-    # A violation is `lenient` if Orchestra's earlier release 0.4.0 accepted such objects. For backward
-    # compatibility it is only a warning, unless the write is strict.
     refusing = [each for each in found if write_options.strict or not each.lenient] if found else found
     if refusing:
         kind = request.kind.kind
@@ -592,7 +555,7 @@ def _validate(request: WriteRequest) -> None:
             path_of = strategy_of(request.kind).kubernetes_path_translator(request.obj)
             refusing = list(dict.fromkeys(each._replace(path=path_of(each.path)) for each in worded))
         raise invalid(kind, request.name, refusing)
-    # Non-strict writes do not get the strategy's warnings, because Orchestra's command line computes those
-    # itself, with their line numbers in the manifest.
+    # Non-strict writes do not get the strategy's warnings, because the command line computes those itself,
+    # with their line numbers in the manifest.
     for each in request.warnings() if write_options.strict else found:
         write_options.warn(str(each))

@@ -1,22 +1,8 @@
-"""The last step of a write (see `chain.py`): charges quotas, and stores the object in one transaction.
+"""The last step of a write: charges quotas, and stores the object in one transaction.
 
-The transaction is an etcd-style list of comparisons and operations. It applies only if the object is
-unchanged since it was read, and if the other objects that admission has read are unchanged too.
-`request.preconditions` has the comparisons for the latter, by store key. `request.removes` is whether the
-object is to be deleted from the store instead of written.
-
-The same transaction records the node ports, IP addresses and quota usage that the object takes or frees. A
-`ReservationSet` describes this part:
-
-- `acquired`: entries to write, such as that of a node port or of a ResourceQuota with increased usage.
-- `released`: operations that need no comparison, mostly deletions, such as that of a freed node port's entry.
-- `preconditions`: its own comparisons, such as that the namespace has no new ResourceQuota.
-
-From those it derives `keys` (the acquired keys), `compare` (its preconditions, and that each acquired key is
-still absent or at its expected revision) and `ops` (the writes of the acquired keys, and `released`).
-
-`Committer` builds the transaction. It uses `WritePipeline` for concurrent patches of one object, and
-`EventLease` to make Events expire. `GuardedStore` is the key-value store, with a deadline on each call.
+The transaction applies only if the object is unchanged since it was read, and if the other objects that
+admission has read are unchanged too. It also records the node ports, IP addresses and quota usage that the
+object takes or frees.
 """
 
 import asyncio
@@ -55,8 +41,8 @@ LEASE_SHARING_SECONDS = 300
 # one step, which must stay short.
 EVENTS_MAX = 1000
 
-# How often a write that is charged to a ResourceQuota is tried. The number is high because all API servers
-# update the same quota object, and each conflict means that another write has succeeded.
+# How often a write that is charged to a ResourceQuota is tried. The number is high because all masters update
+# the same quota object, and each conflict means that another write has succeeded.
 TRIES_UNDER_QUOTA: Final = 64
 
 
@@ -124,7 +110,7 @@ class WritePipeline:
 
 
 class EventLease:
-    """The store lease (as in etcd) that makes Events expire. Events written within a few minutes share one.
+    """The store lease that makes Events expire. Events written within a few minutes share one.
 
     A new lease is granted on demand, after LEASE_SHARING_SECONDS or after EVENTS_MAX Events.
     """
@@ -176,7 +162,7 @@ class Written(Generic[ObjectT_co]):
 
 
 class Committer:
-    """Commits the writes of one `WriteChain`, which takes each write through admission and validation."""
+    """Commits the writes of one `WriteChain`."""
 
     def __init__(self, store: GuardedStore, decoder: ObjectDecoder, clock: Clock, rng: random.Random) -> None:
         self.pipeline = WritePipeline()
@@ -193,20 +179,16 @@ class Committer:
 
         Raises: Forbidden (a quota), Invalid (a port or an address is taken), TooLarge, Conflict, Unavailable.
         """
-        # `wants` is whether the write can increase the usage of a quota.
         if not self._quotas.wants(request):
             return await self._commit_once(request, kv, request.reservations)
         namespace = request.namespace
         backoff = None
         for _ in range(TRIES_UNDER_QUOTA):
             async with self._quotas.lock_for(namespace):
-                # `charge` returns a ReservationSet that adds this write's usage to the quotas.
                 charged = await self._quotas.charge(request)
                 written = await self._commit_once(request, kv, request.reservations + charged)
             if isinstance(written, Written) or _revision(written.kv) != _revision(kv):
                 return written
-            # `precondition_comparisons` is `request.preconditions` as a flat list. `holds` evaluates
-            # comparisons without writing.
             if not await self._store.holds(
                 [*request.precondition_comparisons, *request.reservations.compare]
             ):
@@ -235,7 +217,6 @@ class Committer:
         )
         for comparisons in request.preconditions.values():
             compare += comparisons
-        # If a comparison fails, the transaction returns the entries of these keys, in `current_kvs`.
         read_on_failure = [key]
         extra_ops = reservations.released
         # With nothing acquired, `reservations.compare` equals its `preconditions`, and `ops` equals
@@ -262,15 +243,13 @@ class Committer:
                 self.pipeline.end(pending_write, succeeded=succeeded)
         if not commit.succeeded:
             if _revision(commit.current_kvs[0]) == _revision(kv):
-                # The object is unchanged, so another comparison has failed. This raises Invalid if the user
-                # has asked for a specific port or address that is taken, because a retry cannot help then.
+                # The object is unchanged, so another comparison has failed.
                 reservations.raise_if_taken(commit.current_kvs[1:])
             return WriteConflict(commit.current_kvs[0])
         if request.removes:
             gone = copy_of(request.obj)
             gone.metadata.resourceVersion = str(commit.revision)
             return Written(gone, removed=True)
-        # `remember` sets the resourceVersion, and caches the object so that watches need not decode it.
         return Written(self._decoder.remember(request.obj, key, len(data), commit.revision))
 
     async def _dry_run(

@@ -1,17 +1,7 @@
 """The types of write requests (create, update, delete, ...), and the steps that differ between them.
 
-The verbs in `verbs/` build these requests. `chain.py` calls their methods in this order, with admission in
-between: `set_defaults`, `prepare`, `violations`, `warnings`, `storage_error`, `commit`.
-
-A request has the new object `obj`, the stored object `old`, and `removes`, which is whether the write deletes
-the object from the store.
-
-A write is "strict" if its caller sets `write_options.strict`, as the REST API always does. It is validated
-exactly as in Kubernetes, and the imported module `strict` has the extra steps for that. Other writes, such as
-those through Orchestra's own gRPC API, get only a warning for some mistakes that earlier releases accepted.
-
-An object's metadata.managedFields are stored as compressed bytes, called a "pack". A request has the updated
-pack in `packed_managed_fields`. `recording.attach_pack(new, old, pack)` puts it into the metadata of `new`.
+The write chain calls their methods in this order, with admission in between: `set_defaults`, `prepare`,
+`violations`, `warnings`, `storage_error`, `commit`.
 
 Source: the generic registry of Kubernetes' API server (k8s.io/apiserver/pkg/registry).
 """
@@ -83,7 +73,6 @@ class WriteRequest(Request[ObjectT_co]):
         if not self.subresource:
             for each in validate_as_sent(self.obj, self.old):
                 if self.write_options.strict:
-                    # The error gets the field path and the reason that Kubernetes would report.
                     raise invalid(self.kind.kind, self.name, [as_in_kubernetes(each)])
                 self.write_options.warn(str(each))
         set_defaults(self.obj)
@@ -98,7 +87,6 @@ class WriteRequest(Request[ObjectT_co]):
 
     def _view_violations(self) -> list[Violation]:
         """Returns the violations that apply only in the request's API version, such as events.k8s.io/v1."""
-        # The resource that the request addresses, or None if the request uses the kind's stored version.
         resource = self.write_options.view
         # A resource's own `view` converts its objects to and from the stored version, and validates them.
         converter = None if resource is None else resource.view
@@ -164,11 +152,9 @@ class UpdateWrite(WriteRequest[ObjectT_co]):
         old = self.old
         subresource = self._strategy_subresource
         if self.write_options.strict:
-            # This rejects changes to metadata that only the server may make.
             strict.check_update(wanted, old, subresource)
         self.obj = lifecycle.prepare_update(wanted, old, subresource=subresource, now_ns=now_ns)
         if subresource and self.write_options.strict:
-            # This copies those fields of the wanted metadata that a write of the subresource may change.
             strict.write_metadata(self.obj, wanted.metadata, subresource)
         recording.attach_pack(self.obj, old, self.packed_managed_fields or b"")
         self.removes = lifecycle.is_ready_for_removal(self.obj)
@@ -245,10 +231,8 @@ class DeleteWrite(WriteRequest[ObjectT_co]):
     def prepare(self, now_ns: int) -> bool:
         options = self.delete_options
         if self.write_options.strict:
-            # This checks the preconditions, and fills in the kind's default propagation policy.
             options = strict.delete_options(self.old, options, self.write_options.warn)
         plan = lifecycle.plan_delete(self.obj, options, now_ns)
         self.removes = plan.remove
-        # `plan.updated` is the object marked as terminating, or None if there is no change to store.
         self.obj = plan.updated or self.obj
         return plan.remove or self.obj != self.old

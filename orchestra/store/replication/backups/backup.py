@@ -1,16 +1,11 @@
 """Backups: writes and checks the file of `orchestra snapshot save`, and restores Raft members from it.
 
 A backup begins with the "store", in the format of the Raft snapshots in a data directory: a file header, a
-"mark", the key-value state machine in chunks, and a digest. The mark (`SnapshotMark`) has the index and term
-of the last included log entry, and the members. An "annex" may follow the store: a ZIP archive with container
-images and the data of PersistentVolumes (see `orchestra.store.persistence.backup_archive`).
+`SnapshotMark`, the key-value state machine in chunks, and a digest. An annex may follow the store (see
+`orchestra.store.persistence.backup_archive`).
 
-Orchestra's store implements etcd's API. A restore brings back its keys, their earlier revisions, and the
-leases that make keys expire. The restored members form a new cluster. All of them must be restored from the
-same file, so that they start with the same state.
-
-A `MemberIdentity` has the ids of a Raft member and of its cluster, and a `Bootstrap` has the ids and the
-member list for a new member. `Disk` is an interface to the file system, and `SystemDisk` is the real one.
+A restore brings back the keys, their earlier revisions, and the leases. The restored members form a new
+cluster. All of them must be restored from the same file, so that they start with the same state.
 
 A file that `etcdctl snapshot save` fetched from Orchestra is accepted too. It has the same bytes, padded to
 a multiple of 512 bytes, and followed by their SHA-256.
@@ -244,7 +239,6 @@ def _write_data_directory(
     writer = snapshots.begin(mark.index)
     try:
         writer.write(encode_snapshot_header(mark))
-        # With `identity=None`, the file may have been saved by any member of any cluster.
         chunks = read_chunks(disk, file, identity=None, remedy=_REMEDY, end=_store_end(disk, file))
         # Skips the mark, which has the membership of the old cluster.
         next(chunks)
@@ -279,7 +273,6 @@ def _store_end(disk: Disk, path: Path) -> int | None:
 
     The annex may follow the store, or the SHA-256 that etcdctl appends.
     """
-    # `snapshot_length` returns the store's length only if the backup has an annex.
     if (length := snapshot_length(disk, path)) is not None:
         return length
     size = disk.size(path)

@@ -1,18 +1,15 @@
 """Makes a backup from the data directory of a stopped Raft member, for when a majority of members is lost.
 
-This is `orchestra snapshot save --data-dir`. Each master (control plane server) is one member. This module
-restores the key-value state machine (`machine`) from the newest usable snapshot, and applies all later log
-entries. That includes entries that this member does not know to be committed, because the leader may have
-committed them and answered the client. The backup may therefore contain writes that were never acknowledged.
-The directory is not changed.
+This is `orchestra snapshot save --data-dir`. It restores the key-value state machine from the newest usable
+snapshot, and applies all later log entries. That includes entries that this member does not know to be
+committed, because the leader may have committed them and answered the client. The backup may therefore
+contain writes that were never acknowledged. The directory is not changed.
 
 If several members survive, the operator should choose the one that would win an election: by the highest term
 of the last entry, then the highest index. It has every committed entry that any of them has (Raft paper
 §5.4).
 
-A `SnapshotMark` is Raft's snapshot metadata: the index and term of the last included entry, and the Raft
-membership as of that entry. The "annex" is the part of a backup file that has container images and the data
-of persistent volumes. All functions block.
+All functions block.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -59,22 +56,19 @@ def save_offline(
     Raises: StorageError if the directory is in use, is damaged, has another format or is no data directory,
     or if the file cannot be written.
     """
-    # Opening a data directory may write to it. An OverlayDisk reads real files, but keeps writes in memory.
+    # Opening a data directory may write to it.
     overlay = OverlayDisk()
     identity = _read_identity(overlay, data_dir)
     if file.resolve().is_relative_to(data_dir.resolve()):
         raise StorageError(f"{file}: is in the data directory, which must not change; choose another place")
     directory = DataDirectory.open(overlay, data_dir, identity.name, SEGMENT_BYTES)
     try:
-        # The directory has restored its `machine` from a snapshot, whose mark is `directory.mark`. Its
-        # `entries` are the log entries after that snapshot.
         mark, machine = _apply_all(directory.mark, directory.machine, directory.entries)
         if not mark.index:
             raise StorageError(
                 f"{data_dir}: the log of {identity.name} is empty; save from another master's data directory"
             )
         annex = items(machine) if items else ()
-        # `snapshot` encodes the machine's state, and `backup_parts` turns that into the backup's bytes.
         info = write_backup(backup_parts(identity, mark, snapshot(machine)), file, disk, annex)
         last_known_commit = directory.hard_state.commit
         return OfflineBackup(info, identity.name, uncommitted=mark.index - last_known_commit)
@@ -94,7 +88,6 @@ def _read_identity(disk: Disk, path: Path) -> MemberIdentity:
         ) from error
     if identity is not None:
         return identity
-    # RESTORING and CREATING are marker files. They exist while a directory is being restored or created.
     if RESTORING in names:
         raise StorageError(f"{path}: an unfinished restore of a backup; use that backup instead")
     if non_empty and CREATING not in names:
@@ -124,7 +117,6 @@ def _apply_all(
         if entry.kind is EntryKind.CONFIGURATION:
             configuration = decode_configuration(entry.data)
         if entry.kind is not EntryKind.NORMAL or not entry.data:
-            # This entry has no command, so only the machine's `applied_index` advances.
             machine.skip(entry.index)
             continue
         try:

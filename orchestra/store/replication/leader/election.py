@@ -1,17 +1,12 @@
-"""Elects the master (control plane server) that runs the scheduler and the controllers.
-
-With Orchestra's embedded store, which replaces an external etcd, each master contains one `Member` of a Raft
-group, and each member has a `MemberElection`. The elected master is the one that contains the Raft leader.
-`LeaderElection` and `LeaderTerm` are the interfaces that masters use with either type of store. Keys,
-comparisons and transactions follow etcd's API.
+"""Makes the Raft leader's master the one that runs the scheduler and the controllers.
 
 A master joins the election by awaiting `MemberElection.won`. From then on, it writes its name to LEADER_KEY
-whenever its member becomes the Raft leader. All writes of that master's controllers have the precondition
-("guard") that the key still has the revision of that write. So the store refuses them as soon as the next
-leader has written its own name.
+whenever its member becomes the Raft leader. All writes of that master's controllers have the guard that the
+key still has the revision of that write. So the store refuses them as soon as the next leader has written its
+own name.
 
-A "Raft term" is a term of the Raft algorithm. A master's "term" (`MemberTerm`) is the period from that write
-until the master loses the Raft leadership or the key changes. It lies within one Raft term.
+A master's "term" (`MemberTerm`) is the period from that write until the master loses the Raft leadership or
+the key changes. It lies within one Raft term.
 """
 
 import asyncio
@@ -94,7 +89,6 @@ class MemberTerm:
         await self._over.wait()
 
     def end(self) -> None:
-        """Ends the term."""
         self._over.set()
 
 
@@ -110,7 +104,7 @@ class MemberElection:
         """Creates the election.
 
         `supervise` is called with the election's background task, so that the member learns if the task
-        crashes. `rng` is the source of the jitter in the delays between retries.
+        crashes.
         """
         self._rng = rng
         self._member = member

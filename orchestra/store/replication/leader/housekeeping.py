@@ -1,12 +1,7 @@
 """The writes that only the Raft leader proposes: the expiry of leases, and the compaction of old revisions.
 
-This is part of the built-in key-value store. A lease is a time to live for keys, as in etcd, and not a
-Kubernetes Lease. The "lessor" tracks the leases' deadlines. The "machine" is the key-value state machine, to
-which the "applier" applies the committed log entries. The "core" is the Raft algorithm, and the "Raft loop"
-is the task that drives it. `Retention` says how many old revisions a compaction keeps.
-
-`Member`, the class for one server of the Raft group, calls `RoleTracker`. The tracker starts a `Housekeeping`
-when this member begins to lead, and stops it when the member no longer leads.
+`RoleTracker` starts a `Housekeeping` when this member begins to lead, and stops it when the member no longer
+leads.
 """
 
 import asyncio
@@ -48,8 +43,8 @@ class LeadershipConfirmation:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        # The time T, from `now()`: when the last confirmed renewal began. The code that renews leases, in
-        # `service.py`, sets it. It is None until a renewal has been confirmed.
+        # The time T, from `now()`: when the last confirmed renewal began. `LeaderService.keep_alive` sets it.
+        # It is None until a renewal has been confirmed.
         self.asked_at: tuple[int, int] | None = None
 
     def now(self) -> tuple[int, int]:
@@ -117,7 +112,6 @@ class Housekeeping:
         if compaction is None:
             return
         try:
-            # Passing `decoded` saves decoding the command again when it is applied.
             answer = self._proposals.add(encode(compaction), decoded=compaction, once=True)
         except StoreUnavailable:
             return
@@ -138,11 +132,7 @@ class Housekeeping:
 
 
 class RoleTracker:
-    """Notices changes of this member's role, and starts and stops its Housekeeping.
-
-    `requests` holds this member's requests that wait for Raft. The tracker tells `requests.proposals` (the
-    writes) whether this member leads, and `requests.leader` (the requests to the leader) which member leads.
-    """
+    """Notices changes of this member's role, starts and stops its Housekeeping, and informs `requests`."""
 
     def __init__(
         self,
@@ -220,7 +210,6 @@ class RoleTracker:
         return False
 
     def stop(self) -> None:
-        """Ends Housekeeping."""
         if self.housekeeping is not None:
             self.housekeeping.stop()
             self.housekeeping = None

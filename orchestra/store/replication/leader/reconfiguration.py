@@ -1,15 +1,5 @@
-"""Carries out membership changes and leadership transfers on the Raft leader, and waits until they are done.
-
-`service.py`, which handles the requests to the leader, calls it. The imported `plan_*` functions check a
-change and compute the new configuration (set of members). They raise subclasses of MembershipRefused, such as
-UnhealthyCluster. Their parameter `active` has the ids of the healthy members: the leader, and the followers
-that have responded recently and whose disks accept writes. The "core" is the Raft algorithm, and the "driver"
-is the loop that runs it.
-
-Members are identified by integer ids. An attribute `node` is such an id, and `core.node` is that of the
-member that runs this code. A `pb.Answer` is the leader's reply to a request, here with the resulting
-configuration. The core raises NotCaughtUp if the member that is to become a voter or the leader is too far
-behind in the log.
+"""Carries out membership changes and leadership transfers on the Raft leader, and waits until they are
+done.
 """
 
 import asyncio
@@ -161,7 +151,6 @@ class Reconfiguration:
         core = self._core
         driver = self._driver
         while True:
-            # `applied` has the index of the last applied entry, and the configuration as of that entry.
             applied, _state_machine = driver.applied_state()
             if (
                 applied.index >= index
@@ -199,5 +188,4 @@ def _propose_change(core: RaftCore, plan: MembershipPlanner) -> tuple[int, int]:
     if not has_effect(core.configuration, change):
         # The configuration is already as requested, but may not be applied yet: wait for the log's end.
         return core.term, core.last_index
-    # The `context` has the members' names and addresses, which the core stores without reading them.
     return core.term, core.change_membership(change.voters, change.learners, change.context)

@@ -1,15 +1,6 @@
 """Answers the requests that only the Raft leader can answer: about leases, members and the leadership.
 
-A member is one replica of Orchestra's key-value store, and a lease gives keys a time to live, as in etcd.
-
-The requests come from the `LeaderClient` of another member or of this one. A request is the protobuf message
-`pb.Ask`, and its result a `pb.Answer`. Between members they are wrapped: a `LeaderRequest` has the `pb.Ask`
-in `question` and the sender's member id in `frm`, and a `LeaderResponse` has the `pb.Answer`.
-
-`Reconfiguration` changes the members and transfers the leadership. `Housekeeping` is the leader's background
-work, such as expiring leases, and is created for each term in which this member leads. Its `lessor` tracks
-the deadlines of leases, as in etcd. A "read barrier" waits until a majority has confirmed the leadership, and
-this member has applied all committed writes.
+The requests come from the `LeaderClient` of another member or of this one.
 """
 
 import asyncio
@@ -132,9 +123,7 @@ class LeaderService:
         """
         housekeeping = self._require_housekeeping()
         # A deposed leader must not renew a lease that its successor lets expire, so a renewal normally waits
-        # for a read barrier. The barrier is skipped for 50 ms after `confirmation.asked_at`, the start of the
-        # last renewal that did wait for a barrier. `covers` tests for that period. Skipping is safe because a
-        # successor restarts each lease's timer with the time to live plus 50 ms.
+        # for a read barrier. `LeadershipConfirmation` explains when it is safe to skip that.
         confirmation = housekeeping.confirmation
         started_at = confirmation.now()
         # All committed entries also have to be applied, because one of them might revoke the lease.

@@ -1,12 +1,11 @@
 """Prevents needless Raft elections while this master's event loop is too overloaded to send heartbeats.
 
-Each master (control plane server) is a member of one Raft group, and the other members are its peers. A
-thread notices that the loop is late, and calls the RPC `Busy` on a peer. A follower that gets this call
+A thread notices that the loop is late, and calls the RPC `Busy` on a peer. A follower that gets this call
 restarts its election timer. A leader counts the caller in its periodic check that a majority is active. The
 call has none of a heartbeat's other effects. A real failure is still detected: a process that is dead, frozen
 or partitioned makes no such calls, and if only the loop hangs, the calls stop after NOTIFY_SECONDS_MAX.
 
-Each `PeerLink`, the connection to one peer, has its own BusyNotifier.
+Each `PeerLink` has its own BusyNotifier.
 """
 
 import threading

@@ -1,24 +1,9 @@
 """Converts the messages between the members of the store's Raft group to and from protobuf.
 
-Each member is a master (a control plane server). `peer_link.py` encodes and `server.py` decodes. This module
-converts the types of `messages.py`, and leaves Raft's own messages to `orchestra.store.raft.encoding`. The
-member ids of the sender (`frm`) and the receiver (`to`) are not encoded, because the gRPC stream identifies
-them. Some protobuf fields keep older names for compatibility, such as `life` for `incarnation`.
-
-- `Propose` forwards a follower's writes ("commands") to the Raft leader. Each has a sequence number, by which
-  the leader detects duplicates. The sender will never resend one below `lowest_pending_sequence`, so the
-  leader can forget those. The `incarnation` identifies one run of the sender's process.
-- `ProposeRefused` says that the leader has not appended these commands, and that the sender should resend
-  them shortly. The only reason at present is that the leader is busy, so `busy` is always true.
-- `LeaderRequest` and `LeaderResponse` carry calls that only the leader can answer, such as renewing a lease.
-  (The store implements etcd's API, in which a lease gives keys a time to live.)
-- `LatencyProbe` and `LatencyEcho` measure round-trip times, to find the member that is best placed to lead.
-  `sent_us` is when the probe was sent, in microseconds of the probing member's monotonic clock.
-  `latency_us` says how fast the message's sender could commit as the leader: its round-trip time to a
-  majority, or 0 if unknown. With three voters, that is the round-trip time to the nearer of the other two.
-  `slow_write_ms` is the duration of the sender's slowest recent log write if its disk is slow, and else 0.
-- `Busy` says that the sender is alive, but too overloaded to send heartbeats. It is not encoded here, because
-  it is sent in a separate RPC instead of on the stream.
+This module converts the types of `messages.py`, and leaves Raft's own messages to
+`orchestra.store.raft.encoding`. The member ids of the sender and the receiver are not encoded, because the
+gRPC stream identifies them. Some protobuf fields keep older names for compatibility, such as `life` for
+`incarnation`. `Busy` is not encoded here, because it is sent in a separate RPC instead of on the stream.
 """
 
 from collections.abc import Sequence

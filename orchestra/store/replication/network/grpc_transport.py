@@ -1,10 +1,8 @@
 """The transport between the members of the store's Raft group, over the gRPC service Peers.
 
 Each member opens a stream to every other member (a "link"), and sends only on the streams that it opened. It
-receives on the streams that its peers open to its server. Each master (control plane server) is one member.
-It creates the transport, and passes it to its `Member`, the object that runs Raft. The "membership" is the
-list of members and their addresses in the Raft log. An "incarnation" is a random id for one run of a member's
-process.
+receives on the streams that its peers open to its server. An "incarnation" is a random id for one run of a
+member's process.
 """
 
 import asyncio
@@ -123,13 +121,12 @@ class GrpcTransport:
         """Resets a watchdog for the event loop. The member calls it at each Raft heartbeat interval.
 
         If the next call is late, the event loop is blocked. A thread then tells the peers that this member is
-        busy but alive, which prevents needless elections (see `busy_notifier.py`). A leader tells all peers,
-        and a follower its leader. `term` is the current Raft term, and `leader` is 0 if there is none.
+        busy but alive, which prevents needless elections. A leader tells all peers, and a follower its
+        leader. `term` is the current Raft term, and `leader` is 0 if there is none.
         """
         leads = self._identity is not None and leader == self._identity.member
         for peer, link in self._links.items():
             should_notify = leads or peer == leader
-            # Passing 0 as the term turns these notifications off for this peer.
             link.report_on_time(term if should_notify else 0)
 
     def tls_changed(self) -> None:
@@ -217,8 +214,6 @@ class GrpcTransport:
 
         Two processes that run on copies of one data directory have the same member id, and could both vote.
         """
-        # The link's `address` is the one that it dialled last, and its `incarnation` is that of the process
-        # to which it connected last, or "" if that is unknown.
         link = self._links.get(peer)
         if link is None or not link.is_open or not addresses or link.address in addresses:
             return ""

@@ -1,9 +1,7 @@
 """The client of the RPC Hello, which asks a member of the store's Raft group for its view of the cluster.
 
-The members of the group are the masters (the control plane's servers). The response has the member's cluster
-id and member id, the Raft leader that it knows, the membership, and any problem such as a full disk. A master
-calls Hello to wait for the other masters of a new cluster, and to find out whether it was removed from the
-group. The Raft leader calls it to find out why a follower does not respond.
+The response has the member's cluster id and member id, the Raft leader that it knows, the membership, and any
+problem such as a full disk.
 """
 
 import asyncio

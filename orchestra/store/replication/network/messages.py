@@ -1,8 +1,7 @@
 """The messages between the members of the store's Raft group, other than those of Raft itself.
 
-They forward writes and other requests to the leader, and measure latency. `encoding.py` converts them to
-protobuf, and `raft_loop/driver.py` dispatches them. In each, `frm` ("from") and `to` are the member ids of
-the sender and the receiver.
+They forward writes and other requests to the leader, and measure latency. In each, `frm` ("from") and `to`
+are the member ids of the sender and the receiver.
 """
 
 from collections.abc import Sequence
@@ -51,15 +50,13 @@ class ProposeRefused:
 
 @dataclass(frozen=True, slots=True)
 class LeaderRequest:
-    """A request that only the leader can answer. `LeaderClient` sends it.
+    """A request that only the leader can answer.
 
-    It renews or inspects one of the store's leases (as in etcd), changes the group's members, or transfers
-    the leadership.
+    It renews or inspects one of the store's leases, changes the group's members, or transfers the leadership.
     """
 
     frm: int
     to: int
-    # A protobuf message that says which of these is asked for, with the arguments.
     question: pb.Ask
 
 
@@ -105,7 +102,7 @@ class Busy:
     """The sender is alive in `term`, but its event loop is too overloaded for heartbeats.
 
     The receiver then starts no election because of the sender's silence. The message arrives as a separate
-    RPC from a thread of the sender (`busy_notifier.py`), not on the message stream.
+    RPC from a thread of the sender, not on the message stream.
     """
 
     frm: int

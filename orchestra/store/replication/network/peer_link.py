@@ -1,12 +1,8 @@
-"""The outgoing connection from one Raft member to another, in Orchestra's replacement for etcd.
+"""The outgoing connection from one Raft member to another.
 
 A link has a bounded queue of messages, and sends them on a stream of the gRPC method `Peers.Talk`. It reopens
-a broken stream. `grpc_transport.py` has one PeerLink for each peer, and `server.py` is the receiving side.
-Each member is a master, one of the cluster's control plane servers. An "incarnation" is a random id for one
-run of a member's process, by which the transport detects two processes that have the same member id.
-
-The function `tls` (a `TlsFor`) returns the TLS settings for an address, or None for plain text. A master may
-start without a certificate and get one later. The transport then calls `tls_changed`, to switch to TLS.
+a broken stream. A master may start without a certificate and get one later. The transport then calls
+`tls_changed`, to switch to TLS.
 """
 
 import asyncio
@@ -67,7 +63,6 @@ def size_of(message: PeerMessage) -> int:
         # Each chunk also carries the snapshot's metadata, which lists the members.
         return _OVERHEAD_BYTES * 4 + len(message.data)
     if isinstance(message, Propose):
-        # A follower forwards these commands (writes to the store) to the Raft leader.
         return _OVERHEAD_BYTES + sum(len(command) + _COMMAND_OVERHEAD_BYTES for command in message.commands)
     return _OVERHEAD_BYTES
 
@@ -142,14 +137,12 @@ class PeerLink:
         self._last_logged_reason = ""
         # The address and TLS settings of the last accepted stream. `_busy_notifier` connects with these too.
         self._endpoint: tuple[str, Tls | None] | None = None
-        # A thread that tells the peer that this member is alive while the event loop is too overloaded to
-        # send Raft heartbeats. That prevents a needless election. It is started when first needed.
+        # None until it is first needed.
         self._busy_notifier: BusyNotifier | None = None
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"peer/{peer:x}")
 
     @property
     def is_open(self) -> bool:
-        """Whether the stream is open."""
         return self._open
 
     @property
@@ -171,9 +164,8 @@ class PeerLink:
     def report_on_time(self, term: int) -> None:
         """Tells the BusyNotifier that the event loop is running. It is called at each heartbeat interval.
 
-        If this method is not called in time, the notifier tells the peer that this member is alive. `term` is
-        the current Raft term if either this member or the peer is the leader. Otherwise it is 0, which turns
-        the notifier off, because two followers exchange no heartbeats.
+        `term` is the current Raft term if either this member or the peer is the leader. Otherwise it is 0,
+        which turns the notifier off, because two followers exchange no heartbeats.
         """
         if self._busy_notifier is None and term:
             self._busy_notifier = BusyNotifier(lambda: self._endpoint if self._open else None, self._metadata)
@@ -316,8 +308,6 @@ class PeerLink:
 def cause_of(error: BaseException) -> str:
     """Returns the reason why a peer cannot be reached, worded for the operator."""
     if isinstance(error, CallError):
-        # A status that an Orchestra server has sent has its own message. For a failure of the connection,
-        # `cause` is a short text such as "connection refused".
         return from_call_error(error).message if is_from_orchestra(error) else error.cause
     if isinstance(error, TimeoutError):
         return "it does not answer"

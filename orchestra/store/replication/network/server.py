@@ -1,16 +1,11 @@
 """The gRPC service Peers, with which a member of the store's Raft group receives messages from the others.
 
-Each member is a master (a control plane server). The transport (`grpc_transport.py`), which sends and
-receives a member's Raft messages, runs this service. It has three RPCs:
+It has three RPCs:
 
-- Talk is the stream of Raft messages from one peer (see `peer_link.py`).
+- Talk is the stream of Raft messages from one peer.
 - Busy says that the caller is alive, but too overloaded to send heartbeats. This member then does not treat
   the caller's silence as a failure, and starts no election because of it.
 - Hello asks for the cluster's id, its members and its leader, as this member knows them.
-
-`frm` ("from") is the caller's member id. An "incarnation" is a random id for one run of a member's process.
-It reveals two processes that claim the same member id. A `LinkIdentity` has the cluster's id, and this
-member's id and incarnation. The constants `*_KEY` are keys of a call's gRPC metadata.
 """
 
 import asyncio
@@ -96,9 +91,8 @@ class PeersServer:
         replaced = self._streams.get(frm)
         self._streams[frm] = task
         if replaced is not None:
-            # This cancels the task of the peer's earlier stream, whose caller gets UNAVAILABLE.
+            # The caller of the earlier stream gets UNAVAILABLE.
             end_call(replaced)
-        # ACCEPTED_KEY tells the caller that this member has accepted the stream.
         await context.send_initial_metadata(((ACCEPTED_KEY, "yes"), (INCARNATION_KEY, own.incarnation)))
         callbacks.opened(frm, addresses)
         try:

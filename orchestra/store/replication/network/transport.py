@@ -1,8 +1,6 @@
-"""The interface for sending messages between the Raft members, the replicas of Orchestra's key-value store.
+"""The interface for sending messages between the Raft members.
 
-Delivery is unreliable, and sending never blocks. `grpc_transport.py` implements `PeerTransport`. A member
-uses it through `MemberLinks`, which keeps a link (a connection) to each other member. A "configuration" is
-Raft's list of the members. Peers are identified by their member ids.
+Delivery is unreliable, and sending never blocks. Peers are identified by their member ids.
 """
 
 import asyncio

@@ -1,13 +1,8 @@
 """Applies committed Raft entries to the key-value state machine, and completes the writes that wait for them.
 
-Orchestra's own store has etcd's data model: keys, revisions, leases and compaction. The Raft loop
-(`driver.py`) calls this module with one "slice" of entries at a time, and yields to the event loop between
-slices. The data of an entry is a header followed by an encoded command. The header has the id of the member
-that proposed the command, and the sequence number that this proposer gave it.
-
-A "proposal" is a write that this member has submitted to Raft, and whose caller waits for the result. The
-`LocalStore` serves reads and watches from the state machine, and its `applied()` notifies the watches.
-`WrongIdentity` is the storage error for data that belongs to another member, cluster or version of Orchestra.
+The Raft loop passes one "slice" of entries at a time, and yields to the event loop between slices. The data
+of an entry is a header followed by an encoded command. The header has the id of the member that proposed the
+command, and the sequence number that this proposer gave it.
 """
 
 from collections.abc import Callable, Sequence
@@ -76,12 +71,10 @@ class EntryApplier:
                 # committed. This call queues such proposals to be sent again.
                 proposals.on_term_applied(entry.term)
             if entry.kind is not EntryKind.NORMAL or not entry.data:
-                # The entry has no command, so only the applied index advances.
                 machine.skip(entry.index)
                 continue
             proposer, sequence = unpack_entry_header(entry.data)
             proposal = proposals.pop(sequence) if proposer == self._own_id else None
-            # A proposal may still have the command in its decoded form, which saves decoding the entry.
             if proposal is not None and proposal.decoded is not None:
                 command = proposal.decoded
             else:

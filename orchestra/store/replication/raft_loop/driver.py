@@ -1,12 +1,7 @@
-"""The Raft loop of a member (one replica of the store): it does all I/O for the Raft algorithm.
+"""The Raft loop of a member: it does all I/O for the Raft algorithm.
 
-`Member` creates and runs it. The "core" (`RaftCore`) is that algorithm, and `core.node` is this member's ID.
 The driver gives messages, ticks and proposals to the core, and gets back a `Ready`: a batch of entries to
-persist, messages to send, and committed entries to apply to the "machine", the key-value state machine. The
-messages in `ready.send_now` may leave before the write to disk, those in `ready.send_after_sync` only after.
-
-A Ready may also have `chunks` of a snapshot from the leader, and `install` is that snapshot's mark once it is
-complete. A "mark" is a snapshot's metadata: its last index and term, and the members at that index.
+persist, messages to send, and committed entries to apply.
 
 While a write to disk takes long, a second "interim" task does all the work that needs no disk: heartbeats,
 reads, replication, and applying entries that a majority has stored already. So this member's slow disk delays
@@ -160,14 +155,9 @@ class RaftDriver:
         events: DriverEvents,
         watch: Callable[[asyncio.Task[None]], None],
     ) -> None:
-        """Creates the driver.
+        """`log_io` is the thread that writes the log to disk.
 
-        requests: the callers' pending `proposals`, linearizable `reads`, and requests that only the leader
-            can answer (`leader`). It also has `wakeup`, the event on which the idle loop waits, and the
-            `batcher`, which briefly holds proposals back so that concurrent callers share one write to disk.
-        links: the connections to the other members.
-        log_io: the thread that writes the log to disk.
-        watch: gets each task that the driver starts, and handles the task's failure.
+        `watch` gets each task that the driver starts, and handles the task's failure.
         """
         self._watch = watch
         # The interim task, while a slow write is in progress. Setting this to None makes the task end.
@@ -188,10 +178,7 @@ class RaftDriver:
         )
         self._forwarder = ProposalForwarder(core, self._proposals, links.send, lambda: applier.applied_term)
         self._snapshot_receiver = SnapshotReceiver(directory, log_io)
-        # Hands the leadership to another member if this one's disk stalls, or if the other member reaches a
-        # majority much faster.
         self.leader_transferrer = LeaderTransferrer(core, links, self.writer)
-        # Decides when applied log entries are dropped from memory.
         self._trimmer = LogTrimmer(applier.machine.applied_index, settings)
         self._ticker = Ticker(settings.tick_ms / 1000, self._wakeup.wake)
         # The received messages, and the calls on the core, that wait for the next iteration of the loop.
@@ -200,18 +187,15 @@ class RaftDriver:
         # The handler for each type of message that is not Raft's own. All others go to `core.step`.
         self._handlers: Mapping[type, Callable[[Any], None]] = {
             Propose: self._forwarder.handle_propose,
-            # An overloaded leader has refused the forwarded proposals with these sequence numbers.
             ProposeRefused: lambda refused: self._proposals.resend_soon(refused.sequences, self._loop.time()),
             LeaderRequest: events.on_leader_request,
-            # A peer's thread sends Busy if that peer's event loop is too overloaded for heartbeats. The core
-            # treats it like a heartbeat, or like the reply to one.
             Busy: lambda busy: core.report_busy(busy.frm, busy.term),
             LeaderResponse: lambda message: requests.leader.handle_response(message.answer),
         }
         self._stopping = False
-        # Whether this member has applied a configuration (a list of members) that includes it. Until then, a
-        # configuration that lacks it is not a removal, but dates from before it was added.
-        # `directory.mark` is the mark of the newest snapshot on disk, and has the index 0 if there is none.
+        # Whether this member has applied a configuration that includes it. Until then, a configuration that
+        # lacks it is not a removal, but dates from before it was added. The mark's index is 0 if there is no
+        # snapshot.
         self._has_joined = directory.mark.index > 0 and core.node in directory.mark.configuration.all_members
 
     async def run(self) -> None:
@@ -276,9 +260,7 @@ class RaftDriver:
         self._wakeup.wake()
 
     def _handle_link_lost(self, peer: int) -> None:
-        # If the peer is the leader, start an election soon instead of waiting for the election timeout.
         self.core.report_disconnected(peer)
-        # If this member is the leader, assume that its recent messages to the peer were lost.
         self.core.report_unreachable(peer)
 
     def on_link_restored(self, peer: int) -> None:
@@ -287,7 +269,6 @@ class RaftDriver:
         self._wakeup.wake()
 
     def _handle_link_restored(self, peer: int) -> None:
-        # If this member is the leader, this sends the peer a heartbeat at once.
         self.core.report_reachable(peer)
         if peer == self.core.leader:
             self._forwarder.resend(older_than=self._loop.time())
@@ -337,12 +318,10 @@ class RaftDriver:
         self._ticker.set_enabled(not is_alone)
         if self._proposals.unsent_count:
             self._send_proposals()
-        # New linearizable reads need a read index (Raft's ReadIndex request) from the leader.
         if self._reads.needs_request:
             self._reads.send_request(core)
 
     def _tick(self) -> None:
-        # A member is stalled while its disk is full or hangs. It then does not become a candidate.
         self.core.set_stalled(self.writer.is_stalled)
         self.core.tick()
         self._links.tick()
@@ -357,7 +336,6 @@ class RaftDriver:
         if self.core.role is not RaftRole.LEADER:
             # A follower forwards at once, because the leader does the batching.
             batcher.end_wait()
-        # `len(proposals)` and `waiting_bytes` count all proposals that are not applied yet, sent or unsent.
         elif batcher.should_wait(proposals.unsent_count, len(proposals), proposals.waiting_bytes):
             return
         self._forwarder.send_unsent()
@@ -385,8 +363,6 @@ class RaftDriver:
                 await interim
 
     def _begin_interim(self) -> None:
-        # This is false in a cluster of one member. There a Ready lists the same entries both to persist and
-        # to apply, so the interim task would apply them before they are on disk.
         if self.core.allows_interim_ready:
             self._interim_task = self._loop.create_task(self._run_interim())
             self._watch(self._interim_task)
@@ -404,7 +380,6 @@ class RaftDriver:
     async def _finish(self, ready: Ready) -> None:
         """Does the part of a Ready that follows its write to disk."""
         self._links.send(ready.send_after_sync)
-        # The more proposals are pending at once, the more of them the batcher collects for one write to disk.
         self._requests.batcher.record_callers(len(self._proposals))
         await self._apply(ready)
         self.core.advance(ready)
@@ -460,7 +435,6 @@ class RaftDriver:
         """Answers reads, provides snapshots for followers, and drops old entries from memory."""
         if ready.reads:
             self._reads.handle_answers(ready.reads, self._applier.machine.applied_index)
-        # `snapshots_wanted` has the IDs of the followers that need a snapshot to catch up.
         for node in ready.snapshots_wanted:
             mark, machine = self.applied_state()
             self.core.offer_snapshot(node, mark, snapshot(machine))
@@ -477,15 +451,13 @@ class RaftDriver:
         core = self.core
         if core.configuration.all_members == {core.node}:
             return None
-        # `progress()` has an item for each follower, whose `match` is the index of the last entry that the
-        # follower is known to have. It is empty unless this member is the leader.
+        # `progress()` is empty unless this member is the leader.
         return min((each.match for each in core.progress()), default=core.applied)
 
     def _catch_up_state(self) -> tuple[int, int]:
         """Returns the index of the last entry that all healthy followers have, and the snapshot's size.
 
-        A follower is healthy if the leader has recently heard from it, and its disk accepts writes. The
-        trimmer keeps the entries that such a follower lacks, but no more bytes of them than the newest
+        The trimmer keeps the entries that such a follower lacks, but no more bytes of them than the newest
         snapshot on disk has: beyond that, it is cheaper to send a snapshot.
         """
         matches = [each.match for each in self.core.progress() if each.is_healthy]

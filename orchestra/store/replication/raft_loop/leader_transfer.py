@@ -1,16 +1,12 @@
 """Transfers Raft's leadership when the leader's disk has stalled, or another member has a much lower latency.
 
-A member is one server of the Raft cluster. Its "quorum latency" is the time in which enough peers answer it
-to form a majority with it: among five members, the round trip to its second-fastest peer. While that member
-leads, every write and every linearizable read takes at least that long. The leader measures its quorum
-latency with probes, which the peers answer with echoes. If it is high, the other members measure theirs too,
-and the leader transfers its leadership to a member whose quorum latency is much lower.
+A member's "quorum latency" is the time in which enough peers answer it to form a majority with it: among five
+members, the round trip to its second-fastest peer. While that member leads, every write and every
+linearizable read takes at least that long. The leader measures its quorum latency with probes, which the
+peers answer with echoes. If it is high, the other members measure theirs too, and the leader transfers its
+leadership to a member whose quorum latency is much lower.
 
-In a probe and in an echo, `frm` is the sender's member id, `latency_us` is the sender's quorum latency, and
-`sent_us` is when the probe was sent. NO_NODE is 0, which is no member's id.
-
-`LeaderPlacement` decides without I/O, and `LeaderTransferrer` carries out its decisions. The Raft loop
-(`driver.py`) calls the transferrer for each probe and echo, and at each "tick" of Raft's periodic timer.
+`LeaderPlacement` decides without I/O, and `LeaderTransferrer` carries out its decisions.
 """
 
 import asyncio
@@ -159,11 +155,7 @@ def _microseconds(seconds: float) -> int:
 
 
 class LeaderTransferrer:
-    """Exchanges latency probes with the other members, and starts leadership transfers.
-
-    `core` is this member's Raft state machine, and `core.node` is its member id. `links` sends messages to
-    the other members. `writer` writes the Raft log to this member's disk, and times these writes.
-    """
+    """Exchanges latency probes with the other members, and starts leadership transfers."""
 
     def __init__(self, core: RaftCore, links: MemberLinks, writer: LogWriter) -> None:
         self._core = core
@@ -184,11 +176,7 @@ class LeaderTransferrer:
         return self._slow_disks
 
     def handle_probe(self, probe: LatencyProbe) -> None:
-        """Answers a peer's probe. The echo also reports whether this member's disk is slow.
-
-        `slowest_recent_seconds` returns the duration of the slowest write of the last minute, or 0 if all
-        those writes took less than a second.
-        """
+        """Answers a peer's probe. The echo also reports whether this member's disk is slow."""
         now = self._time()
         echo = self._placement.handle_probe(probe, now, self._core.configuration.voters)
         self._links.send(

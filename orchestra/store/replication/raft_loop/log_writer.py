@@ -1,11 +1,7 @@
 """Writes Raft's log to disk, measures how long that takes, and waits for space when the disk is full.
 
-The Raft loop (`driver.py`) calls `LogWriter.write` with each `Ready`, the batch of work from the Raft
-algorithm (the "core"). The write goes to the "journal", which is Raft's log on disk, on an I/O thread. The
-timings are used for metrics and health reports, and so that a leader whose disk hangs can give up leadership.
-
-A "member" is a master (a control plane server) in the Raft group. A "proposal" is a change to the store that
-a client has requested from this member, and that the member has not applied yet.
+The write runs on an I/O thread. The timings are used for metrics and health reports, and so that a leader
+whose disk hangs can give up leadership.
 """
 
 import asyncio
@@ -69,7 +65,6 @@ class DiskLatency:
         self._recent_slow: deque[tuple[float, float]] = deque(maxlen=int(SLOW_WINDOW_SECONDS / SLOW_SECONDS))
 
     def begin(self, now: float) -> None:
-        """Records that a write begins."""
         self._began_at = self._polled_at = now
 
     def poll(self, now: float) -> None:
@@ -101,7 +96,7 @@ class DiskLatency:
 
 
 class LogWriter:
-    """Persists the entries and the hard state (term, vote and commit index) of each Ready.
+    """Persists the entries and the hard state of each Ready.
 
     When the disk is full, a single-member cluster discards the entries, fails their proposals, and keeps
     running. In a larger cluster, the member retries until there is space, and keeps new entries in memory.
@@ -172,14 +167,11 @@ class LogWriter:
                     core.role is RaftRole.LEADER and not core.has_quorum_without_self
                 )
                 self.disk_full_message = f"{error}: {_WRITES_REFUSED if is_disk_needed else _NOT_IN_MAJORITY}"
-                # This removes the entries from Raft's log in memory. It refuses, and returns False, if the
-                # cluster has other members, because those may have seen the entries.
                 was_discarded = core.discard_unpersisted()
                 if was_discarded:
                     self._fail_discarded(ready.entries)
                     return False
                 if is_disk_needed:
-                    # This fails the queued proposals, and all new ones, with NoSpace.
                     self._proposals.set_disk_full(reason=self.disk_full_message)
                 else:
                     # Proposals are accepted, even if an earlier attempt has refused them.
@@ -229,7 +221,6 @@ class LogWriter:
         sequences = []
         for entry in entries:
             if entry.kind is EntryKind.NORMAL and entry.data:
-                # The sequence number identifies the proposal among those of this member.
                 _, sequence = unpack_entry_header(entry.data)
                 sequences.append(sequence)
         self._proposals.fail_discarded(sequences, NoSpace(self.disk_full_message))

@@ -1,14 +1,8 @@
 """Limits the size of Raft's log: takes snapshots, installs the leader's, and trims the entries in memory.
 
-A *member* is one replica of the cluster's key-value store, and `SnapshotTaker` runs as its background task.
-The "machine" is the key-value state machine. A snapshot starts from a copy-on-write copy of its state. The
-event loop encodes that copy chunk by chunk between other work, and a thread writes the chunks. The two newest
-snapshots (KEPT_SNAPSHOTS) and the log since the older one stay on disk, in case the newer one is damaged.
-
-The Raft loop (`driver.py`) calls `SnapshotReceiver` and `LogTrimmer`. A "mark" is a snapshot's metadata: the
-index and term of the last entry that it includes, and the members at that point. `directory` manages the
-member's files. Its `mark` and `snapshot_bytes` describe the newest snapshot on disk, and its `journal` is the
-write-ahead log, whose files are called segments.
+A snapshot starts from a copy-on-write copy of the state machine. The event loop encodes that copy chunk by
+chunk between other work, and a thread writes the chunks. The two newest snapshots (KEPT_SNAPSHOTS) and the
+log since the older one stay on disk, in case the newer one is damaged.
 """
 
 import asyncio
@@ -175,13 +169,11 @@ class SnapshotTaker:
                 if self._stopping:
                     await self._snapshot_io.run(writer.abort)
                     return
-            # `seal` completes and syncs the file, which keeps a temporary name until it is committed below.
             await self._snapshot_io.run(writer.seal)
         except StorageError:
             await self._snapshot_io.run(writer.abort)
             raise
-        # This runs on the log's thread, so that it cannot race with installing a snapshot from the leader. It
-        # returns the number of removed log files, or None if a newer snapshot was installed meanwhile.
+        # This runs on the log's thread, so that it cannot race with installing a snapshot from the leader.
         removed = await self._log_io.run(lambda: directory.commit_snapshot(writer, mark))
         if removed is not None:
             log.info(
@@ -217,10 +209,7 @@ class SnapshotReceiver:
     async def install(
         self, mark: SnapshotMark, hard_state: HardState | None, old: KvStateMachine
     ) -> KvStateMachine:
-        """Replaces the log, and returns the machine that replaces `old`. Raises: StorageError.
-
-        `hard_state` is the Raft state that must be durable, such as the current term and the vote.
-        """
+        """Replaces the log, and returns the machine that replaces `old`. Raises: StorageError."""
         # The new machine reuses the old one's unchanged values, so that memory use does not double.
         old_keys_and_values = old.keys()
         writer, self._writer = self._writer, None
@@ -292,10 +281,9 @@ class LogTrimmer:
         applied index. A cluster of one member passes None, and keeps no applied entries.
 
         `catch_up_state` returns the last index that all healthy followers have, and the size of a snapshot in
-        bytes. A follower is healthy if the leader has recently heard from it, and its disk accepts writes.
-        Entries that such a follower lacks are kept even beyond `_kept_bytes_max`, up to a total of that
-        snapshot size (at most _CATCH_UP_BYTES_MAX). Otherwise the entries written during the transfer of a
-        large snapshot could be dropped before the follower gets them, and it would need another snapshot.
+        bytes. Entries that such a follower lacks are kept even beyond `_kept_bytes_max`, up to a total of
+        that snapshot size (at most _CATCH_UP_BYTES_MAX). Otherwise the entries written during the transfer of
+        a large snapshot could be dropped before the follower gets them, and it would need another snapshot.
         """
         trim_index = 0
         for _ in range(min(len(self._step_ends), _STEPS_AT_ONCE)):

@@ -1,8 +1,6 @@
 """Sends the requests that only the Raft leader can answer: about leases, membership and leadership transfer.
 
-Every member (replica of the store) has a `LeaderClient`, and `leader/service.py` answers it. A lease is the
-store's TTL for keys, as in etcd. A request is a `pb.Ask`, whose oneof "question" holds the operation. In the
-`pb.Answer`, `refusal` is empty on success, and otherwise the class name of the error.
+In the `pb.Answer`, `refusal` is empty on success, and otherwise the class name of the error.
 """
 
 import asyncio
@@ -165,10 +163,7 @@ def _answer_or_raise(request: pb.Ask, answer: pb.Answer, attempts: int) -> pb.An
     ):
         return answer
     if refusal == LeaseNotFound.__name__:
-        # The lease's id is in `keep_alive` for a renewal, and in `remaining` for a query of its time left.
         raise LeaseNotFound(request.keep_alive or request.remaining)
     if refusal == NoSpace.__name__:
-        # The store's disk is full.
         raise NoSpace(answer.message)
-    # REFUSALS has the errors of membership changes, by class name.
     raise REFUSALS.get(refusal, StoreUnavailable)(answer.message)

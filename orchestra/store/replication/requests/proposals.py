@@ -5,11 +5,8 @@ sequence number. Raft applies entries in the order of their terms. So once an en
 applied, a command that is still unapplied is certainly lost. Only then is it sent to the new leader. Callers
 notice only a delay, up to their timeout.
 
-`ReplicatedLog`, through which the key-value store writes, adds commands to the `ProposalQueue`. The Raft
-loop, or "driver", calls `ProposalForwarder` to move them into the leader's log. A "member" is a master (a
-control plane server) in the Raft group. Its "incarnation" is a random number that is new each time its
-process starts. A message's `frm` ("from") is the sender's member id. The error `NotProposed` tells a caller
-that the write will never take effect.
+`ProposalQueue` holds the commands, and the driver calls `ProposalForwarder` to move them into the leader's
+log. A member's "incarnation" is a random number that is new each time its process starts.
 """
 
 import asyncio
@@ -414,11 +411,7 @@ class ProposalForwarder:
         send: Callable[[Sequence[PeerMessage]], None],
         applied_term: Callable[[], int],
     ) -> None:
-        """Creates the forwarder. `applied_term` returns the term of the last applied entry.
-
-        `core` is the Raft algorithm. Its `node` is this member's id, and its `leader` is the leader's id, or
-        0 if none is known.
-        """
+        """Creates the forwarder. `applied_term` returns the term of the last applied entry."""
         self._core = core
         self._applied_term = applied_term
         self._proposals = proposals

@@ -1,9 +1,7 @@
 """The linearizable reads that wait on one member of the Raft group, by etcd's ReadIndex protocol.
 
-Each member runs in a master (a control plane server). It asks the Raft algorithm (the "core") for a read
-index: the leader's commit index, confirmed by a majority. A read may proceed once the member has applied that
-index. The key-value store calls `add` for each read. The Raft loop (`raft_loop/driver.py`) sends the requests
-and delivers the answers. A "tick" is one step of Raft's timer.
+The member asks the core for a read index: the leader's commit index, confirmed by a majority. A read may
+proceed once the member has applied that index.
 
 One request covers all reads that were waiting for an index when it was sent. A read that arrives later waits
 for the next request. An unanswered request is repeated under a new id, but an answer to the old id is still

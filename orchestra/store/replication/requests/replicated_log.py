@@ -1,11 +1,6 @@
-"""The interface of the etcd-like key-value store to Raft, for writes, linearizable reads and lease renewals.
+"""The store's interface to Raft, for writes, linearizable reads and lease renewals.
 
-`LocalStore`, the store on one member of the Raft group, calls it. A "command" is one encoded write, which
-becomes part of the Raft log. The "core" is the Raft algorithm, and `core.node` is this member's id. A "lease"
-is a TTL for keys, as in etcd, and not a Kubernetes Lease object.
-
-A request waits in one of the queues of this package, and `Wakeup` makes the "driver" take it. The driver is
-the task that runs the core, in `raft_loop/driver.py`.
+A request waits in one of the queues of this package, and `Wakeup` makes the driver take it.
 
 `ProposalBatcher` delays writes when there are many concurrent callers (group commit). A write to disk costs
 about the same for one command as for fifty. So a batch waits until most of the callers that were recently
@@ -167,8 +162,7 @@ class ReplicatedLog:
     ) -> None:
         """Creates the queues of requests.
 
-        A `pb.Ask` is a request that only the leader can serve, such as a lease renewal or a membership
-        change. If this member is itself the leader, it passes its renewals to `renew`, and its other Asks to
+        If this member is itself the leader, it passes its renewals to `renew`, and its other requests to
         `answer`. `send` sends messages to other members.
         """
         timeout = settings.propose_timeout_ms / 1000
@@ -230,13 +224,11 @@ class ReplicatedLog:
 
         Raises: StoreUnavailable.
         """
-        # This raises StoreUnavailable if this member accepts no more requests.
         self.proposals.check_open()
         if self._is_up_to_date():
             return
         answer = self.reads.add()
-        # `needs_request` is true if the driver has to ask Raft for a ReadIndex now. It is false while such a
-        # request is in flight for earlier reads: this read then waits for the next request.
+        # While a request for earlier reads is in flight, this read waits for the next one.
         if self.reads.needs_request:
             self.wakeup.wake()
         if self._timer is None:
@@ -247,8 +239,8 @@ class ReplicatedLog:
         """Returns whether this member has certainly applied every acknowledged write, without asking Raft.
 
         That is true for the only member of a cluster, once it has applied the entries that it started with.
-        Being the only voter is not enough. A learner (non-voting member) serves clients too, and may apply a
-        committed write and answer its client before this member has applied that write.
+        Being the only voter is not enough. A learner serves clients too, and may apply a committed write and
+        answer its client before this member has applied that write.
         """
         core = self._core
         applied = self.reads.applied_index
@@ -258,7 +250,6 @@ class ReplicatedLog:
         is_up_to_date = (
             len(configuration.all_members) == 1
             and core.node in configuration.voters
-            # `outgoing` has the old voters during a change of the membership.
             and not configuration.outgoing
             and applied >= self._restored_index
             # The entry that made this the cluster's membership has been applied.

@@ -1,8 +1,7 @@
 """Computes the ids and the initial membership for a new cluster, like etcd's `--initial-cluster`.
 
-Each master (control plane server) embeds one member of a Raft cluster, which takes the place of etcd. This
-module is used at a master's first start, and when a backup is restored. The result is written to the member's
-new data directory. Peer addresses are those at which members reach each other.
+This module is used at a master's first start, and when a backup is restored. The result is written to the
+member's new data directory.
 """
 
 import secrets
@@ -95,6 +94,5 @@ def _configuration(members: Sequence[tuple[int, str, Sequence[str]]]) -> Configu
     )
     return Configuration(
         voters=frozenset(member_id for member_id, _, _ in members),
-        # `context` is opaque data to the Raft algorithm. Here it carries the members' names and addresses.
         context=membership.SerializeToString(deterministic=True),
     )

@@ -5,16 +5,12 @@
 The identity file has the cluster's id and the member's id and name. It is written last when a directory is
 created. So an interrupted creation leaves no identity file, and the next start repeats the creation.
 
-The "machine", the key-value state machine, is restored from the newest snapshot, which also has the applied
-index. Later entries are in the "journal", Raft's log in `wal/`. They are applied once they are known to be
-committed.
+The key-value state machine is restored from the newest snapshot, which also has the applied index. Later
+entries are in the "journal", Raft's log in `wal/`. They are applied once they are known to be committed.
 
-A snapshot file has a header and the machine's data in chunks. The header is the "mark": the index and term of
-the last entry that the snapshot includes, and the members at that point.
+A snapshot file has a header, which is the `SnapshotMark`, and the machine's data in chunks.
 
-A member runs inside a master (a control plane server). The member and the code for backups call this module.
-All file access goes through a `Disk`, an interface to the file system. All functions block: call them on an
-I/O thread.
+All functions block: call them on an I/O thread.
 """
 
 from collections.abc import Iterator
@@ -119,7 +115,6 @@ class DataDirectory:
     @classmethod
     def _load(cls, disk: Disk, path: Path, identity: MemberIdentity, segment_bytes: int, lock: Lock) -> Self:
         snapshots = Snapshots(disk, path / SNAPSHOTS, identity)
-        # This creates the snapshots' directory if it is missing, and removes unfinished files from it.
         snapshots.open()
         mark, machine = _restore_machine(path, identity, snapshots)
         journal = Journal(disk, path / WAL, identity, segment_bytes=segment_bytes)
@@ -195,7 +190,6 @@ class DataDirectory:
         snapshot may be sent again.
         """
         try:
-            # Completes and syncs the file, still under its temporary name.
             writer.seal()
             mark_in_file, machine = read_machine(
                 writer.chunks(), self.snapshots.path(mark.index), old_keys=old_keys

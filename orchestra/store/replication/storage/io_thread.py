@@ -1,6 +1,6 @@
-"""Threads for the blocking disk operations of a Raft member in Orchestra's etcd-like store.
+"""Threads for the blocking disk operations of a Raft member.
 
-Each member has one thread for its log and one for its snapshots; see `member_files.py`.
+Each member has one thread for its log and one for its snapshots.
 """
 
 import asyncio

@@ -1,9 +1,8 @@
 """The journal: Raft's log on disk, as records in a write-ahead log (`Wal`) that is split into segment files.
 
-A record is a log entry, a hard state (term, vote and commit index), or the "mark" of an installed snapshot
-(its last index and term, and the Raft members at that index). Records are only appended. When a new leader
-overwrites uncommitted entries, the old records stay, and the later record for an index wins. These invariants
-hold after every record, and so after any crash:
+A record is a log entry, a hard state, or the mark of an installed snapshot. Records are only appended. When a
+new leader overwrites uncommitted entries, the old records stay, and the later record for an index wins. These
+invariants hold after every record, and so after any crash:
 
 - The hard state's term is at least the term of every entry written so far.
 - The hard state's commit index is that of an entry already written, or of an installed snapshot.
@@ -12,8 +11,7 @@ hold after every record, and so after any crash:
 Opening a journal that violates them raises `Damaged`. If a file is intact, but belongs to another Raft member
 or has the format of another version of Orchestra, the error is `WrongIdentity` instead.
 
-`datadir.py` opens the journal, and the task that runs the Raft algorithm appends to it. All functions block:
-call them on an I/O thread.
+All functions block: call them on an I/O thread.
 """
 
 from collections.abc import Sequence
@@ -62,7 +60,6 @@ class SegmentHead(NamedTuple):
 
 
 def encode_segment_head(hard_state: HardState, mark: SnapshotMark, last_index: int) -> bytes:
-    """Encodes the first record of a segment."""
     return pb.SegmentHead(
         hard_state=pb.HardState.FromString(encode_hard_state(hard_state)),
         mark=mark_to_wire(mark),
@@ -78,7 +75,6 @@ def decode_segment_head(payload: bytes) -> SegmentHead:
 
 
 def encode_snapshot_header(mark: SnapshotMark) -> bytes:
-    """Encodes the header of a snapshot file."""
     return pb.SnapshotHeader(mark=mark_to_wire(mark)).SerializeToString()
 
 
@@ -88,9 +84,8 @@ def decode_snapshot_header(chunk: bytes) -> SnapshotMark:
 
 
 class Journal:
-    """One Raft member's journal. Call `create` for a new one, or `open` for an existing one. Not thread-safe.
-
-    `identity` has the ids of the member and of its cluster.
+    """One Raft member's journal. Call `create` for a new one, or `open` for an existing one. Not
+    thread-safe.
     """
 
     def __init__(
@@ -200,7 +195,6 @@ class Journal:
             )
 
     def _damaged(self, problem: str) -> Damaged:
-        # REMEDY is the advice to the user with which the error's message ends.
         return Damaged(self._directory, offset=0, problem=problem, remedy=REMEDY)
 
     # Writing.

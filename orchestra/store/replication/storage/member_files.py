@@ -1,7 +1,6 @@
 """Opens and closes the data directory of a Raft member, together with the threads that do its disk I/O.
 
-`Member.open`, which starts a member, calls this module. The directory's own methods block, so they must run
-on one of these threads.
+The directory's own methods block, so they must run on one of these threads.
 """
 
 from collections.abc import Callable
@@ -20,7 +19,6 @@ class MemberFiles:
     """A member's open data directory, with the two threads that do its blocking I/O."""
 
     directory: DataDirectory
-    # The interface to the file system that the directory is on.
     disk: Disk
     # The thread that reads and writes the log.
     log_io: IoThread
@@ -61,10 +59,7 @@ class MemberFiles:
         return cls(opened[0], disk, log_io, start_io("member-snapshots"))
 
     async def close(self, cleanup: Callable[[], None]) -> None:
-        """Runs `cleanup` on the log's thread, closes the directory, and ends both threads.
-
-        The member uses `cleanup` to remove a snapshot that it has only partly received.
-        """
+        """Runs `cleanup` on the log's thread, closes the directory, and ends both threads."""
         self.snapshot_io.close()
         await self.log_io.run(cleanup)
         await self.log_io.run(self.directory.close)

@@ -1,9 +1,4 @@
-"""Creates a starting member's `RaftCore`, which runs the Raft algorithm, from its data directory.
-
-A member is one server of the Raft group that replicates the cluster's key-value store. The class `Member`
-calls this module once. The directory has the hard state (term, vote and commit index), the metadata of the
-newest snapshot (`mark`: its last index and term, and the members at that index), and the later log entries.
-"""
+"""Creates a starting member's `RaftCore` from its data directory."""
 
 import random
 from dataclasses import replace
@@ -30,7 +25,6 @@ def restore_core(directory: DataDirectory, settings: MemberSettings, rng: random
     hard_state = directory.hard_state
     mark = directory.mark
     entries = directory.entries
-    # A configuration lists the members. During a membership change, `all_voters` has the old and new voters.
     configurations: list[Configuration] = [mark.configuration]
     configurations += [
         decode_configuration(each.data) for each in entries if each.kind is EntryKind.CONFIGURATION
@@ -40,11 +34,9 @@ def restore_core(directory: DataDirectory, settings: MemberSettings, rng: random
     return RaftCore(
         RaftSettings(
             own_id,
-            # The election timeout and the heartbeat interval, in ticks of Raft's timer.
             election_ticks=settings.election_ticks,
             heartbeat_ticks=settings.heartbeat_ticks,
             apply_bytes_max=APPLY_BYTES_MAX,
-            # The maximum size of an AppendEntries request, and how many may await one follower's answer.
             append_bytes_max=settings.append_bytes_max,
             inflight_max=settings.inflight_max,
         ),

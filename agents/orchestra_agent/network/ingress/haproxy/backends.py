@@ -1,13 +1,11 @@
 """Compiles the action of a routing rule, such as forwarding or redirecting, into a HAProxy backend.
 
-Rules come from Ingresses and Gateway API routes (`Rule` in `routes_v1.proto`). A `Front` describes a port on
-which HAProxy serves them. `hosts.py` calls this module, which does no I/O. A backend's key is a digest of its
-content, so all rules with the same action share one backend. "Map entries" are the lines of HAProxy's
-routes.map, which lead from a request to a backend's key. HAProxy stores the result of that look-up in the
-variable txn.to.
+A backend's key is a digest of its content, so all rules with the same action share one backend. "Map entries"
+are the lines of HAProxy's routes.map, which lead from a request to a backend's key. HAProxy stores the result
+of that look-up in the variable txn.to.
 
-Orchestra can scale an idle workload to zero pods. The node agent then holds the requests for its Service
-until a pod is ready. It then "releases" them: it sends them to HAProxy again (see `../request_holder.py`).
+The agent holds the requests for a Service that is scaled to zero until a pod is ready. It then "releases"
+them: it sends them to HAProxy again.
 """
 
 import base64

@@ -1,9 +1,8 @@
 """Decides which TLS certificate the ingress proxy presents for each server name, and renders its crt-list.
 
-A front is one listening port, and a host is a virtual host on it, with its rules and its certificate (see
-`routes_v1.proto`). A host's name is exact, a wildcard ("*.SUFFIX"), or empty, which matches all names. A
-wildcard with `one_label` matches exactly one label, as in an Ingress. A host without a certificate inherits
-that of the next less specific host. `plan.py` calls this module, which does no I/O.
+A host's name is exact, a wildcard ("*.SUFFIX"), or empty, which matches all names. A wildcard with
+`one_label` matches exactly one label, as in an Ingress. A host without a certificate inherits that of the
+next less specific host.
 """
 
 import binascii
@@ -29,7 +28,6 @@ _Key = tuple[str, bool]
 @lru_cache(4096)
 def certificate_file(name: str) -> str:
     """Returns the path of the certificate NAMESPACE/SECRET, relative to HAProxy's configuration files."""
-    # `digest` returns a hexadecimal hash, which is safe to use in a file name.
     return f"../certificates/{digest(name)}.pem"
 
 

@@ -1,8 +1,7 @@
 """Finds the rules and certificates that HAProxy rejects, before they can break its whole configuration.
 
 A snippet is a few lines of configuration that contain a user's text, such as a regular expression from an
-Ingress. A `Pem` is a certificate with its private key, and a digest of both. `proxy.py` has each new snippet
-and certificate checked here, and leaves out each snippet or certificate that HAProxy rejects.
+Ingress.
 """
 
 import asyncio
@@ -82,8 +81,7 @@ class ConfigChecker:
 
     def _prepare(self, pems: Collection[Pem]) -> None:
         self._scratch.mkdir(mode=0o700, exist_ok=True)
-        # The configuration refers to these files, such as the proxy's error responses. `write_private` makes
-        # a file readable only by its owner and its group.
+        # The configuration refers to these files, such as the proxy's error responses.
         files = {"routes.map": ""} | error_files() | resource_files(self._resources_of(self._resources))
         for name, text in files.items():
             write_private(self._scratch / name, text.encode(errors="surrogateescape"))

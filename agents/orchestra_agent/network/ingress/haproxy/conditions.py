@@ -1,13 +1,7 @@
 """Compiles a routing rule's matches on the path, method, headers and query parameters into HAProxy ACLs.
 
-Rules come from Ingresses and Gateway API routes (`Rule` in `routes_v1.proto`). A test is the text of one ACL
-without its name, and a rule matches if all its tests do. A match of the type PATTERN is a regular expression.
-The variable txn.path holds the request's normalized path (see `paths.py`).
-
-`escape_word` makes a text one word of HAProxy's configuration, and `quote_argument` quotes an argument of a
-sample fetch or a converter. `checked_text` rejects a text that is too long or has a null character, and
-`checked_token` also one that is not an HTTP token. They raise UnservableRule, which means that the proxy
-cannot serve the rule as it is written. Their second argument describes the text in that error.
+A test is the text of one ACL without its name, and a rule matches if all its tests do. A match of the type
+PATTERN is a regular expression. The variable txn.path holds the request's normalized path.
 """
 
 from collections.abc import Callable
@@ -142,7 +136,6 @@ def _query_byte_pattern(byte: int) -> str:
 def _test(sample: str, match: routes.Match) -> str:
     """Returns the test that compares a HAProxy sample expression with an exact value or a pattern."""
     if match.type == routes.Match.PATTERN:
-        # `anchored_pattern` makes the regular expression match only whole values, and limits backtracking.
         return f"{escape_word(sample)} -m reg -- {escape_word(anchored_pattern(match.value))}"
     if not match.value:
         return f"{escape_word(sample)} -m len 0"

@@ -1,9 +1,5 @@
-"""The input and output types of this package: what a node's HAProxy should serve, and its request counters.
-
-Orchestra runs an HAProxy on the node to serve Ingresses and Gateway API routes. Those objects are translated
-to the messages of `routes_v1.proto`: a `Front` is one listening port, like an HAProxy frontend, and a `Host`
-is one host name on a front, with its rules. `../manager.py` builds a `DesiredConfig`, and `proxy.py` applies
-it.
+"""The input and output types of this package: what a node's HAProxy should serve, and its request
+counters.
 """
 
 from collections.abc import Iterator, Mapping
@@ -63,9 +59,8 @@ class DesiredConfig:
     # The IPv4 ranges of the cluster's pods and Services. The name of an ExternalName Service may not resolve
     # to these, because the address could belong to a protected application.
     cluster_ranges: tuple[str, ...] = ()
-    # The ports of Services whose workloads Orchestra scales to zero replicas while they are unused. While
-    # such a port has no endpoints, HAProxy passes its requests to the node agent, which holds them until the
-    # port has endpoints again.
+    # The ports of Services that scale to zero. While such a port has no endpoints, HAProxy passes its
+    # requests to the agent, which holds them.
     scale_to_zero_ports: frozenset[ServicePort] = frozenset()
 
 
@@ -83,7 +78,6 @@ class RequestCounters:
 
 
 def host_key(host: routes.Host) -> HostKey:
-    """Returns the key that identifies a host."""
     return host.front, host.name, host.one_label
 
 

@@ -5,8 +5,8 @@ server that is added at run time. So the agent computes a table from a Service's
 passes the result of a look-up to `use-server`. The table depends only on the endpoints' addresses, so it is
 the same on every node and after a reload. Its entries are in routes.map, and so change without a reload.
 
-`plan.py` calls this module, which does no I/O. `policies/balancing.py` and `policies/affinity.py` write the
-look-ups. The variable txn.table has the table's name, NAME, with which all of its keys begin:
+`policies/balancing.py` and `policies/affinity.py` write the look-ups. The variable txn.table has the table's
+name, NAME, with which all of its keys begin:
 
     NAME:HEX           the server for the hash values that begin with these digits; the longest HEX wins
     NAME#GROUP.INDEX.  a member of a group of servers; the entries above then name a GROUP, not a server

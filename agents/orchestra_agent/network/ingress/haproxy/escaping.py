@@ -1,7 +1,6 @@
 """Validates and escapes users' texts, so that they cannot inject syntax into HAProxy's configuration.
 
-The texts are the paths, headers and patterns of Ingresses and Gateway API routes. Every module of this
-package that puts such a text into the configuration passes it through these functions, which do no I/O.
+Every path, header or pattern from a route has to pass through these functions.
 
 Source: HAProxy's configuration manual, 2.2 (quoting) and 8.2.4 (formats).
 """

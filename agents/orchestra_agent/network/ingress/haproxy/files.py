@@ -1,17 +1,11 @@
-"""Renders the files from which the ingress proxy's HAProxy starts: its configuration, map and crt-lists.
+"""Renders the files from which HAProxy starts: its configuration, map and crt-lists.
 
-The agent (Orchestra's daemon on each node) runs this proxy to serve the routes, which are the rules of
-Ingresses and of the Gateway API. `ProxyState` is the agent's record of what the configuration contains.
-`folder.py` writes the result; this module does no I/O. All paths are relative to the folder of these files.
-
-The configuration consists of the sections of `global_sections.py`, those of the package `frontends`, and the
-backends. The Python name `front` always means the name of a frontend.
+All paths are relative to the folder of these files. The Python name `front` always means the name of a
+frontend.
 
 A running HAProxy cannot add backends, so the configuration declares unused "spare" ones, which later routes
 can use without a reload. The agent identifies a backend by its "key": `b` and a hash of its definition. A
 backend's name in HAProxy is normally its key, but a spare keeps its own name when it is put to use.
-
-`section` joins lines, and indents them as the body of a configuration section.
 """
 
 from collections.abc import Iterator
@@ -36,8 +30,8 @@ STAMP_KEY: Final = "/stamp"
 
 def render_files(state: ProxyState, stamp: str, version: Version) -> dict[str, str]:
     """Returns the content of each file, by its name."""
-    # `leftovers` are the map entries of chains and weighted choices that no route uses any more. They stay
-    # until the routes next change, because a request whose first look-up led to one may still look it up.
+    # `leftovers` stay until the routes next change, because a request whose first look-up led to one may
+    # still look it up.
     entries = {STAMP_KEY: stamp} | state.entries | state.leftovers
     backend_texts = (slot.rules for slot in state.slots.values())
     resources = {*state.resources, *spelling_resources(backend_texts, state.options().header_spellings)}
@@ -58,8 +52,6 @@ def render_files(state: ProxyState, stamp: str, version: Version) -> dict[str, s
 
 def error_files() -> dict[str, str]:
     """Returns the error files for gRPC rules. Each is a trailers-only gRPC response."""
-    # ERRORS has, by HTTP status, the gRPC status code and the text of each error that the proxy itself
-    # returns. GRPC_ERRORS lists the HTTP statuses that need a gRPC form.
     return {
         f"grpc-{status}.http": "HTTP/1.1 200 OK\r\ncontent-type: application/grpc\r\ncontent-length: 0\r\n"
         f"grpc-status: {ERRORS[status][0]}\r\ngrpc-message: {ERRORS[status][1]}\r\n\r\n"
@@ -71,14 +63,12 @@ def _configuration(state: ProxyState, version: Version, resources: set[Resource]
     yield global_sections(version, resources, state.options())
     yield log_sections(state.has_access_log)
     yield from frontend_sections(state, version)
-    # `slots` has the backends other than unused spares. `rules` are a backend's lines without its servers.
     for name, rules, enabled, disabled in state.slots.values():
         yield f"backend {name}\n{rules}"
         for server, arguments in enabled.items():
             yield f"  server {server} {arguments} {server_options(server)}\n"
         for server, arguments in disabled.items():
             yield f"  server {server} {arguments} {server_options(server)} disabled\n"
-    # `spares` has the names of the spare backends, grouped by their configuration lines.
     for rules, names in state.spares.items():
         yield "".join([f"backend {name}\n{rules}" for name in names])
     if any("do-resolve(" in slot.rules for slot in state.slots.values()):

@@ -1,8 +1,6 @@
-"""Reads and writes the folder with the ingress proxy's HAProxy configuration. `proxy.py` calls it.
+"""Reads and writes the folder with the ingress proxy's HAProxy configuration.
 
-The agent (the node daemon, like the kubelet) configures a HAProxy that serves Ingresses, and that keeps
-running when the agent restarts. The *next agent* is the agent's process after a future restart, and an
-*earlier agent* is its process before a past restart.
+HAProxy keeps running when the agent restarts.
 
 Each state of the configuration (a `ProxyState`) has a random id, its stamp, and a subfolder named after that
 stamp. The symbolic link `current` points to the newest subfolder. HAProxy makes that its working directory
@@ -47,8 +45,8 @@ def write_private(path: Path, content: bytes, *, durably: bool = False) -> None:
 class ConfigFolder:
     """The folder with HAProxy's configuration, certificates and sockets. All methods do blocking I/O.
 
-    `version` is HAProxy's version. A `Pem` is a certificate with its key. Mappings named `pems` are keyed by
-    the path `../certificates/NAME.pem`, which is relative to a state's subfolder: all states share the file.
+    Mappings named `pems` are keyed by the path `../certificates/NAME.pem`, which is relative to a state's
+    subfolder: all states share the file.
     """
 
     def __init__(self, path: Path, version: Version) -> None:
@@ -77,7 +75,6 @@ class ConfigFolder:
             expected = render_files(state, stamp, self._version)
             if any((self.current / name).read_bytes() != _encoded(text) for name, text in expected.items()):
                 return None
-            # `state.pems` maps the path of each certificate file to the digest of its content.
             pems = {file: Pem.from_content((self.current / file).read_bytes()) for file in state.pems}
             if any(pem.digest != state.pems[file] for file, pem in pems.items()):
                 return None
@@ -139,8 +136,7 @@ class ConfigFolder:
         through the sockets of the previous state.
         """
         # "admin" and "master" are HAProxy's control sockets. Each frontend listens on a socket that is named
-        # after it. RELEASED names one more frontend. It receives the requests that the agent has held back
-        # while their Service was scaled to zero.
+        # after it.
         local_sockets = [name + LOCAL_SOCKET_SUFFIX for name in state.frontends]
         # Each terminator of TLS has a socket with the name of its crt-list.
         tls_sockets = [*state.crt_lists, *(f"{name}.{RELAYED}" for name in state.frontends)]

@@ -1,8 +1,4 @@
-"""Renders the sections `global` and `defaults` of the ingress proxy's HAProxy configuration.
-
-`files.py` calls this module for the running proxy, and `checks.py` for the configurations that validate
-users' rules. `ProxyOptions` has the cluster's settings (see `routes_v1.proto`). This module does no I/O.
-"""
+"""Renders the sections `global` and `defaults` of the proxy's configuration."""
 
 from collections.abc import Collection
 from typing import Final
@@ -49,7 +45,6 @@ def _global_lines(version: Version, options: routes.ProxyOptions) -> list[str]:
         # Otherwise a second proxy on the same port would silently get half of the connections.
         "noreuseport",
         f"tune.bufsize {BUFFER_BYTES}",
-        # ADDED_BYTES_MAX is how much a route's header filters may add to a request or a response.
         f"tune.maxrewrite {ADDED_BYTES_MAX + 1024}",
         "tune.http.maxhdr 256",
         "tune.pattern.cache-size 0",

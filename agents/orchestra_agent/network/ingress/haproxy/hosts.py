@@ -1,8 +1,6 @@
 """Compiles the routing rules of one host name into HAProxy map entries, backends and frontend rules.
 
-The rules come from Ingresses and Gateway API routes. A "front" is a port on which HAProxy listens, and
-becomes one `frontend` section of its configuration. A "host" is one host name on a front, with its rules in
-order of precedence. This module does no I/O.
+A "host" is one host name on a front, with its rules in order of precedence.
 
 HAProxy routes by look-ups in one map, because a map can be changed without a reload. Each host has a "level",
 a number for how specific its name is. HAProxy tries the levels in order, from exact names to the shortest
@@ -23,12 +21,9 @@ matches that a map cannot express: patterns (regular expressions), methods, head
 target of a path is a chain only if the first rule that can match the path has such conditions. Hosts with the
 same conditions share one chain. The variable txn.to holds a request's current target.
 
-A "test" is one condition in HAProxy's ACL syntax. `path_tests` returns those for a rule's path, and
-`other_tests` those for its method, headers and query parameters. A rule is "unservable" if HAProxy cannot
-express it or has rejected it. It is then replaced by a rule that responds with 500. The replacement is
-"widened" if it matches more requests than the original, because an invalid condition had to be relaxed.
-
-`digest` returns a hash for use in names, and `section` joins lines and indents them for the configuration.
+A rule is "unservable" if HAProxy cannot express it or has rejected it. It is then replaced by a rule that
+responds with 500. The replacement is "widened" if it matches more requests than the original, because an
+invalid condition had to be relaxed.
 """
 
 import re
@@ -262,7 +257,6 @@ def level_of(host: routes.Host) -> int:
     """Returns the level at which a host is looked up."""
     if not host.name.startswith("*."):
         return EXACT if host.name else ALL_NAMES
-    # `one_label` means that the wildcard stands for exactly one label, as in an Ingress.
     return ONE_LABEL if host.one_label else ALL_NAMES - host.name.count(".")
 
 
@@ -362,7 +356,6 @@ def _compile(rule: routes.Rule, front: routes.Front, rejected: Mapping[str, str]
     if rule.HasField("redirect"):
         weights[backends.redirect_backend(rule, front)] = 1
     elif rule.HasField("answer"):
-        # An answer is a fixed response, which the proxy sends itself.
         backend, text = backends.fixed_response_backend(rule, front)
         weights[backend] = 1
     elif not rule.backends:
@@ -375,7 +368,6 @@ def _compile(rule: routes.Rule, front: routes.Front, rejected: Mapping[str, str]
 
     is_conditional = is_pattern or bool(others)
     needed = [each for backend in weights for each in backend.with_auxiliaries()]
-    # A backend's `rules` are the lines of its section in the configuration.
     snippets = {backend.rules for backend in needed}
     if is_conditional:
         snippets.update(acls.values())

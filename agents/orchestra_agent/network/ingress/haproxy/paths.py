@@ -4,13 +4,9 @@ HAProxy normalizes the path of a request by `NORMALIZATION_RULES`, and `normaliz
 path of an Ingress or a Gateway API route. A path is compared as a backend might interpret it:
 percent-decoded, without dot segments, and with one slash for any run of slashes and backslashes. Only the
 bytes that a HAProxy map cannot hold stay encoded. The backend gets the path as it was sent, except that dot
-segments are resolved. This module does no I/O.
+segments are resolved.
 
-A `routes.Match` is the path condition of a routing rule: an exact path, a prefix or a regular expression
-("pattern"). `UnservableRule` means that the proxy cannot serve that routing rule, and will answer its
-requests with an error instead. All other "rules" here are lines of HAProxy's configuration. `escape_word`
-makes a text one word of such a line, `escape_format` doubles the `%` of literal text in a log-format string,
-and `quote_argument` quotes a converter's argument.
+A "routing rule" is a `routes.Rule`. All other "rules" here are lines of HAProxy's configuration.
 """
 
 import re
@@ -82,7 +78,6 @@ def normalized_path(match: routes.Match) -> str:
 
     Bytes that are not valid UTF-8 are returned as surrogates.
     """
-    # `checked_text` rejects a text that is too long or has a null character.
     path = re.sub(rb"[/\\]+", b"/", unquote_to_bytes(checked_text(match.value, what="the path")))
     if path[:1] not in (b"", b"/"):
         raise UnservableRule(f"the path {quote_for_message(match.value)} does not begin with a slash")
@@ -98,8 +93,8 @@ def normalized_path(match: routes.Match) -> str:
 
 def path_rewrite_rules(change: routes.PathChange, match: routes.Match) -> list[str]:
     """Returns the backend rules that rewrite a path which `match` has matched. Raises: UnservableRule."""
-    # `how` names the field that is set. "prefix" replaces only the matched prefix, and "template" may refer
-    # to the pattern's groups as $1 to $9. "whole" is a fixed new path.
+    # "prefix" replaces only the matched prefix, and "template" may refer to the pattern's groups as $1 to $9.
+    # "whole" is a fixed new path.
     how = change.WhichOneof("change")
     if how is None:
         return []
@@ -133,7 +128,6 @@ def _template_rules(template: str, pattern: str) -> list[str]:
     The pattern is first tried on the path as the client has encoded it, so that `/a/(.*)` captures `x%2Cy`
     from `/a/x%2Cy`. If it does not match, it is applied to the decoded path, and the result is encoded again.
     """
-    # This is the pattern anchored at both ends, with a limit on backtracking.
     anchored = anchored_pattern(pattern)
     substitution = regsub(anchored, re.sub(r"\$([1-9])", r"\\\1", template))
     encoded_again = f"var(txn.path),url_dec,{substitution},url_enc,regsub(%2F,/,g)"

@@ -1,25 +1,12 @@
-"""Compiles the ingress proxy's desired routes into a plan: all parts of a HAProxy configuration.
+"""Compiles the proxy's desired routes into a plan: all parts of a HAProxy configuration.
 
-The plan does not depend on what HAProxy runs now; `state.py` compares the two. `proxy.py` calls this module,
-which does no I/O. The routes (`routes_v1.proto`) use three terms:
+The plan does not depend on what HAProxy runs now; `state.py` compares the two. A plan refers to a backend by
+its key, and `state.py` later puts the backend's name in HAProxy in its place. `hosts.py` explains the map and
+its levels.
 
-- A "front" is a port of Ingresses or Gateways, such as 443 with TLS. It becomes one HAProxy frontend.
-- A "listener" is a front together with the addresses at which this node listens for it.
-- A "host" is a host name on a front, with its routing rules. `hosts.py` compiles it.
-
-HAProxy routes by look-ups in one map file, routes.map, whose entries lead from a host name and a path to a
-backend. A plan refers to a backend by its "key", a hash of its settings. `state.py` later gives each backend
-its name in HAProxy, and puts the names in place of the keys. A backend's `rules` are configuration lines.
-
-A frontend tries the hosts that match a request in turn: for a.b.com, first a.b.com, then *.b.com, then *.com,
-and last the catch-all host. Each of these look-ups has a number, its "level", and they run in ascending
-order. A `Step` is a piece of a frontend's configuration: (frontend name, level, lines to run at that level).
-A "snippet" is a piece of configuration that contains users' text, and that HAProxy may therefore reject.
-
-Orchestra can scale an idle Service's pods to zero. HAProxy then sends the Service's requests to a backup
-server, which is a Unix socket of the node agent. The agent holds them until the Service has a pod, and then
-"releases" them: it passes them back to HAProxy. For those requests the Service has a second backend, its
-"release backend", which has the pods as servers but not the agent's socket (see `request_holder.py`).
+The requests for a Service that is scaled to zero go to a backup server, which is a Unix socket of the agent.
+For the requests that the agent later releases, the Service has a second backend, its "release backend", which
+has the pods as servers but not the agent's socket.
 """
 
 import hashlib
@@ -135,14 +122,11 @@ class Pem(NamedTuple):
 
     @classmethod
     def from_content(cls, content: bytes) -> "Pem":
-        """Creates a Pem and computes its digest."""
         return cls(content, hashlib.sha256(content).hexdigest()[:32])
 
 
 @dataclass
 class ProxyPlan:
-    """The parts of a configuration."""
-
     # By the frontend's name. A crt-list is given as its lines. That of a terminator is named FRONTEND.NAME.
     frontends: dict[str, Frontend] = field(default_factory=dict)
     crt_lists: dict[str, list[str]] = field(default_factory=dict)
@@ -303,7 +287,6 @@ class ProxyPlanner:
                 default = certificates.certificate_file(chosen[""]) if "" in chosen else ""
                 port_options = connections.port_options(front.options.tls, rejected, plan.snippets)
             addresses = " ".join(sorted(host_port(*address) for address in listener.addresses))
-            # `moved_ports` maps a configured port to the port at which this node listens instead.
             moved_port = front.moved_ports.get(front.port, 0)
             plan.frontends[frontend_name] = Frontend(
                 front.port,

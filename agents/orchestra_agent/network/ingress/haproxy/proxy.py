@@ -1,20 +1,8 @@
-"""Applies a desired configuration to the ingress proxy's HAProxy, without a reload whenever possible.
+"""Applies a desired configuration to HAProxy, without a reload whenever possible.
 
-The ingress proxy serves Ingresses and Gateways on a node. This module is the entry point of the package, and
-`pod.py` in the package above calls it. It compiles the routes into a plan (all parts of a configuration), and
-has HAProxy validate the certificates and the snippets, which are the configuration lines that contain text
-from users. It then updates the running HAProxy through its runtime API, or reloads it. In both cases it
-writes the files from which HAProxy would start again.
-
-The "state" (`ProxyState`) models what those files and the running HAProxy contain. A plan identifies each
-backend by its "backend key", a hash of its settings. A running HAProxy cannot add `backend` sections, so each
-configuration has unused "spare" ones, which new backends can take without a reload. A section's name is thus
-not derived from the key: `ProxyState.slots` maps each backend key to the section that it has been assigned.
-
-A `Pem` is a certificate with its private key, and a `Version` is HAProxy's major and minor version.
-
-"Scale to zero" means that a Service's workload is scaled to zero replicas while it gets no requests.
-HAProxy's request counters show whether such a Service is in use.
+It compiles the routes into a plan, and has HAProxy validate the certificates and the snippets. It then
+updates the running HAProxy through its runtime API, or reloads it. In both cases it writes the files from
+which HAProxy would start again.
 """
 
 import asyncio
@@ -56,8 +44,8 @@ class HAProxyController:
     """Configures one HAProxy, which the caller starts with `command`, and the folder that it starts from.
 
     Each version of the configuration has a random id, its stamp, which is both in the files and in the
-    running worker process. If the two differ, a change was interrupted, for example by the node agent's
-    death, and a reload repairs that.
+    running worker process. If the two differ, a change was interrupted, for example by the agent's death, and
+    a reload repairs that.
     """
 
     def __init__(
@@ -159,9 +147,8 @@ class HAProxyController:
         slots = self._state.slots if self._state else {}
         names = {slots[key].name: port for key, port in self._scale_to_zero_ports.items() if key in slots}
         counted = await self._runtime_api.requests()
-        # Old workers are the processes from before a reload, which are finishing their requests. If HAProxy
-        # reloads right now, `counted` is outdated. That is harmless, because the caller treats every Service
-        # as in use when `reloads` has changed.
+        # If HAProxy reloads right now, `counted` is outdated. That is harmless, because the caller treats
+        # every Service as in use when `reloads` has changed.
         reloads, old_worker_endpoints = await self._runtime_api.old_workers()
         requests: dict[ServicePort, tuple[int, int]] = {}
         for name, port in names.items():
@@ -194,8 +181,7 @@ class HAProxyController:
             plan = await asyncio.to_thread(self._planner.plan, desired, self._rejected)
             if too_slow := over_load_budget(plan.resources):
                 plan = await asyncio.to_thread(self._planner.plan, desired, self._rejected | too_slow)
-            # MIN_SPARE_BACKENDS is keyed by the configuration lines of each kind of spare section. These have
-            # no text from users, so they need no check.
+            # The spare sections have no text from users, so they need no check.
             spare_section_snippets = MIN_SPARE_BACKENDS.keys()
             snippets = plan.snippets - self._accepted - spare_section_snippets
             pems = [
@@ -218,8 +204,6 @@ class HAProxyController:
             self._records.expect_start()
         if self._state is None or running not in (None, self._stamp):
             return False
-        # This gives the next state and the runtime API commands that lead to it, or None if there are no such
-        # commands.
         if (advanced := await asyncio.to_thread(advance_state, self._state, plan)) is None:
             return False
         state, change = advanced

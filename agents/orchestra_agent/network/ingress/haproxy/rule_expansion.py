@@ -4,8 +4,7 @@ A rule does that if it has a canary, or sticky sessions and several backends. Ea
 original's matches and policies, so a canary is protected exactly like the main backend. The master cannot do
 this itself: it resolves conflicts rule by rule, so a part of a rule that has lost could still be served.
 
-`hosts.py` calls this module, which does no I/O. A canary's weight ends up only in map entries, and so changes
-without a reload.
+A canary's weight ends up only in map entries, and so changes without a reload.
 """
 
 import re

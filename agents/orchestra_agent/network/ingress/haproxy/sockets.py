@@ -1,13 +1,11 @@
-"""A client for the runtime API of the ingress proxy's HAProxy, and for the socket of its master process.
+"""A client for HAProxy's runtime API, and for the socket of its master process.
 
-The ingress proxy is the pod that serves Ingresses and Gateways on a node. Its HAProxy runs in master-worker
-mode, and "master" here always means HAProxy's master process. Each reload starts a new worker, while old
-workers finish their requests. The admin socket reaches the newest worker. On the master's socket, the prefix
-`@!PID` passes a command to the worker with that pid.
+"Master" here always means HAProxy's master process. Each reload starts a new worker, while old workers finish
+their requests. The admin socket reaches the newest worker. On the master's socket, the prefix `@!PID` passes
+a command to the worker with that pid.
 
-HAProxy routes requests by look-ups in the map routes.map. We also store the id of a worker's configuration,
-its "stamp", in that map under STAMP_KEY, so that we can ask the worker which configuration it runs. An
-"endpoint" is the address and port of a server in a backend.
+A worker's stamp is stored in routes.map under STAMP_KEY, so that we can ask the worker which configuration it
+runs.
 
 Source: HAProxy's management manual, 9.3 and 9.4.
 """
@@ -122,7 +120,7 @@ class RuntimeApiClient:
         the crt-list lines in `change.old_lines` and the certificates in `change.old_pems` are deleted.
 
         While the commands run, the worker's stamp is the word "changing". If they are interrupted, the stamp
-        thus matches no configuration, which makes the node agent reload HAProxy.
+        thus matches no configuration, which makes the agent reload HAProxy.
 
         Raises: ProxyError, OSError.
         """
@@ -277,7 +275,6 @@ async def _run(streams: _Streams, commands: Sequence[RuntimeCommand]) -> None:
         for command, reply in zip(
             batch, await _exchange(streams, [each.text for each in batch]), strict=True
         ):
-            # `success` is a text that the reply must contain. Without one, the reply must be empty.
             has_succeeded = command.success in reply if command.success else not reply
             if not has_succeeded:
                 # Omit the command's payload from the message, because it may be a private key.

@@ -1,7 +1,4 @@
-"""`BackendSpec`: a backend section of the ingress proxy's HAProxy configuration, and what that section needs.
-
-`backends.py` compiles routing rules into these, and `plan.py` adds the servers. This module does no I/O.
-"""
+"""`BackendSpec`: a backend section of the proxy's configuration, and what that section needs."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, Literal, NamedTuple

@@ -1,12 +1,10 @@
 """Models the contents of the ingress proxy's running HAProxy, and computes the commands that update it.
 
-The ingress proxy serves Ingresses and Gateways on a node, and the agent (the node daemon, like the kubelet)
-configures it. `proxy.py` calls `advance_state` with a plan (the compiled routes, see `plan.py`) to avoid a
-reload, and `fresh_state` if a reload is needed. This module does no I/O.
+`advance_state` computes how to reach a plan without a reload, and `fresh_state` computes the state after a
+reload.
 
-A plan's "pools" are its backends. A pool's `rules` are the lines of its section without the servers. Its
-`servers` are None if HAProxy itself responds, as with a redirect. The plan refers to a backend by a "backend
-key": a digest of its rules, its Service port and its protocol, but not of its servers.
+A plan refers to a backend by a "backend key": a digest of its rules, its Service port and its protocol, but
+not of its servers.
 
 HAProxy routes by look-ups in the file routes.map (see `hosts.py`). The longest key that is a prefix of the
 request's host and path wins. Its value usually names a backend: by backend key in a plan, by section name in

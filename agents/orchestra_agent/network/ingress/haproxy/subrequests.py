@@ -3,7 +3,7 @@
 External authentication uses them, for example. A script (see `lua/subrequest.lua`) sends its request to a
 Unix socket of the same HAProxy. The frontend there passes it to an auxiliary backend, which gets its
 endpoints like any other backend, without a reload. After a reload, an old worker's subrequests reach the
-newest worker, so they never use outdated endpoints. This module does no I/O.
+newest worker, so they never use outdated endpoints.
 """
 
 import ipaddress

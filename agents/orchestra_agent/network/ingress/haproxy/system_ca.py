@@ -1,8 +1,7 @@
 """Finds the node's trusted CA certificates, with which the ingress proxy can verify a backend.
 
-The configuration names them by a symbolic link, which `folder.py` and `checks.py` create. `checks.py` runs
-HAProxy outside its pod. It must not accept a file that the pod cannot read, because the whole configuration
-would then fail to load.
+The configuration names them by a symbolic link. `checks.py` runs HAProxy outside its pod. It must not accept
+a file that the pod cannot read, because the whole configuration would then fail to load.
 """
 
 import stat

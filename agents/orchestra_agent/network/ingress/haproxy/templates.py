@@ -2,7 +2,7 @@
 
 `orchestra.objects.network.route_templates` defines templates and their variables. A backend stores each
 variable that it uses before it changes the request, so that the value is the client's, and is still available
-for the response's headers. This module does no I/O.
+for the response's headers.
 """
 
 from collections.abc import Mapping

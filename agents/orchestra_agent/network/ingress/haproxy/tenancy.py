@@ -1,12 +1,8 @@
 """Keeps one namespace's wildcard host from taking over the hosts of another namespace's Ingresses.
 
-The ingress proxy is the HAProxy on each node that serves the Ingresses of all namespaces, on the same ports.
-A `routes.Host` has the routing rules for one host name on one listening port. `host.front` names that port.
-
 The proxy looks for a request's rule, and for its TLS certificate, first in the exact host and then in the
 matching wildcard hosts. So without this module, one namespace's `*.example.com` would get the requests for
 another's `shop.example.com` that match no rule there, and could supply the certificate for that name.
-`plan.py` and `certificates.py` call this module, which does no I/O.
 """
 
 from collections.abc import Iterator, Mapping

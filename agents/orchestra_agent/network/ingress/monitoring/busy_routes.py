@@ -1,8 +1,7 @@
 """Finds the routes whose requests are worth sampling, and estimates the latencies of their requests.
 
-`../haproxy/request_log/sampling.py` explains the sampling. `monitor.py` calls this module, which does no I/O.
-A "label text" names a route and a Service's port, as HAProxy logs it. Times are in seconds, from a monotonic
-clock.
+`../haproxy/request_log/sampling.py` explains the sampling. A "label text" names a route and a Service's port,
+as HAProxy logs it. Times are in seconds, from a monotonic clock.
 """
 
 import random

@@ -1,7 +1,6 @@
 """Counts the ingress proxy's requests for each route and Service: in total, and in the last minute.
 
-The totals are for Prometheus, and the rates for the dashboard and `orchestra top`. `monitor.py` calls this
-module, which does no I/O.
+The totals are for Prometheus, and the rates for the dashboard and `orchestra top`.
 """
 
 from bisect import bisect_left
@@ -35,7 +34,6 @@ class Counts:
         self.latency_ms = 0
 
     def add(self, requests: Requests) -> None:
-        """Counts requests."""
         self.by_status_class[requests.status_class - 1] += requests.number
         self.by_latency[bisect_left(LATENCY_BOUNDS_MS, requests.latency_ms)] += requests.number
         self.latency_ms += requests.latency_ms * requests.number

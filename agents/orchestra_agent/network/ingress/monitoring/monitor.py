@@ -1,8 +1,4 @@
-"""`RouteMonitor`: takes the records of the ingress proxy's requests, and answers questions about them.
-
-`../manager.py` creates it. `server/monitoring` calls it for Prometheus' scrapes, and for the masters' queries
-on behalf of the dashboard, `orchestra top ingress` and `orchestra logs ingress/NAME`.
-"""
+"""`RouteMonitor`: takes the records of the ingress proxy's requests, and answers questions about them."""
 
 import heapq
 from bisect import bisect_right

@@ -2,7 +2,7 @@
 
 The log of the proxy's pod mixes the lines of all tenants, in a format that need not name their routes. These
 copies are sorted by HAProxy's own record of each request, so no text in a request can put a line into another
-route's log. `monitor.py` calls this module, which does no I/O.
+route's log.
 """
 
 import heapq

@@ -2,8 +2,7 @@
 
 A path is either a direct IP route, whose next hop is the other node, or a VXLAN tunnel. If a direct route
 fails, the path is switched to the tunnel. If large packets are lost, the path's MTU is lowered. Faults that
-remain are reported in PodNetwork, a Node condition that Orchestra adds.
+remain are reported in the Node condition PodNetwork.
 
-Start reading at `checks.py`, which schedules the probes. `prober.py` sends series of probes, `health.py`
-classifies the results, `probes.py` defines the packets, and `sockets.py` sends and receives them.
+Start reading at `checks.py`.
 """

@@ -1,8 +1,6 @@
 """Monitors the network paths to other nodes with ICMP probes, and diagnoses each path that loses a probe.
 
-A path leads to one pod CIDR of another node, by a direct route via that node or through a VXLAN tunnel. This
-is part of the agent (the node daemon, like the kubelet), whose `node_routes.py` runs `PathChecks` and applies
-its results. There are two levels of probing:
+There are two levels of probing:
 
 - Routine probes go to a few paths each second, round-robin. While all paths work, that is a few packets a
   second, however many nodes there are.
@@ -13,10 +11,6 @@ its results. There are two levels of probing:
 
 A diagnosis can result in a route override: a smaller MTU, or the VXLAN tunnel instead of a direct route. The
 node that switches to the tunnel asks the other node, through the tunnel, to do the same.
-
-A `PeerPath` describes one path. Its `mtu` is the full MTU: that of the network device through which its
-packets leave. `can_route_directly` is false if a direct route is impossible or not allowed. The path then
-always uses the tunnel. `prober.forget` makes the prober ignore later replies to the given probes.
 """
 
 import asyncio
@@ -115,7 +109,6 @@ class PathChecks:
         self._is_ready = is_ready
         self._on_change = on_change
         self._rng = rng
-        # The prober matches replies to probes by a number in each probe, which starts at `first_token`.
         self.prober = PathProber(first_token=rng.getrandbits(32), on_tunnel_request=self._use_tunnel)
         # In all of these collections, a path is identified by the pod CIDR that it leads to.
         # The overrides that the routes should have. A path that needs none has no entry.
@@ -343,7 +336,6 @@ class PathChecks:
         health = state.health
         before = (health.fault, state.send_only_until)
         now = asyncio.get_running_loop().time()
-        # One-way means that the other node's packets arrive here, while none of this node's arrive there.
         if sample.is_one_way:
             state.send_only_until = now + _SEND_ONLY_SECONDS
         elif now > state.send_only_until:
@@ -359,7 +351,6 @@ class PathChecks:
 
         Returns True if small packets pass, but not those of IP's minimum MTU (576 in IPv4, 1280 in IPv6).
         """
-        # `find_mtu` returns the size of the largest packet that passes, or 0 if not even the minimum does.
         if mtu := await self.prober.find_mtu(state.path):
             self._set_override(state.path, mtu=mtu if mtu < state.path.mtu else 0)
             return False

@@ -1,10 +1,9 @@
 """Diagnoses the network path to one other node from the results of probes. This module does no I/O.
 
-`prober.py` takes a sample by sending ICMP probes for about two seconds, and `checks.py` adds each sample to
-the path's `PathHealth`. "Routed" probes go to the other node's pod CIDR the same way as pods' packets: by a
-direct route or through a VXLAN tunnel, whichever this node's routing table says. A sample is "silent" if no
-routed probe got a reply. Until the first routed probe of a sample is answered, the prober also sends probes
-explicitly through the tunnel, and to the other node's InternalIP (its "node address").
+"Routed" probes go to the other node's pod CIDR the same way as pods' packets: by a direct route or through a
+VXLAN tunnel, whichever this node's routing table says. A sample is "silent" if no routed probe got a reply.
+Until the first routed probe of a sample is answered, the prober also sends probes explicitly through the
+tunnel, and to the other node's InternalIP (its "node address").
 """
 
 from collections import deque
@@ -16,7 +15,7 @@ from typing import Final
 from orchestra.objects.pods.path_faults import PathFault, PathFaultType
 
 # A fault is reported after this many silent samples in a row. If the other node is simply down, the delay
-# lets the control plane mark it as not ready first, so that no network fault is reported for it.
+# lets the leader mark it as not ready first, so that no network fault is reported for it.
 _SILENT_SAMPLES_FOR_FAULT: Final = 3
 # Fewer packets than this prove nothing: they may have passed just as an outage began or ended.
 _PACKETS_MIN: Final = 3

@@ -1,19 +1,4 @@
-"""Sends series of ICMP probes to other nodes and counts the replies, and replies to other nodes' probes.
-
-`checks.py` decides when to probe which path. A path leads from this node to one pod CIDR of another node, by
-a direct route or through a VXLAN tunnel. The "gateway" is the IP address in that CIDR that belongs to the
-other node instead of a pod, and `path.address` is that node's InternalIP. `path.mtu` is the MTU of the device
-through which the packets leave. The kinds of probes are:
-
-- AGENT_PING goes to the gateway along this node's routes, as pods' packets do.
-- KERNEL_PING goes the same way, but only the other node's kernel replies to it.
-- TUNNEL_PING goes to the gateway through the VXLAN tunnel, regardless of the routes.
-- NODE_ADDRESS_PING goes to the InternalIP, outside the pod network.
-- USE_TUNNEL asks the other node to route through the tunnel.
-- WITNESS_PING asks whether the other node reaches no master (see `masters/session/site_lease.py`).
-- AGENT_REPLY is the reply of the other node's agent (its daemon, like the kubelet) to a ping. A ping is an
-  ICMP echo request, so that node's kernel may reply too, with a copy of the ping whose kind is unchanged.
-"""
+"""Sends series of ICMP probes to other nodes and counts the replies, and replies to other nodes' probes."""
 
 import asyncio
 from collections import Counter
@@ -45,7 +30,7 @@ _MTU_MIN: Final = {4: 576, 6: 1280}
 
 
 class ProbeTransport(Protocol):
-    """Sends the packets. `ProbeSockets` in `sockets.py` implements it, and tests simulate it."""
+    """Sends the packets."""
 
     def send(
         self, path: PeerPath, probe: PathProbe, size: int = 0, *, in_reply_to: ProbeKind | None = None
@@ -65,7 +50,7 @@ class SentProbe:
     # The number that the probe carries and its reply repeats.
     token: int
     is_answered: bool = False
-    # Whether the other node's kernel has replied. If so, `checks.py` can use KERNEL_PING on this path.
+    # Whether the other node's kernel has replied. If so, KERNEL_PING can be used on this path.
     is_answered_by_kernel: bool = False
 
 

@@ -1,12 +1,10 @@
 """The format of the probes with which nodes test the network paths between them.
 
-A probe is an ICMP echo request, so the other node's kernel replies even while the node agent there is busy,
-down or too old to know about probes. For most kinds of probes, a working agent sends a second reply. It
-captures probes with a packet socket, as tcpdump does, so it replies even if its node's firewall drops pings.
-`sockets.py` sends and receives the packets that this module encodes.
+A probe is an ICMP echo request, so the other node's kernel replies even while the agent there is busy, down
+or too old to know about probes. For most kinds of probes, a working agent sends a second reply. It captures
+probes with a packet socket, as tcpdump does, so it replies even if its node's firewall drops pings.
 
-Each node has the first host address of its pod CIDR, such as 10.244.1.1. This address is called its
-*gateway*, because the node's pods route through it. The *tunnel* is the VXLAN overlay between nodes.
+A node's *gateway* is the first host address of its pod CIDR, such as 10.244.1.1.
 
 Source: RFC 792, RFC 4443, RFC 7348.
 """

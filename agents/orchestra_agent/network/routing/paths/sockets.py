@@ -1,15 +1,10 @@
 """The sockets through which a node sends and receives the ICMP probes that test its paths to other nodes.
 
-The node agent opens them in `node_routes.py`, and `probes.py` explains the packets. There are three types:
+There are three types:
 
 - a raw ICMP socket for each IP version sends probes and replies, and receives replies;
 - a packet socket for each IP version receives other nodes' probes, before the firewall can drop them;
 - a UDP socket sends the packets that must go through the VXLAN tunnel regardless of the routes.
-
-A node reaches another node's pods either by a direct route or through that tunnel. A probe usually follows
-the routes, from this node's address in its pod CIDR (its *gateway*) to the other's. A NODE_ADDRESS_PING
-instead goes from this node's InternalIP to the other's. A TUNNEL_PING tests the tunnel, and USE_TUNNEL asks
-the other node to route through the tunnel too.
 
 Source: raw(7), packet(7), ip(7), ipv6(7).
 """
@@ -40,8 +35,8 @@ _READ_BYTES: Final = 128
 # One event loop iteration reads at most this many packets, so that a flood cannot stall the agent.
 _READS_MAX: Final = 64
 _TUNNEL_KINDS: Final = (ProbeKind.TUNNEL_PING, ProbeKind.USE_TUNNEL)
-# Creates a socket in the network namespace that has the routes to pods. A rootless agent (one that runs as an
-# ordinary user) is itself outside of that namespace.
+# Creates a socket in the network namespace that has the routes to pods. A rootless agent is itself outside of
+# that namespace.
 _open_socket: Final = netns.in_pod_network(socket.socket)
 
 
@@ -63,7 +58,6 @@ class ProbeSockets:
         self._on_probe = on_probe
         # This node's own address in its pod CIDR, by IP version.
         self._gateways = {family.version: family.gateway for family in layout.families}
-        # `layout.address` is this node's InternalIP.
         self._own_addresses = {ip.packed for ip in (layout.address, *self._gateways.values())}
         # The raw ICMP sockets, by IP version.
         self._raw: dict[int, socket.socket] = {}
@@ -120,8 +114,6 @@ class ProbeSockets:
         # A probe that cannot be sent counts as lost, and is diagnosed like any other loss.
         with contextlib.suppress(OSError):
             if kind in _TUNNEL_KINDS:
-                # `primary_cidr` is the other node's `spec.podCIDRs[0]`, from which its VXLAN identifier and
-                # MAC address are computed.
                 datagram = probes.encode_in_vxlan(source, destination, path.primary_cidr, probe)
                 self._udp.sendmsg([datagram], [_pktinfo(node_address)], 0, (str(path.address), VXLAN_PORT))
             else:
@@ -200,8 +192,7 @@ def _icmp_filter(
     """Returns a filter that accepts an ICMP echo of this type with either identifier.
 
     `icmpv6_offset` is where the ICMP message begins in IPv6. In IPv4 it follows a header of variable length.
-    A probe has the identifier AGENT_ID if the other node's agent is to receive it, and KERNEL_ONLY_ID if only
-    that node's kernel replies. An instruction is (opcode, instructions to skip if true, if false, operand).
+    An instruction is (opcode, instructions to skip if true, if false, operand).
     """
     return [
         (bpf.FIND_IPV4_PAYLOAD, 0, 0, 0) if version == 4 else (bpf.SET_PAYLOAD_OFFSET, 0, 0, icmpv6_offset),

@@ -1,13 +1,8 @@
 """What a container's process does between fork and exec, like `runc init`.
 
 It enters the pod's namespaces, builds the root file system, joins its cgroups, drops privileges and executes
-the program. A "command" is a further process in a running container, as for `kubectl exec`. It takes the same
-path, but enters the container's root instead of building one.
-
-The parent is the spawner, the node agent's helper process that starts all containers. It has one thread, so
-Python may run in its forked child. To start containers faster, it "preforks" children before they are needed.
-
-Unlike in Kubernetes, a container may have no image. It then runs a program that is installed on the node.
+the program. A command, as for `kubectl exec`, takes the same path, but enters the container's root instead of
+building one. The spawner has one thread, so Python may run in its forked child.
 """
 
 from __future__ import annotations
@@ -106,7 +101,7 @@ def begin(node: NodeRootfs | None, config: ProcessConfig) -> None:
     """Takes the first steps, which do not depend on the pod, so that a preforked process can take them early.
 
     `node` is as for `run`, but None if this process builds no root file system. Of `config`, only `security`
-    and `base` (the source of the root file system, such as "image" or "node") are read. Raises: OSError.
+    and `base` are read. Raises: OSError.
     """
     _reset_signals()
     os.setsid()
@@ -114,7 +109,6 @@ def begin(node: NodeRootfs | None, config: ProcessConfig) -> None:
     os.umask(0o022)
     syscalls.set_parent_death_signal(signal.SIGKILL)
     if node is not None:
-        # Enters a new mount namespace, and prepares the mounts that are the same for every pod.
         rootfs.stage(node, config)
 
 
@@ -146,7 +140,6 @@ def run(
     # The current step, which a failure's report names.
     step = "prepare"
     try:
-        # This is config["security"], or defaults with every option off if that is missing.
         security = security_of(config)
         # `node` if this process builds a root file system, otherwise None.
         node_for_build = node if mount_namespace < 0 and pod is not None else None
@@ -174,8 +167,7 @@ def run(
                 from orchestra_agent.runtime.spawner.filesystem.docker_mounts import DockerMounts
 
                 docker = DockerMounts(config["docker"], root_id=users.first_id if users else 0)
-            # This mounts the new root, and returns a file descriptor and the mount settings of each volume.
-            # `rootfs.enter` mounts the volumes later.
+            # The volumes are only opened here. `rootfs.enter` mounts them later.
             if users is None:
                 volumes = rootfs.build(node_for_build, pod, config)
             else:
@@ -184,8 +176,7 @@ def run(
                 docker.open(volumes, f"{pod.path}/layers", nodev=config["no_devices_in_volumes"])
             if edits is not None:
                 edits.open_devices(volumes)
-        # `join` writes to the `cgroup_files` to enter the cgroups, and also sets oom_score_adj. This must
-        # precede the change of root, because the container sees /sys/fs/cgroup read-only.
+        # This must precede the change of root, because the container sees /sys/fs/cgroup read-only.
         cgroups.join(config["cgroup_files"], config["oom_score"])
         if node_for_build is not None:
             rootfs.mount_cgroups(node_for_build, config)
@@ -212,27 +203,23 @@ def run(
                     apparmor.confine_next_program(security["apparmor"])
         elif node_for_build is not None:
             rootfs.enter(node_for_build, volumes, docker, edits.create_devices if edits else None)
-        # Set for a container with an image and `tty: true`. Its terminal is created in its own /dev/pts.
         if config["own_terminal"]:
             step = "terminal"
             streams.use_own_terminal()
         # Through /proc/self/fd, an image's working directory or program could lead to the host's files. So
         # close all descriptors but stdio, `status_fd` and those that `users.enter` needs.
         close_others(status_fd, *(users.descriptors(config) if users else ()))
-        # Whether the container has an image.
         of_image = security["of_image"]
         if pod is not None and stdio[0] < 0:
             _use_own_null(as_pipe=of_image and mount_namespace >= 0)
         step = "user"
-        # This fills in a missing user and group from the image's USER. It does not switch to them yet.
+        # This does not switch to the user yet.
         privilege.use_image_user(security)
         if users is not None:
-            # The user namespace must map the container's user and groups.
             users.check_ids(security)
         step = "working directory"
         directory = config["cwd"] or "/"
         if node_for_build is not None:
-            # `node_ids` translates the container's user and group to the ids outside of the user namespace.
             owner = users.node_ids(security) if users else (security["user"], security["group"])
             make_working_directory(directory, *owner)
             # This does nothing unless the container has readOnlyRootFilesystem.
@@ -254,7 +241,6 @@ def run(
         # Without security settings, the container keeps the agent's own user and privileges.
         if config["security"]:
             step = "security context"
-            # This switches to the container's user, drops privileges and installs the seccomp filter.
             privilege.restrict(security, config["seccomp_filter"])
             # A change of user clears this setting: see prctl(2).
             syscalls.set_parent_death_signal(signal.SIGKILL)

@@ -1,7 +1,6 @@
 """Gives a container the device files and the OCI hooks that a device plugin or a CDI spec has asked for.
 
-`child.py` uses `Edits` between fork and exec. The spawner, the parent process of all containers, imports this
-module only for the first such container. `protocol.request_parts.EditSettings` describes the input.
+`Edits` runs between fork and exec. The spawner imports this module only for the first such container.
 
 Source: the OCI runtime specification, "POSIX-platform Hooks" and "State".
 """

@@ -1,19 +1,10 @@
 """Creates pod sandboxes, and forks the processes of containers and of commands in them.
 
-This is part of the spawner, the process that is the parent of every container. Its module `daemon` calls this
-one for the requests of the agent (the node daemon, like the kubelet). `child` has the code that runs after
-the fork. To shorten starts, processes are forked in advance where possible (see `prefork`).
+To shorten starts, processes are forked in advance where possible.
 
-A container runs either an image (`config["base"]` is "image"), or a program that is installed on the node. In
-the second case its root file system is built from the node's own files. `NodeRootfs` and `PodRootfs` are the
-parts of the containers' root file systems that are common to the whole node and to one pod. The "node's
-cgroup" contains the cgroups of all pods. A "group" is a cgroup, named by its path below that one.
-
-A "command" is a probe, a hook or a `kubectl exec`. Each container gets a "tag", a number that identifies its
-processes (see `process_tags`). A "pause process" is an idle PID 1 that keeps a PID namespace alive.
-`sandbox.users` is the pod's user namespace, if it has one. Of a process's standard streams, the "inner" ends
-belong to the new process, and the "outer" ends to the spawner. Its "status descriptor" is a pipe through
-which it reports whether its program could be run.
+The "node's cgroup" contains the cgroups of all pods. A "group" is a cgroup, named by its path below that one.
+A "pause process" is an idle PID 1 that keeps a PID namespace alive. A process's "status descriptor" is a pipe
+through which it reports whether its program could be run.
 """
 
 from __future__ import annotations
@@ -58,9 +49,6 @@ _CAP_MKNOD = 1 << 27
 class Forker(Serializable):
     """Owns the node's root file system, PID namespaces and cgroups. It never waits for a container."""
 
-    # The spawner upgrades itself by execve, and passes this object to the new version in serialized form.
-    # TRANSIENT attributes are not serialized. STATE_FIELDS maps a renamed attribute to its name in earlier
-    # releases, under which it is still serialized.
     TRANSIENT = ("guard", "preforked", "spare_namespaces", "unstarted")
     STATE_FIELDS: ClassVar = {"node_rootfs": "ground", "pid_namespaces": "pids", "cgroups": "groups"}
 
@@ -79,7 +67,6 @@ class Forker(Serializable):
         self.host_namespace = -1
         # The uids of the pods that have a sandbox, and whose first container is expected to start soon.
         self.unstarted: set[str] = set()
-        # A process that kills all containers if the spawner dies.
         self.guard = GuardProcess()
         # The path of the agent's data directory, in which seccomp profiles are looked up.
         self.data = data
@@ -92,23 +79,19 @@ class Forker(Serializable):
     def open(self) -> Self:
         """Creates the node's cgroup, and opens the spawner's PID namespace."""
         self.cgroups = cgroups.Cgroups.create(self._node_tag)
-        # These are the hierarchies that Orchestra does not use for resource limits, such as v1's `devices`.
         self.cgroups.find_other_hierarchies(self._node_tag)
         self.pid_namespaces.open()
         return self
 
     def resume(self) -> None:
         """Finishes the setup, both in a new spawner and after the state of another version was loaded."""
-        # Lets other processes recognize the spawner, by a special value in its otherwise unused RLIMIT_LOCKS.
         process_tags.mark_spawner(self._node_tag)
         if self.node_rootfs is not None:
-            # Creates overlay layers with the directories that every container needs, such as /proc and /dev.
             self.node_rootfs.prepare_images()
             self.node_rootfs.hide_kubelet_folder()
-            # Creates an empty network namespace for pause processes. If they ran in the node's, a container
-            # could read the node's connections in /proc/1/net.
+            # If pause processes ran in the node's network namespace, a container could read the node's
+            # connections in /proc/1/net.
             self.pid_namespaces.hide_network()
-        # The version is 0 if no usable cgroups have been found.
         if not self.cgroups.version:
             self.cgroups = cgroups.Cgroups.create(self._node_tag)
         self.cgroups.find_other_hierarchies(self._node_tag)
@@ -144,7 +127,7 @@ class Forker(Serializable):
 
         The kernel allocates the lowest free number, which shows how many are in use. Raises: OSError.
         """
-        # Any open descriptor can be duplicated for this. `own` is that of the spawner's PID namespace.
+        # Any open descriptor can be duplicated for this.
         lowest = os.dup(self.pid_namespaces.own)
         os.close(lowest)
         if lowest + _DESCRIPTORS_RESERVED > resource.getrlimit(resource.RLIMIT_NOFILE)[0]:
@@ -155,8 +138,6 @@ class Forker(Serializable):
     def open_sandbox(self, request: OpenRequest) -> Sandbox:
         """Creates a pod's cgroup, tmpfs volumes and namespaces. Raises: OSError."""
         sandbox = Sandbox(request["pod"])
-        # "leased" marks a pod that must never run twice, such as a StatefulSet's. The spawner kills it if the
-        # node is cut off from the control plane for too long, so that another node can safely replace it.
         sandbox.leased = request["leased"]
         self.cgroups.make_pod(sandbox.pod, request["limits"], request["huge_pages"])
         if self.node_rootfs is None:
@@ -174,18 +155,15 @@ class Forker(Serializable):
                 )
                 sandbox.tmpfs.append(path)
             name = str(self.next_tag())
-            # The files are those that the agent generates for the pod, such as /etc/hosts.
             sandbox.rootfs = PodRootfs.make(self.node_rootfs, name, request["files"])
-            # These are the pod's hostPID and hostIPC, and whether it gets a network namespace of its own.
             sandbox.host_pids = request["host_pids"]
             sandbox.rootfs.host_ipc = request["host_ipc"]
             sandbox.rootfs.own_network = request["own_network"]
             sandbox.rootfs.in_host_namespace = request["in_host_namespace"]
-            # "user_ids" is set for `hostUsers: false`. It is the path of the file that records the pod's ids.
+            # Set for `hostUsers: false`.
             if request["user_ids"]:
                 sandbox.users = UserNamespace.make(sandbox.pod, request["user_ids"])
                 sandbox.users.chown_tree(sandbox.rootfs.path)
-            # These are the namespaces that the pod's containers share, such as its network namespace.
             sandbox.namespaces = namespaces.make_shared(request, self.spare_namespaces, sandbox.users)
             if request["in_host_namespace"]:
                 if self.host_namespace < 0:
@@ -269,14 +247,10 @@ class Forker(Serializable):
         try:
             if self.node_rootfs is not None:
                 if not is_image:
-                    # Refreshes the list of the node's mounts, from which the container's root is built.
                     self.node_rootfs.read_mounts()
                 self._deny_devices(config)
-                # Makes a volume a shared mount (MS_SHARED) if the container asks for mount propagation in it,
-                # and adds it to `shared_volumes`.
                 volume_sources.share_volumes(config, sandbox.shared_volumes)
             if is_image:
-                # Chooses the cgroup directories that are mounted at /sys/fs/cgroup in the container.
                 config["cgroup_view"] = self.cgroups.hierarchies.prepare(
                     group, config, sandbox.host_pids, self.cgroups.devices_group(group)
                 )
@@ -292,7 +266,6 @@ class Forker(Serializable):
             as_docker = config["docker"] is not None
             self.cgroups.make_container(group, config["limits"], config["huge_pages"], as_docker=as_docker)
             if preforked is not None:
-                # Tells the preforked process that its cgroups exist now, so that it can join them.
                 self.preforked.join_groups()
             elif is_pid_1 and sandbox.users is not None:
                 pid, status_fd = self._fork(sandbox, config, tag, streams.inner, pid_1_in=sandbox.users)
@@ -331,7 +304,6 @@ class Forker(Serializable):
             # The child creates its terminal in the container's /dev/pts, and sends it through this socket.
             process.terminal_socket = streams.outer[0]
         else:
-            # The spawner keeps the container's stdin, and copies its output to the log.
             stdin_fd, output_fds = streams.split()
             process.capture(stdin_fd, output_fds)
         return process
@@ -377,7 +349,6 @@ class Forker(Serializable):
             or sandbox.users is not None
         ):
             return None
-        # "unmasked" is procMount: Unmasked.
         if security["privileged"] or security["unmasked"]:
             return None
         for_image = config["base"] == "image"
@@ -392,7 +363,6 @@ class Forker(Serializable):
         if not preforked.pid or sandbox.shared_volumes:
             return None
         status_r, status_w = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
-        # The process joins its cgroups by writing to these files.
         files = self.cgroups.join_files(cgroups.group_of(config["container"]))
         try:
             pid, pause_pid = preforked.start(

@@ -3,13 +3,7 @@
 A record is `2026-01-02T03:04:05.678901234Z stdout F text`, with `P` instead of `F` when the line continues in
 the next record. All lines from one read of a pipe get the same timestamp.
 
-This runs in the spawner, the node's container runtime, which is the parent process of all containers. It
-reads their pipes itself, so a container never waits for the agent (the node daemon, like the kubelet).
-
-To upgrade without stopping containers, the spawner saves the attributes of its `Serializable` objects and
-executes its new version. That version creates each object with `empty()`, and then restores its attributes.
-The saved names must not change between versions. So `STATE_NAME` is the former name of a renamed class, and
-`STATE_FIELDS` maps each renamed attribute to its former name.
+The spawner reads the containers' pipes itself, so a container never waits for the agent.
 """
 
 from __future__ import annotations
@@ -155,7 +149,6 @@ class RotatingLogFile(Serializable):
         self._open()
 
     def close(self) -> None:
-        """Closes the file."""
         if self._fd >= 0:
             os.close(self._fd)
             self._fd = -1

@@ -1,8 +1,8 @@
-"""Creates containers' PID namespaces for the spawner, the process that starts containers.
+"""Creates containers' PID namespaces.
 
 PID 1 of such a namespace is either the container's own program, or a pause process, which only waits and so
-keeps the namespace alive. A pause process runs a tiny binary that the module `pause` generates, or `sleep` if
-there is none for this CPU architecture. `child.run_pause` turns a forked child into a pause process.
+keeps the namespace alive. A pause process runs a tiny generated binary, or `sleep` if there is none for this
+CPU architecture.
 """
 
 from __future__ import annotations
@@ -39,8 +39,6 @@ def _restoring_network_namespace() -> Iterator[None]:
 class PidNamespaces(Serializable):
     """Creates PID namespaces with pause processes, and forks into them."""
 
-    # The spawner upgrades itself while containers keep running, and hands its objects to the new version in
-    # serialized form. This name identifies the class in that data.
     STATE_NAME = "Pids"
 
     def __init__(self, program: str) -> None:
@@ -57,7 +55,6 @@ class PidNamespaces(Serializable):
 
     @classmethod
     def empty(cls) -> Self:
-        """Returns an object with default attributes, into which serialized state is loaded at an upgrade."""
         return cls("")
 
     def open(self) -> Self:
@@ -105,11 +102,7 @@ class PidNamespaces(Serializable):
 
     @staticmethod
     def set_tag(pid: int, tag: int) -> None:
-        """Tags a pause process, so that the node agent can find and kill it if it outlives the spawner.
-
-        A tag is a number that identifies a container. It is encoded in the soft and hard values of the
-        resource limit RLIMIT_LOCKS, which the kernel ignores, and which child processes inherit.
-        """
+        """Tags a pause process, so that the agent can find and kill it if it outlives the spawner."""
         soft_and_hard_limit = process_tags.limits_of(tag)
         resource.prlimit(pid, process_tags.RLIMIT_LOCKS, soft_and_hard_limit)
 
@@ -128,11 +121,9 @@ class PidNamespaces(Serializable):
             # After `become_root`, this process may have no access to the directories above the pause program.
             # So change to the program's directory now, and run it by a relative path.
             os.chdir(os.path.dirname(self.program) or "/")
-            # This makes the process root in the pod's user namespace, without privileges on the node.
             users.become_root()
 
         program = f"./{pause.NAME}" if self.program else ""
-        # A forked helper calls `enter`, creates the PID namespace, and forks the pause process as its PID 1.
         return fork_pid_1(fork=os.fork, enter=enter, run=lambda: child.run_pause(program))
 
     def keep_spare(self) -> None:

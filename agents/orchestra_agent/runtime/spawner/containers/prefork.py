@@ -1,20 +1,13 @@
-"""Forks the next container's process before the node agent requests the container, to shorten its start.
+"""Forks the next container's process before the agent requests the container, to shorten its start.
 
-The first half of a start is the same for nearly every container: a PID namespace, a mount namespace, /proc,
-/sys and masked files. The preforked process does that, then waits for its configuration from its parent, the
-spawner, which is the node's container runtime. If no preforked process is ready, or a container needs a
-different setup, the spawner forks the container's process on request.
+The first half of a start (`child.begin`) is the same for nearly every container: a PID namespace, a mount
+namespace, /proc, /sys and masked files. The preforked process does that, then waits for its configuration
+from the spawner. If no preforked process is ready, or a container needs a different setup, the spawner forks
+the container's process on request.
 
-There are two kinds of container. One runs from an image, and its program is PID 1 of its namespace. The
-other, which Kubernetes lacks, has no image: it runs a program that is installed on the node, and has a pause
-process as PID 1. One process is kept ready for each kind that the node uses, or several while many pods
-start.
-
-`node` (a `NodeRootfs`) has the parts that the root file systems of all containers share, and `pod` (a
-`PodRootfs`) those of one pod, such as its /etc/hosts. `child.begin` performs the first half of a start.
-`child.run` performs the rest and executes the container's program, or writes the failure to `status_fd`.
-After a fork, `copy_shared_pages` triggers the copy-on-write faults in advance, so that they do not delay a
-start.
+There are two kinds of container. One runs from an image, and its program is PID 1 of its namespace. The other
+has no image, and has a pause process as PID 1. One process is kept ready for each kind that the node uses, or
+several while many pods start.
 """
 
 from __future__ import annotations
@@ -130,14 +123,12 @@ class PreforkedProcess:
         # Turn on mount propagation (MS_SHARED), so that the child sees pods' mounts that are made later.
         node.share()
         if not self._for_image:
-            # This updates `node.host_mounts`.
             node.read_mounts()
         self._host_mounts = node.host_mounts
         self._socket, child_socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._socket.setblocking(False)
         try:
-            # `new` starts a pause process, and returns its pid and a descriptor of its PID namespace. With -1
-            # in place of a descriptor, the fork below creates a new PID namespace.
+            # With -1 in place of a descriptor, the fork below creates a new PID namespace.
             self.pause_pid, namespace = (0, -1) if self._for_image else pid_namespaces.new()
             try:
                 with pid_namespaces.entered(namespace):
@@ -168,12 +159,10 @@ class PreforkedProcess:
 
         The process waits for a call of `join_groups` before it joins its cgroups.
 
-        tags: a number that identifies the container, and one for its pause process. Each is stored in that
-            process's RLIMIT_LOCKS, which Linux ignores and child processes inherit. So the spawner can find
-            all processes of a container even on a node without cgroups.
+        tags: the container's tag, and one for its pause process.
         namespaces: (descriptor, CLONE_NEW* flag) for each namespace to join.
         tmpfs: the paths of the pod's tmpfs volumes. They were mounted after the fork, so the process may not
-            see them in its own mount namespace. Each mount is therefore sent to it as a descriptor.
+        see them in its own mount namespace. Each mount is therefore sent to it as a descriptor.
         stdio: the descriptors of stdin, stdout and stderr. That of stdin is -1 if the container has none.
 
         Raises: OSError if the slot is empty, or the process is unsuitable for the request.
@@ -183,8 +172,7 @@ class PreforkedProcess:
         if not self._for_image and self._host_mounts != node.host_mounts:
             self.end()
             raise ProcessLookupError(errno.ESRCH, "the node's mounts have changed since")
-        # `_wait_and_run` unpacks the message and the descriptors in this order. It rebuilds `pod` from the
-        # dictionary that `pod.state` returns.
+        # `_wait_and_run` unpacks the message and the descriptors in this order.
         message = (
             config,
             tags[0],
@@ -254,7 +242,6 @@ def _wait_and_run(spawner: socket.socket, node: NodeRootfs, *, for_image: bool, 
         # An error in the first steps is reported once there is a container to report it for.
         failed: list[OSError] = []
         try:
-            # The root file system is based on an image, or on the node's own `/`.
             child.begin(node, {**defaults.blank_config(), "base": "image" if for_image else "node"})
         except OSError as error:
             failed.append(error)

@@ -1,9 +1,7 @@
 """The spawner's record of a process that it has forked: a container's main process, or a command.
 
-The spawner is the parent process of all containers on a node, and works for the agent (Orchestra's kubelet).
-A "command" is executed in a running container. An interactive command (`kubectl exec`) has streams that go to
-the agent. For any other command (a probe or a hook), the spawner collects the output. `forker` creates these
-records, and `supervisor` updates them.
+An interactive command (`kubectl exec`) has streams that go to the agent. For any other command (a probe or a
+hook), the spawner collects the output.
 """
 
 from __future__ import annotations
@@ -42,9 +40,7 @@ class SpawnedProcess(Serializable):
     #     ending     `wait_status` is set, because it is reaped; other processes of its container may remain
     #     ended      `ended` is set, because those are gone too and the log is complete (only for a container)
 
-    # At an upgrade, the spawner serializes its objects, and its new version loads them (see `state.py`). The
-    # serialized names must never change: STATE_NAME is that of this class, and STATE_FIELDS maps each
-    # attribute that has been renamed in the code to its serialized name.
+    # The serialized names must never change.
     STATE_NAME = "Process"
     STATE_FIELDS: ClassVar = {
         "has_pid_namespace": "apart", "pause_pid": "pause", "client_fds": "given", "request_id": "request",
@@ -54,19 +50,16 @@ class SpawnedProcess(Serializable):
     def __init__(
         self, name: str, pod: str, pid: int, tag: int, status_fd: int, config: ProcessConfig
     ) -> None:
-        # For a container, POD/CONTAINER/RUN, where RUN is a number that rises with each restart. For a
-        # command, its container's id, "#" and the request's id.
+        # For a container, POD/CONTAINER/RUN. For a command, its container's id, "#" and the request's id.
         self.id = name
         # The pod's uid.
         self.pod = pod
         self.pid = pid
-        # A number that identifies the container's processes even without cgroups. The module `process_tags`
-        # encodes it in an unused resource limit (RLIMIT_LOCKS), which children inherit.
+        # Identifies the container's processes even without cgroups.
         self.tag = tag
         # Whether the container has a PID namespace of its own.
         self.has_pid_namespace = False
-        # The pid of an idle "pause" process that is PID 1 of that namespace; 0 if there is none or it is
-        # reaped.
+        # The pid of the pause process that is PID 1 of that namespace; 0 if there is none or it is reaped.
         self.pause_pid = 0
         # Whether the main process is PID 1 of that namespace itself.
         self.is_pid_1 = False
@@ -129,7 +122,6 @@ class SpawnedProcess(Serializable):
 
     @classmethod
     def empty(cls) -> Self:
-        """Returns a record with default values, into which serialized state is loaded at an upgrade."""
         return cls(name="", pod="", pid=0, tag=0, status_fd=-1, config={**defaults.blank_config(), "id": 0})
 
     @property
@@ -192,7 +184,6 @@ class SpawnedProcess(Serializable):
                 try:
                     failure: ErrorDetails = json.loads(self.status_text)
                 except ValueError:
-                    # `stage` names the step of the start that has failed.
                     return {"stage": "prepare", "errno": 0, "error": self.status_text}
                 return failure
         return None
@@ -256,8 +247,7 @@ class SpawnedProcess(Serializable):
 
         After a timeout, it also kills them.
         """
-        # `signal_session` signals all processes in the command's session (see setsid(2)), and returns whether
-        # there were any. Signal 0 only tests that.
+        # Signal 0 only tests whether the command's session (see setsid(2)) has any processes.
         if self.timed_out:
             return process_tags.signal_session(self.pid, self.tag, signal.SIGKILL)
         if self.interactive and self.deadline:

@@ -1,8 +1,4 @@
-"""The spawner's record of a pod's sandbox, which is what the pod's containers share.
-
-The spawner is the process that starts a node's containers and is their parent. `forker.py` sets the record's
-attributes when it creates the sandbox.
-"""
+"""The spawner's record of a pod's sandbox, which is what the pod's containers share."""
 
 from __future__ import annotations
 
@@ -18,8 +14,6 @@ if TYPE_CHECKING:
 class Sandbox(Serializable):
     """One pod's sandbox. Open file descriptors keep its namespaces alive without a process."""
 
-    # At an upgrade, the spawner serializes its objects for its new version (see `spawner/state.py`). These
-    # attributes have been renamed, and are still serialized under their old names: {attribute: old name}.
     STATE_FIELDS: ClassVar = {"rootfs": "shared", "pause_pidfd": "pause", "lease_over": "over"}
 
     def __init__(self, pod: str) -> None:
@@ -41,9 +35,7 @@ class Sandbox(Serializable):
         self.tmpfs: list[str] = []
         # The directories of the volumes in which mounts propagate between its containers.
         self.shared_volumes: list[str] = []
-        # Whether the pod is killed when the node's lease expires. The lease (not a Kubernetes Lease object)
-        # is the control plane's promise not to start a replacement for the pod on another node before a
-        # certain time. So the pod never runs at the same time as its replacement. See `server/lease.py`.
+        # Whether the pod is killed when the node's lease expires.
         self.leased = False
         # Whether the node's lease has expired while this pod was `leased`. If so, no container may start in
         # this sandbox any more.
@@ -51,7 +43,6 @@ class Sandbox(Serializable):
 
     @classmethod
     def empty(cls) -> Self:
-        """Returns a blank instance, into which the serialized state is loaded after an upgrade."""
         return cls("")
 
     @property

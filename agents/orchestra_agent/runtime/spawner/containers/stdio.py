@@ -1,7 +1,6 @@
 """Creates the stdin, stdout and stderr of containers, and of commands in them: pipes, or a terminal.
 
-A "command" is executed in a running container: for `kubectl exec`, a probe or a hook. The "inner" ends belong
-to the new process. The "outer" ends belong to the spawner, the parent process of all containers on a node.
+The "inner" ends belong to the new process, and the "outer" ends to the spawner.
 """
 
 from __future__ import annotations
@@ -127,7 +126,6 @@ def for_command(config: ProcessConfig, streams: StreamSettings | None, root: str
         return _one_pipe()
     if streams["tty"]:
         config["env"] = {"TERM": "xterm", **config["env"]}
-        # `of_image` is whether the container runs an image. Orchestra can also run the node's own programs.
         if config["security"] and config["security"]["of_image"]:
             # Like containerd, override the container's own TERM, which is often "dumb".
             config["env"]["TERM"] = "xterm"

@@ -4,9 +4,6 @@ The pod's user namespace has to own the container's PID namespace, or root in th
 mount /proc nor join that PID namespace. So PID 1 is forked inside the user namespace, where it is not root on
 the host. A *builder* process joins its PID namespace, builds the container's root file system in a new mount
 namespace while it is still root on the host, and exits. PID 1 then joins that mount namespace with setns(2).
-
-This runs in the spawner, the process that starts all containers of a node. A `ProcessConfig` is a dict that
-describes the process to start.
 """
 
 from __future__ import annotations
@@ -70,13 +67,10 @@ def start(
         os._exit(child.EXIT_NOT_STARTED)
 
     with pid_1_socket, builder_socket:
-        # `fork_pid_1` uses `fork` to create a short-lived helper process. The helper calls `enter`, creates
-        # the PID namespace, forks PID 1, and exits. PID 1 calls `become_program`.
         pid_1 = user_namespaces.fork_pid_1(fork, enter, become_program)
         namespace = -1
         try:
             namespace = os.open(f"/proc/{pid_1}/ns/pid", os.O_RDONLY | os.O_CLOEXEC)
-            # Children that are forked in this block are put into the PID namespace of PID 1.
             with pid_namespaces.entered(namespace):
                 if fork() == 0:
                     builder_config: ProcessConfig = {

@@ -2,19 +2,14 @@
 
 In cgroup v1 that is one directory for each hierarchy. In v2 it is the container's one cgroup, which a cgroup
 namespace also makes the root in /proc/self/cgroup. This applies only to containers that run an image.
-(Orchestra can also run a program that is installed on the node as a container.) The code runs in the spawner,
-the process that starts containers for the agent (the node's daemon, like the kubelet).
 
 Every container has its own cgroup in the hierarchies that enforce limits and count usage. In the remaining
 hierarchies, such as cpuset and name=systemd, it normally stays in the agent's cgroup, which saves time at
 each start. A container gets cgroups of its own there, which are called *extra* cgroups, in two cases:
 
 - if it is privileged or has CAP_SYS_ADMIN, because it could otherwise change the agent's cgroup;
-- if it is *confined*, which means that its Kubernetes namespace enforces the Pod Security level baseline or
-  restricted. Such a container must not see the agent's cgroup at /sys/fs/cgroup.
-
-The "node's cgroup" is the parent of all pods' cgroups. A container's `group` is the name of its cgroup below
-that one: POD/CONTAINER.
+- if it is confined (Pod Security baseline or restricted). Such a container must not see the agent's cgroup at
+  /sys/fs/cgroup.
 
 Source: runc's mount of the type `cgroup`; cgroup_namespaces(7).
 """
@@ -64,8 +59,7 @@ class _Hierarchy:
 class Hierarchies(StatePart):
     """All cgroup hierarchies of the machine, and the containers that have extra cgroups."""
 
-    # When the spawner is upgraded, it hands the attributes of each `StatePart` to its new version. Those in
-    # TRANSIENT are left out, and `find` fills them again.
+    # `find` fills these again after an upgrade.
     TRANSIENT = ("_all", "_shown")
 
     def __init__(self) -> None:
@@ -104,12 +98,9 @@ class Hierarchies(StatePart):
     def prepare(self, group: str, config: ProcessConfig, host_pids: bool, devices_group: str) -> CgroupView:
         """Creates the extra cgroups that a container needs, and returns what `mount_view` is to mount for it.
 
-        `config` has the settings of the container's process. `host_pids` is the pod's hostPID.
-        `devices_group` is the directory of the container's cgroup in the devices controller of v1, or "" if
-        it has none. Other containers may share that cgroup (see `may_share_groups`).
-
-        The result is a list of mounts, each (name below /sys/fs/cgroup, a cgroup's directory, writable), and
-        whether the container gets a cgroup namespace.
+        `host_pids` is the pod's hostPID. `devices_group` is the directory of the container's cgroup in the
+        devices controller of v1, or "" if it has none. Other containers may share that cgroup (see
+        `may_share_groups`).
         """
         security = security_of(config)
         is_privileged = security["privileged"]

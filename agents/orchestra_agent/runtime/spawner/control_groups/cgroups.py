@@ -2,21 +2,14 @@
 
     <the cgroup in which the agent was started>/orchestra-NODE/POD/CONTAINER.RUN
 
-This code runs in the spawner, the process that starts containers for the agent (the node's daemon).
-
-NODE is the "node tag", a random number that the agent picks at its first start. POD is the pod's
-metadata.uid, and RUN numbers a container's restarts. cgroup v2 has one hierarchy; v1 has one for each
-controller, with the same names in all. In this layout, the limits of the agent's cgroup apply to pods too.
+NODE is the node's tag, POD the pod's uid, and RUN the number of the run. cgroup v2 has one hierarchy; v1 has
+one for each controller, with the same names in all. In this layout, the limits of the agent's cgroup apply to
+pods too.
 
 In v2, a cgroup that has processes cannot have children with limits. So all processes in the agent's cgroup
 first move into a new child cgroup, `orchestra`, and `orchestra-NODE` is created next to it. If that fails, or
 if the agent runs as root in a cgroup that systemd has not delegated, the node's cgroup is created at the top
 of the hierarchy instead, outside the agent's limits.
-
-`cgroupfs` reads and writes the cgroups' files. Its `make` creates a cgroup and any missing parents, and its
-CONTROLLERS are those of v1 in which every container gets a cgroup. `device_rules` restricts a cgroup to a
-list of devices: with a BPF program in v2, and with devices.allow in v1. `limit_files` and `huge_pages` write
-the limits of CPU, memory and huge pages.
 
 Source: the kernel's Documentation/admin-guide/{cgroup-v1,cgroup-v2}.
 """
@@ -63,12 +56,9 @@ def group_of(container: str) -> str:
 class Cgroups(Serializable):
     """The cgroups of one node. A `group` is a path below the node's cgroup: `POD` or `POD/CONTAINER.RUN`."""
 
-    # During an upgrade, the old spawner serializes this object, and the new one loads it (see `state.py`).
-    # The class's name in the serialized form, which must not change.
+    # The serialized name, which must not change.
     STATE_NAME = "Groups"
-    # Maps an attribute to its name in the serialized form, where the two differ.
     STATE_FIELDS: ClassVar = {"missing": "why_not", "can_fork_into": "bears", "_node_groups": "_places"}
-    # The attributes of `self.hierarchies` are serialized as if they were this object's own.
     PARTS = ("hierarchies",)
 
     def __init__(self) -> None:
@@ -86,20 +76,16 @@ class Cgroups(Serializable):
         self._devices = ""
         # The groups of the containers that share the cgroup _DEFAULT_DEVICES in that controller.
         self._share_devices: set[str] = set()
-        # All hierarchies of the machine. It manages the cgroups that some containers, such as privileged
-        # ones, also get in the hierarchies that Orchestra does not use for limits, such as cpuset.
         self.hierarchies = Hierarchies()
 
     @classmethod
     def empty(cls) -> Self:
-        """Returns an object with default attributes, which deserialization then fills."""
         return cls()
 
     @classmethod
     def create(cls, node_tag: int, proc: str = "/proc/self", version: int = 0) -> Self:
         """Creates the node's cgroup. Tests may pass another `proc` directory, and force a cgroup version."""
         cgroups = cls()
-        # By controller ("" for v2): the hierarchy's mount point, and the directory of the agent's cgroup.
         agent_groups = cgroupfs.own_groups(proc)
         v1 = {
             controller: group
@@ -176,7 +162,6 @@ class Cgroups(Serializable):
         One of them, the devices controller of v1, is needed by `deny_devices`. The others are needed to mount
         /sys/fs/cgroup in containers.
         """
-        # With `every`, the result also has the hierarchies that are not in `cgroupfs.CONTROLLERS`.
         own = cgroupfs.own_groups("/proc/self", every=True)
         self.hierarchies.find(agent_groups=own, node_groups=self._node_groups, name=node_group(node_tag))
         if self.version != 2 and not self._devices and cgroupfs.DEVICES in own:

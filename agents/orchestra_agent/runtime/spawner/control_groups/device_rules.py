@@ -69,7 +69,6 @@ def rules_of(devices: Sequence[str], mounts: Sequence[MountRow], agent_proc: str
     rules = list(DEFAULT)
     for path in devices:
         rules += _rules_for(path, "rwm")
-    # A MountRow is a tuple that describes one volume mount.
     for source, _target, read_only, volume, *_ in mounts:
         if agent_proc and _CSI_DEVICES in volume:
             # The driver's mount reaches the agent's mount namespace, but not always the spawner's.
@@ -162,7 +161,6 @@ def attach_program(group: str, rules: Sequence[Rule]) -> None:
     """Makes a cgroup v2 deny all devices except those in the rules. Raises: OSError."""
     fd = os.open(group, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        # Loads the BPF program, and attaches it to the cgroup.
         syscalls.filter_devices(fd, _program(rules))
     finally:
         os.close(fd)

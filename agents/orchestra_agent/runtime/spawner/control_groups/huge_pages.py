@@ -1,7 +1,5 @@
 """Finds the machine's pools of huge pages, and limits a cgroup's share of them, with cgroup v2.
 
-The agent reports the pools as the node's capacity, such as `hugepages-2Mi`. `cgroups.py` sets the limits.
-
 Source: the kernel's Documentation/admin-guide/{mm/hugetlbpage,cgroup-v2}.
 """
 

@@ -1,7 +1,7 @@
 """Writes a cgroup's CPU request, CPU limit and memory limit, whose files differ between cgroup v1 and v2.
 
-`Cgroups.limit` calls this module when a pod or a container is created or resized. In each function, `path` is
-the cgroup's directory, and `version` is 1 or 2. `is_node` means the parent cgroup of all of a node's pods.
+In each function, `path` is the cgroup's directory, and `version` is 1 or 2. `is_node` means the parent cgroup
+of all of a node's pods.
 """
 
 import contextlib

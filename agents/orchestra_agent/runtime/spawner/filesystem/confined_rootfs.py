@@ -1,15 +1,8 @@
-"""Builds the root file system of a "confined" container, which runs a program installed on the node.
+"""Builds the root file system of a confined container that has no image, between fork and exec.
 
-Unlike Kubernetes, Orchestra can run a container without an image, on the node's own files. Such a container
-is confined if its pod's Kubernetes namespace enforces the Pod Security level baseline or restricted. Its root
-is then empty except for the node's programs, libraries and parts of /etc, which `add_node_paths` adds. Its
-/sys is a fresh sysfs, without the node's mounts below it (such as debugfs), and with only the container's own
-cgroups. `rootfs.py` calls these functions between fork and exec.
-
-`NodeRootfs` has the paths that are the same for all containers: the `mount_point` at which each one assembles
-its root in its own mount namespace, a `directory` for temporary files, the `hidden` data directories of
-Orchestra, and the `masked` paths, such as /sys/firmware. To `mask` a path is to mount an empty file or
-directory over it.
+A container is confined if its pod's Kubernetes namespace enforces the Pod Security level baseline or
+restricted. Its root is then empty except for the node's programs, libraries and parts of /etc. Its /sys is a
+fresh sysfs, without the node's mounts below it (such as debugfs), and with only the container's own cgroups.
 """
 
 from __future__ import annotations
@@ -99,7 +92,6 @@ def _as_nobody() -> Iterator[None]:
     """Makes the kernel check access to files as for the user nobody. The right to mount stays."""
     groups = os.getgroups()
     os.setgroups([])
-    # This calls setfsuid(2) and setfsgid(2), and returns the old ids.
     before = syscalls.set_file_user(user=_NOBODY, group=_NOBODY)
     try:
         yield
@@ -115,8 +107,7 @@ def mount_sys(node: NodeRootfs, group: str) -> None:
     for path in node.masked:
         if path.startswith("/sys/"):
             mask(root + path)
-    # The values of `own_groups` are (mount point of a cgroup hierarchy, directory of this process's cgroup in
-    # it). Keep the hierarchies in which that cgroup is the container's.
+    # Keep the hierarchies in which this process's cgroup is the container's.
     own = {
         point: path
         for point, path in cgroupfs.own_groups("/proc/self").values()

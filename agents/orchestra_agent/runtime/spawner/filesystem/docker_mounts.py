@@ -1,9 +1,7 @@
 """Adds to the root file system of a container with Docker options: tmpfs mounts, devices, populated volumes.
 
-`containers/child.py` uses `DockerMounts` between fork and exec. Only the forked child imports it,
-to save the memory of the spawner, the parent process of all containers.
-`protocol.request_parts.DockerSettings` describes the input. An "opened" mount is a pair of a detached bind
-mount (open_tree(2)) and its `MountSpec`.
+`DockerMounts` runs between fork and exec. Only the forked child imports it, to save the spawner's memory. An
+"opened" mount is a pair of a detached bind mount (open_tree(2)) and its `MountSpec`.
 
 Source: moby's oci_linux.go; runc's rootfs_linux.go.
 """

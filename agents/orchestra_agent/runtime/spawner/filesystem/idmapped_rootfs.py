@@ -1,8 +1,5 @@
 """Builds the root file system for a pod with `hostUsers: false`, so that files keep their owners in the pod.
 
-A container's root is an overlay on top of an image's layers. Unlike in Kubernetes, a container may also have
-no image, and run a program that is installed on the node. Its overlay is then on top of the node's own files.
-
 Volumes, image layers and the layers that Orchestra creates each get an ID-mapped mount, through which a file
 that has uid N on disk also has uid N in the pod's user namespace. `rootfs` builds the root from these mounts.
 The node's own files and devices are not mapped, so in the pod they belong to `nobody`.
@@ -33,31 +30,23 @@ def build(
 ) -> list[tuple[int, MountSpec]]:
     """Mounts a container's root like `rootfs.build`, and returns each volume with its file descriptor.
 
-    It runs in the forked process that will become the container. `users` is the pod's user namespace, and
-    `users.first_id` is the node's uid and gid for the pod's root user. Files that this process creates from
-    now on belong to that user. `node` has the parts of the root that all containers on the node share, and
-    `pod` has those that the containers of this pod share.
+    It runs in the forked process that will become the container. Files that this process creates from now on
+    belong to the pod's root user.
     """
     # The overlay layers that Orchestra creates itself.
     builtin_layers = (
-        # Supplies the mount points that an image may lack.
         node.mount_points_layer,
-        # An almost empty layer, used in place of an image for a container that runs a program of the node but
-        # may see only selected paths of the node.
         node.image_layer,
         # Hides the node's /tmp, /run and Orchestra's data from a container that sees the node's files.
         f"{node.directory}/node",
     )
-    # `config["layers"]` has the directories of the image's layers.
     layers = {*config["layers"], *builtin_layers}
     for layer in layers:
-        # This clones the mount with open_tree(2), maps the clone, and attaches it over the layer. It covers
-        # the layer in this process's mount namespace only.
+        # The mapped clone covers the layer in this process's mount namespace only.
         fd = syscalls.clone_mount(layer)
         _map_ids(fd, users, "the image")
         syscalls.attach_mount(fd, os.path.realpath(layer))
         os.close(fd)
-    # This calls setfsuid(2) and setfsgid(2).
     syscalls.set_file_user(users.first_id, users.first_id)
     # With a file system uid other than 0, the kernel has dropped the capabilities that concern files, such as
     # CAP_DAC_OVERRIDE. The mask -1 restores all capabilities.
@@ -67,14 +56,14 @@ def build(
         # This process has already prepared a tmpfs that will become the container's /dev, but that belongs to
         # the node's root user. `stage` prepares it again, now owned by the pod's root user.
         image_mounts.stage(node, users.first_id)
-    # Only the volumes that the agent (the node daemon, like the kubelet) has requested are mapped. The mounts
-    # that `rootfs.build` adds itself, such as /dev/shm and /etc/hosts, have the right owners already.
+    # Only the volumes that the agent has requested are mapped. The mounts that `rootfs.build` adds itself,
+    # such as /dev/shm and /etc/hosts, have the right owners already.
     requested = {(mount.source, mount.target) for mount in volume_sources.requested(config)}
     volumes = rootfs.build(node, pod, config)
     for fd, mount in volumes:
         if (
             (mount.source, mount.target) in requested
-            # `mount.volume` is the volume's directory. That of an image volume may be a layer, mapped above.
+            # The directory of an image volume may be a layer, mapped above.
             and mount.volume not in layers
             and not _has_devices(fd, mount)
         ):

@@ -1,12 +1,7 @@
 """Mounts /dev, /sys and the pod's files in /etc for a container that runs an image, as containerd does.
 
-`rootfs.py` calls this between fork and exec. Containers without an image, which Orchestra also supports, are
-set up elsewhere. To "stage" a mount is to make it in a scratch directory, and to move or bind it into the
-container's root later. To "mask" a path is to hide it under an empty mount.
-
-`NodeRootfs` and `PodRootfs` have the mounts that are prepared for the node and the pod. `pod.path` is the
-directory on the node with the files that the pod's containers share. `config` describes the container's
-process, and `security` is the part of it with the user and the privileges.
+This runs between fork and exec. To "stage" a mount is to make it in a scratch directory, and to move or bind
+it into the container's root later. To "mask" a path is to hide it under an empty mount.
 
 Source: containerd's default mounts and those of its CRI plugin; the OCI runtime specification, "Default
 Devices".
@@ -63,10 +58,9 @@ def stage(node: NodeRootfs, first_id: int = 0) -> None:
         devices.make_devices(dev)
     except PermissionError:
         # Creating devices is not allowed in a user namespace. Bind-mount the node's standard devices instead.
-        # `bind_devices` puts them into `root`/dev.
         devices.bind_devices(root=os.path.dirname(dev))
     # The new /dev has a symlink `core` to /proc/kcore, which would dangle on a kernel without that file.
-    # `node.masked` has the paths that are masked by default. It includes /proc/kcore only if that exists.
+    # `node.masked` includes it only if it exists.
     if "/proc/kcore" not in node.masked:
         os.unlink(f"{dev}/core")
     try:
@@ -93,15 +87,13 @@ def mount_all(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> list[M
     security = security_of(config)
     # The paths in the container at which volumes will be mounted.
     volumes = {os.path.normpath(f"/{target.lstrip('/')}") for _source, target, *_ in config["mounts"]}
-    # `image_volumes` has the paths that the image declares with VOLUME. One at /etc would cover the files
-    # that are mounted there.
+    # An image's VOLUME at /etc would cover the files that are mounted there.
     volumes.update("/etc" for path in config["image_volumes"] if path.strip("/") == "etc")
     _mount_sys(node, security)
     shm = _mount_dev(node, pod, security)
     deferred = _mount_etc_files(node, pod, volumes, security["read_only"])
     if "/dev" in volumes and "/dev/shm" not in volumes:
         # A volume at /dev will cover the /dev/shm that was just mounted, so mount it again with the volumes.
-        # MountSpec's `volume` is the directory that the source must be in. Here that is the source itself.
         deferred.append(MountSpec(shm, "/dev/shm", read_only=False, volume=shm))
     return deferred
 
@@ -115,7 +107,6 @@ def _mount_dev(node: NodeRootfs, pod: PodRootfs, security: SecuritySettings) -> 
     mount(shm, f"{root}/dev/shm", "", MS_BIND)
     if not pod.host_ipc:
         mount("", f"{root}/dev/shm", "", MS_BIND | MS_REMOUNT | MS_NOSUID_NODEV_NOEXEC)
-    # `devices` has the paths of the node's devices that the container gets besides the standard ones.
     for path in security["devices"]:
         devices.bind_device(root, path, path)
     if security["privileged"]:
@@ -130,8 +121,7 @@ def _mount_sys(node: NodeRootfs, security: SecuritySettings) -> None:
         # read-only first mount would make /sys read-only for the pod's privileged containers too.
         mount("sysfs", f"{root}/sys", "sysfs", MS_NOSUID_NODEV_NOEXEC)
     except PermissionError:
-        # `confined` is set if the pod's Kubernetes namespace enforces the Pod Security level baseline or
-        # restricted. Such a pod must not get the bind mount of the node's /sys below.
+        # A confined pod must not get the bind mount of the node's /sys below.
         if security["confined"]:
             raise
         # The kernel refuses to mount sysfs if the network namespace does not belong to this user namespace.
@@ -140,8 +130,7 @@ def _mount_sys(node: NodeRootfs, security: SecuritySettings) -> None:
         return
     if not security["privileged"]:
         mount("", f"{root}/sys", "", MS_BIND | MS_REMOUNT | MS_RDONLY | MS_NOSUID_NODEV_NOEXEC)
-    # `unmasked` is procMount: Unmasked. `masked_in_images` has more paths to mask in containers that run an
-    # image: the CPUs' thermal_throttle directories.
+    # `masked_in_images` has the CPUs' thermal_throttle directories.
     if not security["unmasked"]:
         for path in (*node.masked, *node.masked_in_images):
             if path.startswith("/sys/") and os.access(root + path, os.F_OK):
@@ -158,7 +147,6 @@ def _mount_etc_files(
     root = node.mount_point
     deferred = []
     etc_is_plain_directory = "/etc" not in volumes and _has_type(stat.S_IFDIR, f"{root}/etc")
-    # The pod's files for a container that runs an image. ETC_FILES are hosts, hostname and resolv.conf.
     node_path_by_container_path = pod.files_of_images()
     for path, source in node_path_by_container_path.items():
         if path in volumes:

@@ -1,12 +1,7 @@
 """Mounts an image's layers as a container's root file system, between fork and exec.
 
-The spawner, the process that starts a node's containers, calls these functions from `rootfs.py`. They run
-while `/` is still the host's root, so they must not follow an image's symlinks, which could lead to any of
-the host's files.
-
-`upper` is the directory for the container's writable layer, in which `make_upper` creates the directories
-that overlayfs needs. `node` has what the spawner has prepared once for all containers. Its `image_options`
-are the mount options for an overlay of an image, or "" if overlayfs cannot be used.
+These functions run while `/` is still the host's root, so they must not follow an image's symlinks, which
+could lead to any of the host's files. `upper` is the directory for the container's writable layer.
 """
 
 from __future__ import annotations
@@ -29,8 +24,7 @@ from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.linux.devices import mount_dev
 from orchestra_agent.runtime.spawner.linux.syscalls import MS_NODEV, MS_NOSUID
 
-# A container can run a program of the host, such as Python, with the host's files as its root. If such a
-# container names an image too, only this directory of the image is mounted.
+# Of a pushed folder's image, only this directory is mounted.
 _APP = "/app"
 # A tmpfs has no source device. This name appears in the device's column in /proc/mounts.
 _TMPFS_SOURCE = "orchestra"
@@ -56,9 +50,7 @@ def mount_image(node: NodeRootfs, layers: Sequence[str], upper: str, *, is_kept:
         options = "userxattr,index=off" if "userxattr" in options else "index=off"
     else:
         make_upper(upper)
-    # `mount_points_layer` supplies the mount points that the image may lack, such as /etc/hosts.
     lower = [*_top_first(layers), node.mount_points_layer]
-    # In /proc/mounts, `name` appears in the device's column.
     mount_overlay(root, lower, upper, options, name="overlay")
     for path in KERNEL_DIRECTORIES:
         _make_directory(root + path)
@@ -73,7 +65,6 @@ def mount_empty(node: NodeRootfs, pod_layer: str, upper: str) -> None:
     root = node.mount_point
     if node.image_options:
         make_upper(upper)
-        # Despite its name, `image_layer` comes from no image. It has only /proc, /sys and /dev.
         mount_overlay(root, [pod_layer, node.image_layer], upper, node.image_options)
     else:
         _mount_without_overlay(root, ())
@@ -97,7 +88,6 @@ def _make_directory(path: str) -> None:
 def _mount_without_overlay(root: str, layers: Sequence[str]) -> None:
     """Mounts the image read-only, with writable copies of its /tmp and /run."""
     if layers:
-        # This mounts a tmpfs at `root`, and makes each entry of the layer appear in it read-only.
         volume_mounts.mirror_read_only(layers[0], root)
     else:
         syscalls.mount(_TMPFS_SOURCE, root, "tmpfs", MS_NOSUID | MS_NODEV, "mode=755,size=16m")
@@ -157,7 +147,6 @@ def mount_app(node: NodeRootfs, layers: Sequence[str], upper: str, read_only: bo
     """
     if not node.image_options:
         return MountSpec(source=layers[0] + _APP, target=_APP, read_only=True, volume=layers[0])
-    # `node.directory` is the spawner's scratch tmpfs.
     root = f"{node.directory}/app"
     for folder in (root, upper):
         os.makedirs(folder, exist_ok=True)

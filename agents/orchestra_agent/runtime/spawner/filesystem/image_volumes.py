@@ -4,10 +4,6 @@ That directory is on the node's own file system, and not in the overlayfs that i
 programs need that: podman, for example, cannot keep its own overlay layers on an overlayfs. The directory is
 removed with the container's writable layer.
 
-A `MountSpec` describes one mount: the directory `source` on the node appears at `target` in the container.
-Its `volume` differs from `source` only for a subPath mount, which does not occur here. A `ProcessConfig` has
-the container's settings.
-
 Source: containerd's WithVolumes.
 """
 
@@ -22,7 +18,7 @@ from orchestra_agent.runtime.spawner.filesystem.overlay import remove_upper
 from orchestra_agent.runtime.spawner.filesystem.volume_sources import MountSpec, resolved_in_image
 from orchestra_agent.runtime.spawner.linux import syscalls
 
-# Importing `typing` for this constant would cost memory in the spawner, the process that starts containers.
+# Importing `typing` for this constant would cost memory in the spawner.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.config import ProcessConfig
@@ -46,13 +42,12 @@ def make(config: ProcessConfig, upper: str, others: Sequence[MountSpec]) -> list
     for number, path in enumerate(config["image_volumes"]):
         folder = f"{upper}/volume-{number}"
         mount = MountSpec(source=folder, target=path, read_only=False, volume=folder, kind=KIND)
-        # The container's root is an image. In a container without one, mount points are created differently.
+        # In a container without an image, mount points are created differently.
         mount.in_image = True
-        # This setting asks for nodev, so that the container cannot open device files that lie in the volume.
         mount.flags = syscalls.MS_NODEV if config["no_devices_in_volumes"] else 0
         if mount.target not in taken:
             taken.add(mount.target)
-            # A failed start may have left the folder behind. `remove_upper` deletes a directory tree.
+            # A failed start may have left the folder behind.
             remove_upper(folder)
             os.makedirs(folder, 0o755)
             mounts.append(mount)

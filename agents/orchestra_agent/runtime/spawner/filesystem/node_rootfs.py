@@ -1,8 +1,5 @@
 """The node's part of every container's root file system, prepared once when the spawner starts.
 
-The spawner is the process that starts all containers, and is their parent. It works for the agent, the node's
-daemon (like the kubelet). "The host" is the node's operating system, outside of all containers.
-
 A container may run a program of the host instead of an image. Its root is then an overlay with the host's `/`
 at the bottom and three layers above it, listed from the top:
 
@@ -62,8 +59,6 @@ _LAYERS_BYTES_MAX = 64 << 20
 class NodeRootfs(Serializable):
     """What the root file systems of all containers share."""
 
-    # At an upgrade, the spawner passes this object to its new version as JSON (see `state`). That JSON keeps
-    # the names of earlier releases: STATE_NAME for the class, and STATE_FIELDS maps attributes to their keys.
     STATE_NAME = "Ground"
     STATE_FIELDS: ClassVar = {
         "directory": "place", "mount_point": "root", "sysfs": "sys", "pause_program": "pause",
@@ -76,8 +71,8 @@ class NodeRootfs(Serializable):
     def __init__(self, data: str) -> None:
         # The agent's data directory.
         self.data_directory = data
-        # Directories that containers must not see: the data of this agent, and of any masters (control plane
-        # servers) on this machine.
+        # Directories that containers must not see: the data of this agent, and of any masters on this
+        # machine.
         self.hidden = [data]
         # A tmpfs in the spawner's mount namespace, for the node's layer and, in `pods/`, each pod's files.
         self.directory = f"{data}/spawner"
@@ -85,8 +80,7 @@ class NodeRootfs(Serializable):
         self.mount_point = f"{self.directory}/root"
         # A read-only copy of /sys with masked files, to be bind-mounted.
         self.sysfs = f"{self.directory}/sys"
-        # The path of the pause program, which is PID 1 of a container's PID namespace and only waits. It is
-        # "" if Orchestra has no such program for this CPU architecture.
+        # The path of the pause program, or "" if there is none for this CPU architecture.
         self.pause_program = ""
         # The paths of _MASKED and of _READ_ONLY that this kernel has.
         self.masked: list[str] = []
@@ -122,7 +116,6 @@ class NodeRootfs(Serializable):
 
     @classmethod
     def empty(cls) -> Self:
-        # After an upgrade, the base class loads the JSON into this object.
         return cls("")
 
     @classmethod
@@ -254,8 +247,7 @@ class NodeRootfs(Serializable):
     def share(self) -> None:
         """Lets a process that was forked in advance see the mounts that are made for pods later.
 
-        The spawner forks a container's process before the container is requested, to shorten its start, and
-        that process has its own mount namespace.
+        Such a process has its own mount namespace.
 
         Source: mount_namespaces(7), "Shared subtrees". Raises: OSError.
         """

@@ -15,9 +15,9 @@ from orchestra_agent.runtime.spawner.linux import syscalls
 def make_like_host(layer: str, path: str) -> None:
     """Creates a directory in a layer. It and its parents get the same mode and owner as on the host.
 
-    In Orchestra, a container without an image has the host's `/` as its lowest layer. In an overlay, a
-    directory has the mode and owner that it has in the highest layer. So after a plain mkdir of
-    `{layer}/tmp`, the container's /tmp would no longer have the host's mode 1777.
+    A container without an image has the host's `/` as its lowest layer. In an overlay, a directory has the
+    mode and owner that it has in the highest layer. So after a plain mkdir of `{layer}/tmp`, the container's
+    /tmp would no longer have the host's mode 1777.
     """
     prefix = ""
     for part in path.strip("/").split("/"):

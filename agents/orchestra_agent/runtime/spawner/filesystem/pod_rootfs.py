@@ -1,8 +1,4 @@
-"""The pod's part of its containers' root file systems: /etc/hosts, /dev/shm, writable layers in memory.
-
-The spawner, the parent process of all containers, uses it. In Orchestra, a container need not have an image.
-Its root is then an overlayfs mount that includes the node's own root file system.
-"""
+"""The pod's part of its containers' root file systems: /etc/hosts, /dev/shm, writable layers in memory."""
 
 from __future__ import annotations
 
@@ -30,8 +26,7 @@ class PodRootfs(Serializable):
     layers/  its containers' writable layers, if overlayfs cannot use the disk's file system for them.
     """
 
-    # At an upgrade, the spawner serializes its objects for its new version (see `state.py`). Earlier releases
-    # called this class `Shared`, so it is still serialized under that name.
+    # The class's name in earlier releases.
     STATE_NAME = "Shared"
 
     def __init__(self, name: str, path: str) -> None:
@@ -49,15 +44,13 @@ class PodRootfs(Serializable):
 
     @classmethod
     def empty(cls) -> Self:
-        """Returns an object with default values, into which serialized state is loaded after an upgrade."""
         return cls("", "")
 
     @classmethod
     def make(cls, node: NodeRootfs, name: str, files: Mapping[str, str]) -> Self:
         """Mounts the pod's tmpfs, and writes its own files there, such as /etc/hosts.
 
-        The mount point is below `node.directory`, where the spawner keeps the files of all pods. `files` maps
-        each file's path in a container to its text. Raises: OSError.
+        `files` maps each file's path in a container to its text. Raises: OSError.
         """
         self = cls(name, f"{node.directory}/pods/{name}")
         os.mkdir(self.path)
@@ -70,7 +63,6 @@ class PodRootfs(Serializable):
         os.mkdir(layer, 0o755)
         self.files = list(files)
         for path, text in files.items():
-            # Creates the file's directory in the layer, with the mode and owner that it has on the node.
             make_like_host(layer, os.path.dirname(path))
             fd = os.open(layer + path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
             with open(fd, "wb") as file:

@@ -5,10 +5,8 @@ submounts are added read-only. On top come the container's own /proc, /sys, /dev
 the volumes. To "stage" a mount is to make it in a scratch directory, and to move it into the root later. That
 speeds up starts: a process can be forked and stage these mounts before there is a container for it to run.
 
-`containers/child.py` calls `stage`, `build`, `mount_cgroups`, `enter` and `make_read_only`, in this order. It
-runs in a fork of the spawner, the parent process of all containers. "Node" and "host" both mean this machine.
-The argument `node` describes what the roots of all containers share, and `config` describes this container.
-`pod` describes the files that the containers of one pod share, which are in a tmpfs at `pod.path`.
+The child calls `stage`, `build`, `mount_cgroups`, `enter` and `make_read_only`, in this order. "Node" and
+"host" both mean this machine.
 """
 
 # `config["base"]` says what the root is made of:
@@ -17,18 +15,9 @@ The argument `node` describes what the roots of all containers share, and `confi
 # - "live": the node's files, as read-only bind mounts.
 # - "programs": an empty root with only the node's programs and libraries, the paths in `config["shown"]`.
 #
-# Further keys of `config`: `image_volumes` has the paths of the image's VOLUME instructions.
-# `no_devices_in_volumes` asks for nodev mounts; it is set if no cgroup restricts the container's devices.
-# `cgroup_view` says what to mount at /sys/fs/cgroup. `security_of(config)` returns the security settings,
-# in which `confined` means that the pod's Kubernetes namespace enforces a level of Pod Security.
-#
 # An overlay of the node's files has two more read-only layers. The "node's layer" hides /tmp, /run and
-# Orchestra's data directories (`node.hidden`). `node.has_node_layer` is false if it could not be created. The
-# "pod's layer" has the pod's own /etc/hosts and the like, whose paths are in `pod.files`.
-#
-# `node.overlay_options` and `node.image_options` are the mount options for an overlay of the node's files and
-# of an image. Each is "" if such an overlay does not work here. `node.upper_in_memory` and
-# `node.image_upper_in_memory` say that the disk cannot hold the writable (upper) layer of such an overlay.
+# Orchestra's data directories (`node.hidden`). The "pod's layer" has the pod's own /etc/hosts and the like,
+# whose paths are in `pod.files`.
 
 from __future__ import annotations
 
@@ -97,12 +86,10 @@ def stage(node: NodeRootfs, config: ProcessConfig) -> None:
         # An image contains no usable /dev, so this stages one, among other mounts.
         image_mounts.stage(node)
     else:
-        # `node.sysfs` is a read-only copy of /sys in which sensitive files are hidden.
         mount("/sys" if security["privileged"] else node.sysfs, f"{staging}/sys", "", MS_BIND | MS_REC)
         mount("devpts", f"{staging}/dev/pts", "devpts", MS_NOSUID | MS_NOEXEC, DEVPTS_OPTIONS)
         _stage_host_mounts(node)
-    # Unless its procMount is Unmasked, the container sees the paths in `node.read_only` read-only, and those
-    # in `node.masked` as empty. They are OCI's readonlyPaths and maskedPaths.
+    # `node.read_only` and `node.masked` are OCI's readonlyPaths and maskedPaths.
     if security["unmasked"]:
         return
     for path in node.read_only:
@@ -120,7 +107,6 @@ def build(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> list[tuple
         upper = _upper_directory(pod, config, node.image_upper_in_memory)
         image_rootfs.mount_image(node, config["layers"], upper, is_kept=config["docker"] is not None)
         if config["no_devices_in_volumes"]:
-            # This adds nodev to the root and to all mounts below it.
             syscalls.restrict_mounts(root, target=root, flag=MS_NODEV)
         mount(f"{node.directory}/{_STAGE}/proc", f"{root}/proc", "", MS_MOVE)
         volumes = image_mounts.mount_all(node, pod, config)
@@ -129,7 +115,6 @@ def build(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> list[tuple
     if os.isatty(0):
         # The terminal is not in the container's devpts, so this lets ttyname(3) find it as /dev/console.
         bind_device(root, os.ttyname(0), "/dev/console")
-    # These are the mounts that the node agent has requested for the container.
     volumes += volume_sources.requested(config)
     if config["image_volumes"]:
         volumes += image_volumes.make(
@@ -150,9 +135,9 @@ def _build_on_node(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> l
         image_rootfs.mount_empty(node, pod_layer, _upper_directory(pod, config, node.image_upper_in_memory))
         confined_rootfs.add_node_paths(node, config["shown"])
         if not security["confined"]:
-            # This is the node's proxy for Ingresses. It runs as its own user, and its volume is mounted at a
-            # path in the agent's data directory, which for `sudo orchestra up -d` is below /root. The
-            # container's /root is an empty directory of its own, so this reveals none of the node's files.
+            # The proxy runs as its own user, and its volume is mounted at a path in the agent's data
+            # directory, which for `sudo orchestra up -d` is below /root. The container's /root is an empty
+            # directory of its own, so this reveals none of the node's files.
             os.chmod(f"{root}/root", 0o711)
     else:
         _mount_node_files(node, pod, config)
@@ -214,7 +199,6 @@ def _is_overlay(node: NodeRootfs, config: ProcessConfig) -> bool:
 def _upper_directory(pod: PodRootfs, config: ProcessConfig, in_memory: bool) -> str:
     """Returns the directory for the container's writable layer, which is named CONTAINER.RUN.
 
-    `config["container"]` is POD_UID/CONTAINER/RUN, where RUN numbers the container's starts.
     `config["scratch"]` is a directory on disk for the layer, or "" to keep the layer in memory.
     """
     folder = f"{pod.path}/layers" if in_memory or not config["scratch"] else config["scratch"]
@@ -239,8 +223,7 @@ def _mount_node_files(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -
         if path in pod.files:
             # Container engines and `ip netns exec` mount the node's resolv.conf. It must not cover the pod's.
             continue
-        # `program_directories` are where Orchestra is installed below /tmp or /run. Those two are empty here,
-        # so create the mount point.
+        # /tmp and /run are empty here, so create the mount point.
         if path in node.program_directories:
             os.makedirs(root + path, exist_ok=True)
         mount(staged, root + path, "", MS_MOVE)

@@ -4,22 +4,9 @@ It runs after `pivot_root(".", ".")`. Paths already resolve in the container's r
 the old root (the node's files) mounted on top of `/`, and the caller unmounts it only afterwards.
 
 A missing mount point is created in the enclosing volume, if one is mounted above that path, or else in the
-container's writable layer. Unlike Kubernetes, Orchestra can also run a container without an image, on a view
-of the node's files. There the directory that needs the new mount point may be read-only. It is then
-"mirrored": covered with a writable tmpfs, into which its entries are bind-mounted (symlinks are copied).
-
-A `MountSpec` mounts the path `source` at `target`. `volume` is the volume's directory, and `source` is that
-directory or a subPath of it. `in_image` is false for a container without an image. `follows_host` is
-mountPropagation HostToContainer, and `is_bidirectional` is Bidirectional. `is_recursive` means that
-`read_only` also applies to the mounts below the source. `flags` may have MS_NOSUID, MS_NODEV and MS_NOEXEC.
-`kind` is the type of the volume:
-
-- "node" for a hostPath, and "remote" for an NFS export or a block device that is mounted for the pod;
-- "disk" and "memory" for an emptyDir;
-- "files" for a volume whose files the node agent writes, such as a ConfigMap, and "secrets" if such a volume
-  contains a Secret or a token;
-- "token" for the automatically mounted service account token;
-- `image_volumes.KIND` for a VOLUME that the image declares, and "" for a pod's volume of the type `image`.
+container's writable layer. In a container without an image, the directory that needs the new mount point may
+be read-only. It is then "mirrored": covered with a writable tmpfs, into which its entries are bind-mounted
+(symlinks are copied).
 """
 
 import contextlib
@@ -95,8 +82,7 @@ def mount_all(sources: Sequence[tuple[int, MountSpec]]) -> None:
     wanted = []
     for fd, mount in sources:
         if mount.kind == image_volumes.KIND:
-            # Copies the image's files into the volume. The result is -1, to skip the volume, if its target is
-            # `/` or in one of the kernel's directories, such as /proc.
+            # The result is -1 if the volume has to be skipped.
             fd = image_volumes.fill(fd, mount)
         if fd >= 0:
             wanted.append((fd, mount))
@@ -134,7 +120,6 @@ def _set_options(mounted: _MountedVolume) -> None:
     if add or clear:
         syscalls.change_mount(opened, add=add, clear=clear)
     if flags := mount.flags | (MS_RDONLY if mount.read_only and mount.is_recursive else 0):
-        # This adds the flags to the mount and to all mounts below it.
         syscalls.restrict_mounts(opened, mounted.path, flags)
 
 

@@ -1,8 +1,8 @@
 """Populates an empty volume with the files that a container's image has at its mount path, as Docker does.
 
-`docker_mounts.py` calls this between fork and exec, when `/` is the container's root and no volume is mounted
-yet. So the image's symlinks cannot lead to the node's files. Running containers may change the volume at any
-time, so its entries are reached only through directory descriptors, and no symlink in it is followed.
+This runs between fork and exec, when `/` is the container's root and no volume is mounted yet. So the image's
+symlinks cannot lead to the node's files. Running containers may change the volume at any time, so its entries
+are reached only through directory descriptors, and no symlink in it is followed.
 
 The copy is made in the directory _COPYING inside the volume. Renaming that to _COPIED commits it, and then
 its entries move up into the volume. So after a crash, the next container starts again or finishes the move,

@@ -3,10 +3,10 @@
 Each source is cloned with open_tree(2), including the mounts below it. The resulting descriptor can be
 attached in any mount namespace.
 
-The spawner, the parent process of all containers, runs in a copy of the node's mount namespace. If the node's
-mounts are MS_PRIVATE, the spawner does not see what is mounted on the node later. So hostPath volumes are
-opened in the mount namespace of the node agent (Orchestra's kubelet). A pod's own volumes, such as emptyDirs,
-are in the spawner's namespace, and are made MS_SHARED if a container asks for mountPropagation.
+The spawner runs in a copy of the node's mount namespace. If the node's mounts are MS_PRIVATE, the spawner
+does not see what is mounted on the node later. So hostPath volumes are opened in the agent's mount namespace.
+A pod's own volumes, such as emptyDirs, are in the spawner's namespace, and are made MS_SHARED if a container
+asks for mountPropagation.
 
 Source: mount_namespaces(7), "Shared subtrees".
 """
@@ -62,8 +62,8 @@ class MountSpec:
         # - "disk", "memory": an emptyDir.
         # - "files", "secrets": a volume whose files the agent writes, such as a ConfigMap or a Secret.
         # - "token": the automatically mounted service account token.
-        # - "of image": an image volume.
-        # - "": any other.
+        # - "of image": a VOLUME that the image declares.
+        # - "": any other, such as a pod's volume of the type `image`.
         self.kind = kind
         # mountPropagation: Bidirectional.
         self.is_bidirectional = is_bidirectional
@@ -100,11 +100,9 @@ def requested(config: ProcessConfig) -> list[MountSpec]:
             # machine's root user, since entering the agent's mount namespace needs that privilege.
             mount.source_proc = config["agent"]
         elif mount.is_bidirectional and mount.kind in _PROPAGATING_KINDS:
-            # The spawner's directory in /proc, which `share_volumes` has recorded.
             mount.source_proc = config["spawner_proc"]
-        # `no_devices_in_volumes` is set if no cgroup restricts which devices the container may open. A pod
-        # could then reach the node's disks by creating a device file in a volume, which MS_NODEV prevents.
-        # `gives_devices` exempts the volumes that are meant to provide devices, such as /dev/dri.
+        # Without a cgroup that restricts its devices, a pod could reach the node's disks by creating a device
+        # file in a volume, which MS_NODEV prevents.
         if config["no_devices_in_volumes"] and not device_rules.gives_devices(mount.source, mount.volume):
             mount.flags |= syscalls.MS_NODEV
         mounts.append(mount)

@@ -4,9 +4,8 @@ It is PID 1, with the container's user, files and standard streams, and the cont
 It forwards signals to the program, reaps orphans, and exits with the program's exit code. So `kill 1` stops
 the program, and what is written to /proc/1/fd/1 appears in the container's log.
 
-`containers/child.py` calls this between fork and exec. Like `pause.py`, it generates a static executable of a
-few hundred bytes, which runs in any image. Each container gets its own copy in memory, because it can write
-to that file through /proc/1/exe.
+This module generates a static executable of a few hundred bytes, which runs in any image. Each container gets
+its own copy in memory, because it can write to that file through /proc/1/exe.
 """
 
 import os

@@ -1,8 +1,7 @@
 """Creates the UTS, IPC and network namespaces of pods, and the namespaces of the spawner itself.
 
-The spawner is the process that starts the node's containers and is their parent. It keeps a pod's namespaces
-alive by open file descriptors, which are passed around as pairs of (descriptor, CLONE_NEW* flag). An
-OpenRequest is the node agent's request to create a pod's sandbox.
+The spawner keeps a pod's namespaces alive by open file descriptors, which are passed around as pairs of
+(descriptor, CLONE_NEW* flag).
 """
 
 from __future__ import annotations
@@ -40,7 +39,6 @@ def enter_own() -> None:
 
     Raises: OSError.
     """
-    # `is_host_root` is false for a process that is root only in a user namespace.
     if os.geteuid() == 0 and (syscalls.is_host_root() or _can_reenter_pid_namespace()):
         if os.environ.get(_OWN_MOUNTS_VARIABLE) != str(os.getpid()):
             syscalls.unshare(syscalls.CLONE_NEWNS)
@@ -119,7 +117,6 @@ class SpareNamespaces:
         return taken
 
     def close(self) -> None:
-        """Frees the namespaces."""
         close_all(fd for fd, _ in self._made)
         self._made = []
 
@@ -131,7 +128,7 @@ def make_shared(
 
     `users` is the user namespace that is to own them, or None for the spawner's.
     """
-    # In the order of _ALL_KINDS. "host_names" means that the pod uses the node's UTS namespace.
+    # In the order of _ALL_KINDS.
     is_own = (not request["host_names"], not request["host_ipc"], request["own_network"])
     kinds = [kind for kind, wanted in zip(_ALL_KINDS, is_own, strict=True) if wanted]
     if not kinds:
@@ -211,7 +208,6 @@ def _make_by_fork(
         try:
             os.close(done_w)
             if users is not None:
-                # This enters the pod's user namespace, as the root user there.
                 users.become_root()
             _enter_new(kinds, request)
             os.write(ready_w, b"+")

@@ -1,9 +1,8 @@
 """The pause program, an idle PID 1 for a container's PID namespace. It resembles Kubernetes' /pause.
 
 It only waits. It ignores SIGCHLD, so the kernel reaps orphans in the namespace; and when it is killed, the
-kernel kills everything else there. It dies with its parent, the spawner (the process that starts the node's
-containers). This module generates it as a static ELF file of a few hundred bytes, because a shell or an
-interpreter would take megabytes for each container.
+kernel kills everything else there. It dies with its parent, the spawner. This module generates it as a static
+ELF file of a few hundred bytes, because a shell or an interpreter would take megabytes for each container.
 
 A container with CAP_SYS_PTRACE could take over the pause process. To keep the host's files out of reach, the
 program first chroots into /proc/self/fdinfo, and drops every capability. That directory is empty, because the

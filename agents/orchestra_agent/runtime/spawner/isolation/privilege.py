@@ -3,23 +3,6 @@
 Users and groups are those of the container's own /etc/passwd and /etc/group. The fields of a line are
 name:password:uid:gid:comment:home:shell in the first, and name:password:gid:members in the second.
 
-This runs in a child of the spawner, the process that starts a node's containers for the agent (the node's
-daemon, like the kubelet). The dictionary `security` has `user`, `group` and `groups` (the supplementary
-groups), and these keys (`protocol.request_parts.SecuritySettings` documents all):
-
-    capabilities    a mask with one bit for each capability that the container gets
-    is_ambient      whether they become ambient capabilities, so that a user other than root has them too
-    new_privileges  the securityContext's allowPrivilegeEscalation
-    is_batch        whether the process gets the scheduling policy SCHED_BATCH
-    image_user      the image's USER[:GROUP], which applies where `user` or `group` is None
-    of_image        whether the container has an image (Orchestra can also run a program of the node itself)
-    group_names     further groups, to look up in /etc/group
-    keeps_groups    whether the process keeps the agent's supplementary groups instead of getting its own
-    named_groups    whether the process also gets the groups that list its user in /etc/group
-    hides_accounts  whether a volume covers the image's /etc/passwd or /etc/group
-    devices         the paths of the node's devices that also appear in the container's /dev
-    seccomp         "default", "" for no filter, or the path of a profile below the agent's data directory
-
 Source: credentials(7), capabilities(7).
 """
 

@@ -63,8 +63,7 @@ _REFUSED: tuple[tuple[int, dict[str, tuple[int, ...]]], ...] = (
     (34, {"x86_64": (103,), "i386": (103,), "aarch64": (116,), "arm": (103,)}),
 )  # fmt: skip
 # Calls that containerd's profile refuses. This table applies, in addition to _REFUSED, only to containers
-# that have an image. (Unlike in Kubernetes, a container may have no image, and run a program that is
-# installed on the node.) A call that is in both tables is refused if either entry refuses it.
+# that have an image. A call that is in both tables is refused if either entry refuses it.
 _REFUSED_TO_IMAGES: tuple[tuple[int, dict[str, tuple[int, ...]]], ...] = (
     # pivot_root swapon swapoff kexec_load kexec_file_load migrate_pages move_pages, and unimplemented calls
     (-1, {

@@ -3,8 +3,7 @@
 The user namespace owns the pod's other namespaces, so the pod's capabilities apply there and nowhere else. A
 container's root file system is built by a process that is still root on the node, and that enters the user
 namespace only afterwards. The kernel then locks those mounts: the container can add its own, but cannot
-unmount these to see what is below them. "The spawner" is the parent process of all containers, and "the
-agent" is the node's daemon, like the kubelet.
+unmount these to see what is below them.
 
 Source: user_namespaces(7).
 """
@@ -33,9 +32,8 @@ if TYPE_CHECKING:
 
 
 class UserNamespace(Serializable):
-    """One pod's user namespace. It is `Serializable`, so that an upgraded spawner can take it over."""
+    """One pod's user namespace."""
 
-    # The attribute `first_id` is serialized under the key "first", which is its name in earlier releases.
     STATE_FIELDS: ClassVar = {"first_id": "first"}
 
     def __init__(self, first_id: int, fd: int, lock: int) -> None:
@@ -48,7 +46,6 @@ class UserNamespace(Serializable):
 
     @classmethod
     def empty(cls) -> Self:
-        """Returns a placeholder, into which the state of an earlier spawner is restored."""
         return cls(0, -1, -1)
 
     @classmethod
@@ -70,7 +67,6 @@ class UserNamespace(Serializable):
 
     def descriptors(self, config: ProcessConfig) -> tuple[int, ...]:
         """Returns the file descriptors that must stay open for `enter`."""
-        # `hand_over_fd` is the socket through which `enter` sends its mount namespace, or -1 for none.
         return (self.fd, config["hand_over_fd"]) if config["hand_over_fd"] >= 0 else (self.fd,)
 
     @staticmethod
@@ -180,7 +176,6 @@ def why_unavailable(tmpfs_directory: str, data_directory: str) -> str:
     if not syscalls.is_host_root():
         return "this node's agent is not the machine's root"
     try:
-        # FIRST is the lowest of the node's ids that are set aside for pods.
         namespace = _create_namespace(id_ranges.FIRST)
     except OSError as error:
         return (
@@ -195,7 +190,6 @@ def why_unavailable(tmpfs_directory: str, data_directory: str) -> str:
             ),
         ):
             try:
-                # These calls are open_tree(2), and mount_setattr(2) with MOUNT_ATTR_IDMAP.
                 fd = syscalls.clone_mount(path)
                 try:
                     syscalls.map_ids(fd, namespace)

@@ -5,7 +5,6 @@ from collections.abc import Iterable
 
 
 def close_all(fds: Iterable[int]) -> None:
-    """Closes each of these file descriptors."""
     for fd in fds:
         os.close(fd)
 

@@ -5,7 +5,7 @@ import re
 
 from orchestra_agent.runtime.spawner.linux import syscalls
 
-# Values for madvise(2), which `syscalls.advise` calls.
+# Values for madvise(2).
 _MADV_NOHUGEPAGE = 15
 _MADV_POPULATE_WRITE = 23
 
@@ -38,6 +38,5 @@ def copy_shared_pages() -> None:
     page = os.sysconf("SC_PAGE_SIZE")
     for start, length in _writable_mappings():
         # Only runs of resident pages are copied: pages that were never used must not begin to take memory.
-        # `resident_pages` returns the result of mincore(2): a byte for each page, 0 unless it is in memory.
         for run in re.finditer(rb"[^\0]+", syscalls.resident_pages(start, length)):
             syscalls.advise(start + run.start() * page, len(run[0]) * page, _MADV_POPULATE_WRITE)

@@ -3,7 +3,7 @@
 Each container has a "tag", which consists of the "node tag" (a random number for the node) and a counter that
 numbers the node's containers. It is stored in the resource limit RLIMIT_LOCKS, which the kernel ignores since
 Linux 2.4.25, which fork and exec pass on, and which any process may lower. So a container's processes can be
-found even after a crash of the spawner, the process that starts the node's containers.
+found even after a crash of the spawner.
 
 - The soft limit is the counter.
 - The hard limit is the "node mark", a 31-bit hash of the node tag. The full node tag may not fit in a limit.

@@ -1,16 +1,6 @@
-"""The messages between the node agent and its spawner, as TypedDicts that mypy checks on both sides.
+"""The messages between the agent and its spawner, as TypedDicts that mypy checks on both sides.
 
-The agent is Orchestra's kubelet. The spawner is the parent process of all containers of a node, and keeps
-running when the agent restarts. It keeps each pod's "checkpoint", the agent's serialized state of that pod,
-for the next agent. Unlike in Kubernetes, a container may have no image, and run a program of its node.
-
-The node's "lease" is not a Lease object. It is a deadline that the masters (control plane servers) keep
-extending while the agent reaches them. When it passes, the spawner kills the pods with the annotation
-`orchestra.dev/at-most-one: "true"`, so that their replacements on other nodes never run at the same time.
-
-`requests` has the agent's requests, `request_parts` the values nested in them, and `replies` the spawner's
-replies and events. Import these modules only under `TYPE_CHECKING`: to save memory, the spawner does not
-import `typing`.
+Import these modules only under `TYPE_CHECKING`: to save memory, the spawner does not import `typing`.
 
 **Framing.** A frame on the Unix socket is a big-endian length of 4 bytes, followed by one JSON object. File
 descriptors travel with the first byte of their frame (SCM_RIGHTS). The agent sends requests, and the spawner

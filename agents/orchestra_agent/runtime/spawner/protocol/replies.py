@@ -1,11 +1,4 @@
-"""The replies and events that the spawner, the parent process of all containers, sends to the node agent.
-
-The spawner's package `server` sends them, and `runtime.client` receives them. The requests that they answer
-are in `requests`. The package's docstring explains the framing, the terms "checkpoint" and "lease", and the
-classes named `...Options`.
-
-Import this module only under `TYPE_CHECKING`: to save memory, the spawner does not import `typing`.
-"""
+"""The replies and events that the spawner sends to the agent. Import them only under `TYPE_CHECKING`."""
 
 from collections.abc import Mapping, Sequence
 from typing import Literal, NotRequired, TypedDict

@@ -1,9 +1,6 @@
-"""The values nested in the node agent's requests to the spawner: limits, mounts and a container's settings.
+"""The values nested in the agent's requests to the spawner: limits, mounts and a container's settings.
 
-The agent builds them, and the spawner, the parent process of all containers, applies them. `requests` has the
-messages that contain them, and the package's docstring has the rules for keys that an older agent leaves out.
-
-Import this module only under `TYPE_CHECKING`: to save memory, the spawner does not import `typing`.
+Import this module only under `TYPE_CHECKING`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -20,7 +17,7 @@ LimitValues = Mapping[LimitName, int]
 #   read_only         readOnly
 #   volume            the volume's directory
 #   follows_host      whether mountPropagation is HostToContainer
-#   kind              the volume's type, such as "node" for a hostPath (see `filesystem/volume_mounts.py`)
+#   kind              the volume's type, such as "node" for a hostPath (see `MountSpec.kind`)
 #   is_bidirectional  whether mountPropagation is Bidirectional
 #   is_recursive      whether `read_only` also applies to the mounts below `source`
 #   options           any of "nosuid", "nodev" and "noexec"
@@ -68,8 +65,8 @@ class SecuritySettings(TypedDict):
     hides_accounts: bool
     # Whether the capabilities are ambient, so that a user other than root has them too.
     is_ambient: bool
-    # Whether the process gets the scheduling policy SCHED_BATCH. The node's ingress proxy does, so that it
-    # does not preempt its backends.
+    # Whether the process gets the scheduling policy SCHED_BATCH. The proxy does, so that it does not preempt
+    # its backends.
     is_batch: bool
     # Further supplementary groups, which are looked up in the container's /etc/group.
     group_names: Sequence[str]
@@ -95,7 +92,7 @@ class DockerSettings(TypedDict):
 
     # The writable layer, as a path below `scratch`. It is used as it is if an earlier run has created it.
     layer: str
-    # Whether an init process is PID 1, with the container's program as its child: see `init_process.py`.
+    # Whether an init process is PID 1, with the container's program as its child.
     init: bool
     # The normalized targets of the mounts that get the image's files if they are empty.
     populate: Sequence[str]
@@ -136,7 +133,7 @@ class HookSettings(TypedDict):
 
 
 class EditSettings(TypedDict):
-    """The additions of a device plugin or a CDI spec to a container: see `containers/edits.py`."""
+    """The additions of a device plugin or a CDI spec to a container."""
 
     devices: Sequence[DeviceFile]
     # The targets of the added mounts, which are among the request's `mounts`. Unlike a hostPath below /dev,

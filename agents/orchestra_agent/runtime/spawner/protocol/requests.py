@@ -1,10 +1,4 @@
-"""The requests that the node agent sends to the spawner, the parent process of all containers of a node.
-
-`runtime.client` sends them, and `server.daemon` handles them. The package's docstring explains the framing,
-the terms "checkpoint" and "lease", and the classes named `...Options`.
-
-Import this module only under `TYPE_CHECKING`: to save memory, the spawner does not import `typing`.
-"""
+"""The requests that the agent sends to the spawner. Import them only under `TYPE_CHECKING`."""
 
 from collections.abc import Mapping, Sequence
 from typing import NotRequired, TypedDict
@@ -46,7 +40,7 @@ class ContainerRequest(TypedDict):
     `acknowledge` makes the spawner drop the ContainerRecord of a container that has ended.
     """
 
-    # One run of a container, as POD_UID/CONTAINER_NAME/RUN. RUN is a number that grows with each restart.
+    # One run of a container, as POD_UID/CONTAINER_NAME/RUN.
     container: str
 
 

@@ -1,5 +1,4 @@
-"""The spawner's event loop, which supervises containers and serves requests from the node's agent.
+"""The spawner's event loop, which supervises containers and serves the agent's requests.
 
-The agent is Orchestra's kubelet. The spawner is a separate, small process on each node that is the parent of
-every container, like containerd's shim. Start reading at `daemon.py`.
+Start reading at `daemon.py`.
 """

@@ -1,8 +1,7 @@
-"""The spawner's side of its Unix socket, on which the node agent sends requests to run containers.
+"""The spawner's side of its Unix socket, to which the agent connects again after each restart.
 
-The spawner is the parent process of the node's containers. It outlives the agent (Orchestra's kubelet), which
-connects again after a restart. Each frame is a JSON object, preceded by its length as a big-endian integer of
-4 bytes, and may carry file descriptors. `protocol` defines the messages, and `daemon` handles the requests.
+Each frame is a JSON object, preceded by its length as a big-endian integer of 4 bytes, and may carry file
+descriptors.
 """
 
 from __future__ import annotations
@@ -31,10 +30,7 @@ _ACCEPT_PAUSE_S = 0.005
 
 
 def _parse_request(frame: bytes) -> requests.Envelope | None:
-    """Returns the request in a frame, or None if the frame is malformed.
-
-    An `Envelope` has the keys of every request: "op", the name of its operation, and "id", for its reply.
-    """
+    """Returns the request in a frame, or None if the frame is malformed."""
     try:
         request: requests.Envelope = json.loads(frame)
     except ValueError:
@@ -141,7 +137,6 @@ class AgentLink:
         on_disconnect: Callable[[], None],
     ) -> None:
         self._listener: socket.socket | None = None
-        # The spawner's epoll loop, which calls a handler when its descriptor is ready.
         self._poller = poller
         self._on_request = on_request
         self._on_disconnect = on_disconnect

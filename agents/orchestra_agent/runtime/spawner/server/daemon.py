@@ -1,23 +1,9 @@
-"""The event loop of the spawner, the process that starts a node's containers and is their parent.
+"""The spawner's event loop, which handles the agent's requests.
 
-It handles the requests of the node agent (Orchestra's kubelet), which `protocol` documents. `Forker` creates
-sandboxes and processes, and `ProcessSupervisor` watches the processes until they have ended. The spawner
-outlives the agent, so it also holds what must survive a restart of the agent: the pods' checkpoints,
-listening sockets, and the time at which the node's lease (not a Kubernetes Lease; see below) expires.
-
-`_supervisor.limit_memory` enforces a memory limit on nodes where no cgroup does. A process has a
-`parent_container` if it is a command that was executed in a container. Its `wait_status` is None until it has
-been reaped, and its `failure` says why its program could not be run. A container's main process is marked as
-`ended` only once the container's other processes are gone too. `_supervisor.stop_all` kills all processes,
-and sets `is_stopping`.
+`Forker` creates sandboxes and processes, and `ProcessSupervisor` watches the processes until they have ended.
+The spawner also holds what must survive a restart of the agent: the pods' checkpoints, listening sockets, and
+the time at which the node's lease expires.
 """
-
-# A sandbox is what a pod's containers share, such as its namespaces. A checkpoint is the agent's saved state
-# of a pod, which the spawner does not interpret. The lease is the control plane's promise not to replace this
-# node's pods before a certain time. It covers the pods annotated `orchestra.dev/at-most-one: "true"`, as most
-# StatefulSet pods are. When it expires, the spawner kills them, so that no two copies of one run at once.
-# In an upgrade (`_do_renew`), the spawner executes another version of its code, and its containers keep
-# running. In a reply, "given" has the file descriptors for the agent.
 
 from __future__ import annotations
 
@@ -64,9 +50,6 @@ _LINGER_EMPTY_S = 1.0
 class Spawner(state.Serializable):
     """The containers of one node. Everything runs in the one thread that calls `run`."""
 
-    # How this object is handed over at an upgrade (see `state`). TRANSIENT attributes are left out, and
-    # STATE_FIELDS maps attributes to the keys under which they are stored. PARTS names the attributes that
-    # are flattened: the fields of `_supervisor` are stored as if they were the Spawner's.
     TRANSIENT = ("_agent", "_own_fds", "_poller", "_stale_mounts", "_standby", "_watchdog", "build")
     STATE_FIELDS: ClassVar = {
         "_checkpoints": "_records", "_death_notice": "_will", "_got_sigterm": "_told_to_end",
@@ -84,11 +67,7 @@ class Spawner(state.Serializable):
         self._forker = forker
         self._poller = Poller()
         self._agent = AgentLink(self._poller, self._handle_request, self._on_agent_disconnect)
-        # Decides when to prepare for the next container, by forking a process and creating namespaces in
-        # advance, and when to free memory instead.
         self._standby = Standby()
-        # The spawner's mount namespace has a copy of each of the host's mounts. When a file system is
-        # unmounted on the host, this object unmounts the copy.
         self._stale_mounts = StaleMounts(self._poller)
         self._supervisor = ProcessSupervisor(
             self._poller,
@@ -110,8 +89,6 @@ class Spawner(state.Serializable):
         self._lease_ns = 0
         self._long_lease: requests.LongLease | None = None
         self._watchdog = LeaseWatchdog()
-        # If the agent dies, the spawner tells the control plane in a gRPC call that the containers still run.
-        # The control plane then does not replace the pods. `due` is the time to make that call, or 0.
         self._death_notice = DeathNotice()
         self._got_sigterm = False
         # By address, the file descriptors of the listening sockets of NodePort Services and of the agent's
@@ -121,7 +98,6 @@ class Spawner(state.Serializable):
 
     @classmethod
     def empty(cls) -> Self:
-        # Returns an instance into which the state is loaded after an upgrade.
         return cls(build="", listener=-1, forker=Forker.empty(), linger_s=-1.0)
 
     @property
@@ -141,9 +117,8 @@ class Spawner(state.Serializable):
         self._own_fds = {wake_r, wake_w, self._poller.fileno()}
         self._poller.watch(wake_r, lambda: self._supervisor.reap(wake_r))
         self._agent.listen(self._listener)
-        # Finishes the forker's setup, such as its cgroups. This is needed at the first start too.
+        # This is needed at the first start too.
         self._forker.resume()
-        # Watches the processes that were started before an upgrade.
         self._supervisor.resume()
         self._supervisor.reap(wake_r)
         while not (self._supervisor.is_stopping and not self._supervisor.processes):
@@ -151,14 +126,12 @@ class Spawner(state.Serializable):
             if is_idle and self._standby.is_due:
                 # Only when idle: on a small machine this would delay a container that is starting.
                 self._standby.prepare(self._forker)
-            # Cleans up after the containers and commands whose processes are all gone.
             self._supervisor.check_ending()
             self._check_deadlines()
             self._standby.free_when_idle(self._forker)
         for sandbox in self._sandboxes.values():
             self._forker.close_sandbox(sandbox)
         self._sandboxes.clear()
-        # Cancels the call to the control plane if it is in progress.
         self._death_notice.hang_up()
         self._watchdog.end()
         self._forker.close()
@@ -247,7 +220,6 @@ class Spawner(state.Serializable):
             if process.ended:
                 del self._supervisor.processes[process.id]
         self._forker.close_sandbox(self._sandboxes.pop(pod))
-        # A limit of 0 removes the limit.
         self._supervisor.limit_memory(pod, 0)
         self._supervisor.memory_volumes.pop(pod, None)
         self._agent.send_reply(self._closing.pop(pod), {"ok": True})
@@ -258,7 +230,6 @@ class Spawner(state.Serializable):
         reply: replies.Reply | None
         try:
             handler = getattr(self, f"_do_{request['op']}")
-            # `completed_request` adds default values for the keys that the request lacks.
             reply = handler(defaults.completed_request(request, request["op"]))
         except Exception as error:  # noqa: BLE001 - an error must not end the parent of every container
             reply = _error_reply(error)
@@ -266,7 +237,6 @@ class Spawner(state.Serializable):
         if reply is not None and request["id"] is not None:
             self._agent.send_reply(request["id"], reply)
             if request["op"] == "open" and reply["ok"]:
-                # The pod's first container is about to start, so fork a process for it in advance.
                 self._standby.expect_start()
 
     def _do_open(self, request: requests.OpenRequest) -> replies.Reply:
@@ -314,13 +284,11 @@ class Spawner(state.Serializable):
         sandbox = self._sandboxes[request["pod"]]
         if sandbox.lease_over:
             raise PermissionError(errno.EPERM, "the pod's lease is over: it may run elsewhere by now")
-        # The container whose PID namespace this one joins (targetContainerName), or "".
         target = request["beside"]
         if target and (target not in processes or processes[target].wait_status is not None):
             raise ProcessLookupError(errno.ESRCH, f"the target container does not run: {target}")
         config = defaults.container_config(request)
         self._add(self._forker.start(sandbox, config, processes[target] if target else None))
-        # `group_of` returns the name of the container's cgroup.
         self._supervisor.limit_memory(group_of(request["container"]), request["limits"].get("memory", 0))
 
     def _do_execute(self, request: requests.ReceivedExecute) -> None:
@@ -330,7 +298,6 @@ class Spawner(state.Serializable):
         self._add(self._forker.execute(self._sandboxes[container.pod], container, request))
 
     def _add(self, process: SpawnedProcess) -> None:
-        # Restarts the timer after which an idle spawner frees memory.
         self._standby.note_start()
         self._supervisor.add(process)
 
@@ -360,10 +327,8 @@ class Spawner(state.Serializable):
         return {"ok": True}
 
     def _do_limit(self, request: requests.LimitRequest) -> replies.Reply:
-        # "name" is a container, a pod's uid, or "" for all pods of the node together.
         group = group_of(request["name"])
         memory_limit = request["limits"].get("memory", 0)
-        # Where no cgroup limits memory, this refuses a limit that is below the current use.
         self._supervisor.check_memory(group, memory_limit)
         self._forker.cgroups.limit(group, request["limits"])
         self._supervisor.limit_memory(group, memory_limit)
@@ -374,7 +339,6 @@ class Spawner(state.Serializable):
         processes = [each for each in self._supervisor.processes.values() if not pod or each.pod == pod]
         cgroups = self._forker.cgroups
         usage = usage_of(processes, cgroups, pods_only=request["pods_only"])
-        # "folders" has the directories of the node's cgroup.
         return {"ok": True, "usage": usage, "folders": cgroups.folders, "pid": os.getpid()}
 
     def _do_remember(self, request: requests.RememberRequest) -> replies.Reply:
@@ -397,9 +361,6 @@ class Spawner(state.Serializable):
 
     def _do_bequeath(self, request: requests.DeathNoticeRequest) -> replies.DeathNoticeReply:
         """Sets the gRPC call that informs the control plane if the agent dies."""
-        # "words" is the call, encoded as HTTP/2. The control plane keeps the call open until an agent is
-        # back, for up to "stays_s" seconds. If the connection breaks meanwhile, it knows that the machine is
-        # down. "stays" in the reply tells the agent that the spawner will keep the call open too.
         hold_s = request["stays_s"]
         call = request["words"].encode("latin-1")
         self._death_notice.set(request["host"], request["port"], call, hold_s, request["tls"])
@@ -425,23 +386,18 @@ class Spawner(state.Serializable):
 
     def _do_list(self, request: requests.ListOptions) -> replies.ListReply:
         """Returns everything that an agent needs in order to take over from an earlier one."""
-        # The directories and mounts from which containers' root file systems are built.
         node_rootfs = self._forker.node_rootfs
         cgroups = self._forker.cgroups
         processes = self._supervisor.processes.values()
-        # "agent" is the path /proc/PID of the agent, whose mountinfo file shows the host's unmounts.
         if node_rootfs is not None and request["agent"]:
-            # `preforked` has the processes that were forked in advance, whose mounts can become stale too.
             self._stale_mounts.follow(request["agent"], node_rootfs, self._forker.preforked)
-        # Why pods cannot have user namespaces, or "". "try_users" asks the spawner to test whether they can.
         why_no_user_namespaces = "this node's agent has no namespaces"
         if node_rootfs is not None and request["try_users"]:
             why_no_user_namespaces = why_unavailable(node_rootfs.directory, node_rootfs.data_directory)
         return {
             "ok": True,
             "isolated": self.is_isolated,
-            # The next five keys announce features that older spawners lack: hiding the node's files from a
-            # pod under a Pod Security level, AppArmor profiles, mount propagation, Docker options, and CDI.
+            # The next five keys announce features that older spawners lack.
             "confines": self.is_isolated,
             "apparmor": True,
             "propagates": True,
@@ -449,11 +405,8 @@ class Spawner(state.Serializable):
             "edits": True,
             "huge_pages": True,
             "why_no_users": why_no_user_namespaces,
-            # Why containers get a read-only root file system instead of a writable overlayfs, or "".
             "read_only": node_rootfs.why_no_overlay if node_rootfs is not None else "",
-            # Whether an image may have several layers. `image_options` is "" if overlayfs cannot mount them.
             "stacks_layers": node_rootfs is not None and bool(node_rootfs.image_options),
-            # The cgroup version, why cgroups or some cgroup controllers are missing, and those controllers.
             "groups": cgroups.version,
             "groups_missing": cgroups.missing,
             "groups_lacking": cgroups.missing_controllers,
@@ -477,8 +430,6 @@ class Spawner(state.Serializable):
 
         Raises: OSError, TypeError.
         """
-        # Kills the processes that were forked in advance, and closes the namespaces created in advance. It
-        # also ends the guard, a helper process that kills the containers if the spawner dies.
         self._forker.undo_preparation()
         self._watchdog.end()
         self._stale_mounts.close()
@@ -497,7 +448,6 @@ class Spawner(state.Serializable):
 def _error_reply(error: Exception) -> replies.ErrorReply:
     number = error.errno if isinstance(error, OSError) else 0
     text = f"no such container or pod: {error}" if isinstance(error, KeyError) else str(error)
-    # "stage" names the step that has failed. "prepare" stands for anything before a process is forked.
     return {"ok": False, "errno": number or 0, "error": text, "stage": "prepare"}
 
 

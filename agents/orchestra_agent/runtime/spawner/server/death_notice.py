@@ -1,8 +1,8 @@
-"""Informs the master that only the node agent has died, and that its containers keep running.
+"""Informs the master that only the agent has died, and that its containers keep running.
 
-To the master (the control plane server), a dead agent and a dead machine look the same: the agent's
-connection ends. The spawner, the parent process of all containers, outlives the agent, so it makes a gRPC
-call that reports the difference. The master then waits for a new agent instead of replacing the node's pods.
+To the master, a dead agent and a dead machine look the same: the agent's connection ends. The spawner
+outlives the agent, so it makes a gRPC call that reports the difference. The master then waits for a new agent
+instead of replacing the node's pods.
 
 Unless the master is of an older release, the call is "held open": the master answers only when an agent has
 connected again, or after a time limit (`DeathNotice.hold_s`). If the machine goes down meanwhile, the master
@@ -53,8 +53,7 @@ _GO_AWAY = 7
 class DeathNotice(Serializable):
     """The call that the spawner makes to a master when the agent has died, and the process that makes it."""
 
-    # At an upgrade, the spawner serializes this object and execs the new spawner program, which restores it.
-    # The class and three attributes have been renamed, and are still serialized under these former names.
+    # The class and three attributes are still serialized under their former names.
     STATE_NAME = "Will"
     STATE_FIELDS: ClassVar = {"call": "words", "hold_s": "stays_s", "sender": "speaker"}
 
@@ -75,7 +74,6 @@ class DeathNotice(Serializable):
 
     @classmethod
     def empty(cls) -> Self:
-        """Returns a notice with default values, into which the serialized attributes are restored."""
         return cls()
 
     def set(self, host: str, port: int, call: bytes, hold_s: float, tls: Sequence[str] = ()) -> None:

@@ -1,7 +1,6 @@
-"""The sockets of the node's DNS server, which runs in the node agent.
+"""The sockets of the node's DNS server, which runs in the agent.
 
-The spawner (the parent process of all containers) outlives the agent. It keeps the sockets open, so that
-queries wait in them while the agent restarts. A newly started agent asks the spawner for their descriptors.
+The spawner keeps the sockets open, so that queries wait in them while the agent restarts.
 
 The sockets leave port 53 free for another resolver on the machine. The agent's nftables rules redirect the
 pods' queries to the sockets' ports.

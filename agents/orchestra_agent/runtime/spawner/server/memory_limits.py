@@ -1,9 +1,8 @@
 """Enforces containers' memory limits where the kernel has no memory controller, as on a Raspberry Pi.
 
-The spawner is the parent process of the node's containers, and a `SpawnedProcess` is the main process of one
-of them. With this module, the spawner measures what a container's processes use, and kills a container that
-is over its limit as the OOM killer would. It counts what the kernel cannot drop: anonymous memory, shared
-memory and swap. It does not count cached files, or addresses that are only reserved.
+The spawner measures what a container's processes use, and kills a container that is over its limit as the OOM
+killer would. It counts what the kernel cannot drop: anonymous memory, shared memory and swap. It does not
+count cached files, or addresses that are only reserved.
 
 Reading every process is too slow to do often. So the machine's total of anonymous and shared memory is
 polled, and the processes are only measured when that total has grown by enough to take a container over its
@@ -41,7 +40,6 @@ def _sum_fields(text: str, *names: str) -> int:
 
 def _usage_by_rss(pid: int) -> tuple[int, int]:
     """Returns a process's (private, shared) bytes by RSS. This is fast, but counts shared pages in full."""
-    # `cgroupfs.read` reads any file of the kernel, and returns "" if it cannot.
     text = cgroupfs.read(f"/proc/{pid}/status")
     return _sum_fields(text, "RssAnon", "VmSwap"), _sum_fields(text, "RssShmem")
 
@@ -85,7 +83,6 @@ def used_by(members: Iterable[list[int]], limit: int, volumes: Sequence[str] = (
 
 def processes_in(group: str, members: Mapping[SpawnedProcess, list[int]]) -> dict[SpawnedProcess, list[int]]:
     """Selects the containers in this pod's or container's cgroup. `members` has each container's pids."""
-    # `process.pod` and `process.group` are the names of its pod's cgroup and of its own.
     return {process: pids for process, pids in members.items() if group in (process.pod, process.group)}
 
 

@@ -1,9 +1,8 @@
 """Keeps the listening sockets of NodePort Services open while the agent restarts.
 
 Some node ports are not served by nftables rules, for example if Orchestra runs the node without a pod
-network. The node agent, which is Orchestra's kubelet and kube-proxy, then accepts and forwards the
-connections itself. The spawner, the parent process of the node's containers, outlives the agent and holds
-these sockets. So clients that connect during a restart wait for the new agent instead of being refused.
+network. The agent then accepts and forwards the connections itself. The spawner holds these sockets, so
+clients that connect during a restart wait for the new agent instead of being refused.
 
 The parameter `sockets` maps "HOST PORT" to the spawner's file descriptor of the socket that listens there.
 """
@@ -17,8 +16,8 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-# `daemon.py` closes the sockets once no agent has been connected to the spawner for this many seconds. On a
-# small machine an agent starts in about ten seconds.
+# The sockets are closed once no agent has been connected to the spawner for this many seconds. On a small
+# machine an agent starts in about ten seconds.
 HOLD_S = 20.0
 _BACKLOG = 1024
 

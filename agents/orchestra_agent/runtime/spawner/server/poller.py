@@ -1,7 +1,4 @@
-"""The core of the spawner's event loop: one epoll, and a handler for each file descriptor in it.
-
-The spawner is the helper process on each node that starts the containers' processes.
-"""
+"""The core of the spawner's event loop: one epoll, and a handler for each file descriptor in it."""
 
 from __future__ import annotations
 
@@ -18,7 +15,6 @@ class Poller:
         self._edge_triggered: set[int] = set()
 
     def fileno(self) -> int:
-        """Returns the file descriptor of the epoll."""
         return self._epoll.fileno()
 
     def watch(self, fd: int, handler: Callable[[], None], events: int = select.EPOLLIN) -> None:

@@ -1,4 +1,4 @@
-"""Upgrades the spawner, the process that starts a node's containers and is their parent, in place.
+"""Upgrades the spawner in place.
 
 The spawner calls execve(2) on another version of itself. That keeps the process, and with it its children,
 namespaces and file descriptors, so containers notice nothing. The spawner's state is passed as text in a

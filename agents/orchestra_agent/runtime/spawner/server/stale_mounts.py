@@ -1,8 +1,8 @@
 """Unmounts the spawner's copies of file systems that the node has unmounted.
 
-The spawner, the parent process of all containers, has its own mount namespace, with a copy of each of the
-node's mounts. If those have private mount propagation (the default on a node without systemd), `umount` on
-the node leaves the copy mounted. The copy would keep the disk in use, and unsafe to unplug.
+The spawner has its own mount namespace, with a copy of each of the node's mounts. If those have private mount
+propagation (the default on a node without systemd), `umount` on the node leaves the copy mounted. The copy
+would keep the disk in use, and unsafe to unplug.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from orchestra_agent.runtime.spawner.server.poller import Poller
 
 
 class StaleMounts:
-    """Watches the mount table of the node agent (our kubelet), which sees the mounts of the node itself."""
+    """Watches the mount table of the agent, which sees the mounts of the node itself."""
 
     def __init__(self, poller: Poller) -> None:
         self._poller = poller
@@ -30,18 +30,16 @@ class StaleMounts:
     def follow(self, agent: str, rootfs: NodeRootfs, preforked: PreforkedProcesses) -> None:
         """Begins to watch. Raises: OSError.
 
-        `agent` is the agent's directory in /proc. A container may run one of the node's programs instead of
-        an image, and `rootfs` then provides it with the node's files. `rootfs.host_mounts` lists the mount
-        points that such containers see, and `rootfs.read_mounts` updates that list.
+        `agent` is the agent's directory in /proc.
         """
 
         def changed() -> None:
             mounts_before = rootfs.host_mounts
             has_detached = self._detach_stale(rootfs.data_directory)
             rootfs.read_mounts()
-            # The spawner forks processes in advance for future containers, each with its own copy of the
-            # mounts. `end` kills them all. That is done only if their copies are out of date, because
-            # unrelated changes are frequent: Docker, for example, makes some for each container it starts.
+            # Each preforked process has its own copy of the mounts. They are killed only if their copies are
+            # out of date, because unrelated changes are frequent: Docker, for example, makes some for each
+            # container it starts.
             if has_detached or mounts_before != rootfs.host_mounts:
                 preforked.end()
 
@@ -51,7 +49,6 @@ class StaleMounts:
         changed()
 
     def close(self) -> None:
-        """Stops watching."""
         if self._mountinfo >= 0:
             self._poller.forget(self._mountinfo)
             os.close(self._mountinfo)
@@ -62,7 +59,7 @@ class StaleMounts:
         before = mountinfo.read()
         node_mounts = {(each.device, each.root, each.point) for each in mountinfo.read(self._mountinfo)}
         # The spawner's own mounts stay, and so do those that contain a path that it needs, such as that of
-        # its Python interpreter (`own_program.path()`).
+        # its Python interpreter.
         own = (f"{data_directory}/spawner/", f"{data_directory}/pods/", "/proc/", "/sys/")
         needed = [f"{path}/" for path in (data_directory, own_program.path(), sys.prefix, __file__, "/dev")]
         stale = [

@@ -1,8 +1,6 @@
 """Makes the spawner prepare the next container while starts are frequent, and free memory once they stop.
 
-The spawner is the process that starts a node's containers, and its Forker creates their processes. To prepare
-is to fork a process (`preforked`) and to create Linux namespaces (`spare_namespaces`) in advance. The
-spawner's event loop in `daemon.py` tells `Standby` about each start, and uses `timeouts` to wake up in time.
+To prepare is to fork a process and to create Linux namespaces in advance.
 """
 
 from __future__ import annotations
@@ -63,8 +61,7 @@ class Standby:
         """After 10 s without a start: undoes what was prepared."""
         if not self._idle_at or self._idle_at > time.monotonic():
             return
-        # `unstarted` has the uids of the pods that have a sandbox but no container yet. The Forker preforks a
-        # process for each of them. After this long they are not about to start, so forget them.
+        # After this long, the pods that have a sandbox but no container are not about to start.
         forker.unstarted.clear()
         forker.spare_namespaces.close()
         forker.preforked.end()

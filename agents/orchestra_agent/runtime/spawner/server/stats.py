@@ -1,9 +1,4 @@
-"""Measures the resources that containers and pods use: by their cgroups, or by adding up their processes.
-
-This runs in the spawner, the parent process of all containers on a node. It has a `SpawnedProcess` for each
-container's main process, and for each command (exec, probe or hook) that runs in a container. A command's
-`parent_container` is the id of that container. For a main process it is "".
-"""
+"""Measures the resources that containers and pods use: by their cgroups, or by adding up their processes."""
 
 from collections.abc import Iterable
 
@@ -23,18 +18,14 @@ def usage_of(processes: Iterable[SpawnedProcess], cgroups: Cgroups, *, pods_only
     """
     running = [process for process in processes if not process.parent_container and not process.ended]
     if cgroups.measures_usage:
-        # `process.group` is the name of the container's cgroup. `process.pod` is its pod's uid, which also
-        # names the pod's cgroup.
+        # A pod's uid also names its cgroup.
         groups = {process.pod: process.pod for process in running}
         if not pods_only:
             groups |= {process.id: process.group for process in running}
         return {name: list(cgroups.usage(group)) for name, group in groups.items()}
-    # Without cgroups, the spawner identifies a container's processes by a "mark", a number that they all
-    # inherit in the otherwise unused resource limit RLIMIT_LOCKS. The mark is derived from `process.tag`, the
-    # container's unique number, which may itself be too large for a resource limit.
     containers = {process_tags.mark_of(process.tag): process.id for process in running}
     usage: dict[str, Usage] = {name: [0, 0, 0] for name in containers.values()}
-    # A container with its own PID namespace has an idle "pause" process as PID 1, which is not counted.
+    # Pause processes are not counted.
     pause_pids = {process.pause_pid for process in running}
     for pid, mark in process_tags.tagged_processes():
         if mark in containers and pid not in pause_pids:

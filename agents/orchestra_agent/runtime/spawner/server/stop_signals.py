@@ -1,10 +1,10 @@
 """Finds out whether a container's PID 1 has a handler for its stop signal.
 
 The kernel drops a signal for which PID 1 has no handler, so under containerd such a program runs until its
-grace period is over. The spawner, which is the parent process of all containers, instead kills it when the
-signal is dropped. The signal masks in /proc do not predict that: tini and systemd have no handler, but block
-the signal and read it. Node.js has a handler, but that only removes itself and raises the signal again. So
-the spawner traces the process, and reads the masks at the moment when each stop signal is delivered.
+grace period is over. The spawner instead kills it when the signal is dropped. The signal masks in /proc do
+not predict that: tini and systemd have no handler, but block the signal and read it. Node.js has a handler,
+but that only removes itself and raises the signal again. So the spawner traces the process, and reads the
+masks at the moment when each stop signal is delivered.
 
 Source: pid_namespaces(7); ptrace(2), "Signal-delivery-stop".
 """

@@ -1,17 +1,6 @@
 """Watches every process that the spawner has forked until it has ended: its output, its exit, its children.
 
-The spawner is the parent of all containers, and its event loop in `daemon` calls this module. It serves the
-requests of the agent (the node daemon, like the kubelet). A process is a container's main process, or a
-"command" that is executed in a container (a probe, a hook or `kubectl exec`). An `interactive` command passes
-its streams to the agent. The output of any other command is collected from its `output_fd`.
-
-A command's `parent_container` is the id of its container, and is empty for a main process. A process's
-`group` is the name of its container's cgroup. Its `tag` is a number that identifies that container on a node
-without cgroups: `process_tags` encodes it in an unused rlimit, which all child processes inherit.
-
-If a container has its own PID namespace (`has_pid_namespace`), PID 1 is either the main process (`is_pid_1`)
-or an idle "pause process". `process.kill()` sends SIGKILL to the process, its process group and its pause
-process. A `Capture` copies one of a container's output streams to its log.
+If a container has its own PID namespace, PID 1 is either the main process or a pause process.
 """
 
 from __future__ import annotations
@@ -62,8 +51,6 @@ class ProcessSupervisor(StatePart):
     written.
     """
 
-    # At an upgrade, the spawner serializes this object's attributes for its new version (see `state.py`).
-    # TRANSIENT lists those to skip. STATE_FIELDS maps a renamed attribute to the name that old versions use.
     TRANSIENT = ("_agent", "_memory", "_on_end", "_on_start", "_poller")
     STATE_FIELDS: ClassVar = {
         "processes": "_processes", "is_stopping": "_stopping", "_dropped_stop_signals": "_unstopped",
@@ -126,10 +113,7 @@ class ProcessSupervisor(StatePart):
         self.guard_containers()
 
     def guard_containers(self) -> None:
-        """Starts the guard process if a running container's main process is PID 1.
-
-        The guard is a helper process that kills such containers if the spawner dies.
-        """
+        """Starts the guard process if a running container's main process is PID 1."""
         if any(process.is_pid_1 and not process.ended for process in self.processes.values()):
             try:
                 self._forker.start_guard()
@@ -163,7 +147,6 @@ class ProcessSupervisor(StatePart):
         if process.terminal_socket >= 0:
             # The process has created its own terminal, and sent the descriptor through this socket.
             stdin_fd, output_fds = stdio.receive_terminal(process.terminal_socket)
-            # Keep the terminal as stdin, and create the Captures that copy its output to the log.
             process.capture(stdin_fd, output_fds)
             process.terminal_socket = -1
             self._watch(process)
@@ -177,7 +160,6 @@ class ProcessSupervisor(StatePart):
             self._agent.send_reply(process.request_id, error)
             close_all(client_fds)
         elif process.interactive:
-            # "given" has the file descriptors that are passed to the agent.
             running: replies.ExecuteStreamingReply = {"ok": True, "command": process.id, "given": client_fds}
             self._agent.send_reply(process.request_id, running)
         elif not process.parent_container:
@@ -216,7 +198,7 @@ class ProcessSupervisor(StatePart):
         process.stop_signal = number
 
     def _on_traced_signal(self, process: SpawnedProcess, status: int) -> None:
-        """Handles a signal that a traced PID 1 is about to receive (see `stop_signals`)."""
+        """Handles a signal that a traced PID 1 is about to receive."""
         outcome = stop_signals.deliver_signal(process.pid, status, process.stop_signal)
         if outcome == stop_signals.HANDLED:
             process.has_handled_stop = True
@@ -370,7 +352,6 @@ class ProcessSupervisor(StatePart):
         if process.log is not None:
             process.log.close()
         process.ended = True
-        # `finish` removes the cgroup, and returns whether it had an OOM kill.
         process.oom_killed |= self._forker.cgroups.finish(process.group)
         self.limit_memory(process.group, 0)
         if process.failure is None:
@@ -455,7 +436,6 @@ class ProcessSupervisor(StatePart):
         self._recheck_s = RECHECK_S
         if process.has_pid_namespace:
             return
-        # `cgroups.kill` returns False if it cannot kill the whole cgroup at once, which needs cgroup v2.
         if process.parent_container or not self._forker.cgroups.kill(process.group):
             for pid in self._members(process):
                 process_tags.kill(pid, process.tag)

@@ -3,6 +3,4 @@
 restic cannot read a tree as of one point in time, and has no command that replaces files in a snapshot. So
 this package writes the changed chunks and directories itself, in restic's documented format ("References,
 Design" in its manual). The leader runs `restic check` on the result.
-
-`packs.py` reads and writes blobs, `nodes.py` encodes directories, and `snapshot.py` applies the changes.
 """

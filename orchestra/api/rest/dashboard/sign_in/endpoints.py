@@ -62,7 +62,7 @@ _NO_MAJORITY: Final = "no majority of masters answers"
 
 
 class SignInEndpoints:
-    """The HTTP handler. `gate` is this master's access control, and `objects` reads the session keys."""
+    """The HTTP handler. `objects` reads the session keys."""
 
     def __init__(self, gate: Gate, objects: ObjectStore) -> None:
         self._gate = gate

@@ -3,7 +3,6 @@
 An open page asks for this every few minutes. The master presents the session's refresh token to the provider.
 If the provider confirms the user, the session is extended and gets the user's current groups. If it refuses,
 the session ends. If it cannot be reached, the session lasts until it expires.
-`endpoints.py` calls this module.
 """
 
 from cryptography.fernet import InvalidToken

@@ -1,8 +1,7 @@
 """The parameter `state` of a browser's sign-in, which carries all that the masters need when it returns.
 
 Any master may get the provider's redirect, and a visitor who has not signed in must not cause a write to the
-store. So the data travels with the browser, encrypted and authenticated with Fernet. `endpoints.py` calls
-this module, which does no I/O.
+store. So the data travels with the browser, encrypted and authenticated with Fernet. This module does no I/O.
 """
 
 import base64

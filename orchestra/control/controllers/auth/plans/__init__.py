@@ -1,4 +1,3 @@
-"""Pure functions that compute the default RBAC roles and bindings, and the rules of aggregated ClusterRoles.
-
-The controller in `auth/roles.py` writes the results.
+"""Pure functions that compute the default RBAC roles and bindings, and the rules of aggregated
+ClusterRoles.
 """

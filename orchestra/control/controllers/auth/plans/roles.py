@@ -1,8 +1,4 @@
-"""Computes the desired default RBAC roles and bindings, and the rules of aggregated ClusterRoles.
-
-These are pure functions. The controller in `controllers/auth/roles.py` passes them the cached objects, and
-writes the objects that they return.
-"""
+"""Computes the desired default RBAC roles and bindings, and the rules of aggregated ClusterRoles."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple

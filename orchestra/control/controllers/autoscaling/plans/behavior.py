@@ -1,22 +1,9 @@
 """Applies a HorizontalPodAutoscaler's spec.behavior: stabilization windows, scaling policies, and the bounds.
 
-`decision.plan` calls `apply_behavior` with a *recommendation*, the number of replicas that the metrics call
-for.
+The input is a *recommendation*, the number of replicas that the metrics call for.
 
-Unlike Kubernetes, we also decide at once when CPU usage spikes. Such a decision rests on *brief*
-measurements, which average over less than 10 s and may show only a spike or a short dip in the load. The
-rules here that Kubernetes lacks keep brief measurements from adding more pods than a lasting load would.
-
-The history has these time series. `numbers_within` returns a series' values of the last so many seconds.
-
-- `lows`: earlier recommendations. Their recent minimum shows whether a high load has lasted without a break.
-- `lasting_lows`: like `lows`, but a recommendation is not added if it is lower than the previous entry and
-  may underestimate the load (`may_be_low`). The stabilization window for scaling up uses the minimum of this
-  series, so that a short dip does not delay scaling up.
-- `highs`: earlier recommendations, each reduced to what the limits on scaling up allowed at the time. The
-  stabilization window for scaling down uses its maximum.
-- `sustained`: what the earlier recommendations would have been without spikes.
-- `changes`: the replicas that the autoscaler has added, and as negative numbers those that it has removed.
+Unlike Kubernetes, we also decide at once when CPU usage spikes, on brief measurements. The rules here that
+Kubernetes lacks keep brief measurements from adding more pods than a lasting load would.
 """
 
 import math
@@ -93,8 +80,6 @@ def apply_behavior(
         may_be_low: whether the measurements may show less than the lasting load, because they are brief or
             some pods are too new to be counted.
     """
-    # Without a recent recommendation, the current replicas count as one. So a whole stabilization window
-    # passes before they are reduced.
     history = history.with_initial_recommendation(current, now_ns)
 
     def replicas_ago(seconds: int) -> int:

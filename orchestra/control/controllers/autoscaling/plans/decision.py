@@ -1,18 +1,8 @@
 """One decision of a HorizontalPodAutoscaler: how many replicas its target should have, and its new status.
 
-The autoscaling controller calls the pure function `plan`. Each metric makes a *proposal* for the number of
-replicas (`replica_calculator`), and the highest proposal is then limited by spec.behavior (`behavior`).
-A metric is *awaited* while it has no measurements yet, which is normal for a short time and is not reported
-as a failure. A pod is *serving* while it is running and ready.
-
-`AutoscalerObserved` is the input: the autoscaler, its target's scale and pods, the measurements, and the time
-on the monotonic clock (`now_ns`) and on the wall clock (`wall_ns`). `AutoscalerReport` collects the new
-status and the warning events. `report.set(type, (reason, message), holds=True)` sets a condition with the
-status "True", and `holds=False` gives it the status "False". A metric's *source* is the field that its type
-selects, such as a ResourceMetricSource.
-
-Unlike in Kubernetes, a decision can follow the last within a second. So a measurement may be *brief*: it
-averages a pod's CPU usage over less than 10 s, and may show only a spike or a pause.
+Each metric makes a proposal for the number of replicas, and the highest proposal is then limited by
+spec.behavior. A metric is *awaited* while it has no measurements yet, which is normal for a short time and is
+not reported as a failure.
 """
 
 from dataclasses import dataclass, replace
@@ -45,7 +35,7 @@ from orchestra.objects.selectors import parse_label_selector, selector_from
 from orchestra.pb import autoscaling_v2 as v2
 
 # How long a metric may be awaited. The first usable measurements arrive within this time after a pod has
-# started, or after another control plane server has taken over the autoscaling controller.
+# started, or after a change of leader.
 _AWAIT_MAX_NS: Final = 45 * NS_PER_SECOND
 # The time until the next decision while a metric is awaited, or while spec.behavior holds back a scale-up.
 _URGENT_SECONDS: Final = 2
@@ -79,7 +69,6 @@ def plan(observed: AutoscalerObserved, history: AutoscalerHistory) -> Autoscaler
     if current == 0:
         message = "scaling is disabled since the replica count of the target is zero"
         if observed.is_asleep:
-            # Orchestra can scale an idle workload to zero by itself. The workload is then "asleep".
             message = "the target is asleep: a connection to its Service wakes it, and scaling then resumes"
         _report_inactive(report, (_DISABLED, message), [])
         return AutoscalerPlan(0, report, AutoscalerHistory())
@@ -123,14 +112,12 @@ def _selector_fault(
     """
     text = observed.scale.status.selector
     try:
-        # An empty selector matches everything.
         if parse_label_selector(text).everything:
             why = ("InvalidSelector", "the HPA target's scale is missing a selector")
             return why, ("SelectorRequired", "selector is required")
     except BadRequest as error:
         message = f"couldn't convert selector into a corresponding internal selector object: {error}"
         return ("InvalidSelector", message), ("InvalidSelector", message)
-    # These are the names of the other autoscalers that select some of the same pods.
     if not observed.overlapping_autoscalers:
         return None
     metadata = observed.autoscaler.metadata
@@ -155,7 +142,7 @@ def _plan_from_metrics(
         except UnusableMetric as error:
             errors[index] = error
     awaited = {index for index, error in errors.items() if isinstance(error, NoMeasurements)}
-    # The wait began at `waiting_since_ns`. After _AWAIT_MAX_NS, missing measurements count as failures.
+    # After _AWAIT_MAX_NS, missing measurements count as failures.
     since_ns = now_ns if history.waiting_since_ns is None else history.waiting_since_ns
     history = replace(history, waiting_since_ns=since_ns if awaited else None)
     if now_ns - since_ns >= _AWAIT_MAX_NS:
@@ -183,22 +170,11 @@ def _plan_from_metrics(
         now_ns,
         current=current,
         wanted=wanted,
-        # The highest proposal if each pod with a brief measurement is counted as using no CPU. For a spike, a
-        # scale-up policy such as "add 4 pods" is applied to the recent maximum of this number, so that
-        # repeated spikes do not each add 4 more.
         sustained=max(each.sustained for each in proposals.values()),
-        # The highest proposal of the metrics without any brief measurement. The scale-down stabilization
-        # window remembers a proposal that is due to a spike only up to a cap. That cap is at least `steady`.
         steady=max((each.replicas for each in proposals.values() if not each.is_brief), default=0),
-        # A scale-down stops at this number, which keeps replicas for the pods whose load may have been
-        # missed, for example by a brief measurement.
         floor=max(each.floor for each in proposals.values()),
-        # Whether the measurements may understate the load. If so, a drop in `wanted` does not restart the
-        # scale-up stabilization window. `has_latecomers` means that the proposal ignores the usage of some
-        # new pods, which took over traffic while the older pods were being measured.
         may_be_low=any(each.is_brief or each.has_latecomers for each in proposals.values()),
     )
-    # `able_to_scale` and `scaling_limited` are the reason and the message for those two conditions.
     report.set(ABLE_TO_SCALE, result.able_to_scale, holds=True)
     message = f"the HPA was able to successfully calculate a replica count from {name}"
     report.set(SCALING_ACTIVE, (VALID_METRIC, message), holds=True)
@@ -248,7 +224,6 @@ def _report_failures(
 def _describe_metric(metric: v2.MetricSpec) -> str:
     """Returns the description of a metric for conditions and events."""
     source = source_of(metric)
-    # The nodes' agents measure the types Resource and ContainerResource. Metrics adapters provide the others.
     if is_from_agents(metric):
         if source.target.HasField("averageValue"):
             return f"{source.name} resource"

@@ -1,13 +1,7 @@
-"""What a HorizontalPodAutoscaler remembers between its decisions.
+"""What a HorizontalPodAutoscaler remembers between its decisions, only in the leader's memory.
 
-It is only in the memory of the leader, the elected control-plane process that runs the controllers.
-
-`behavior.py` needs the earlier recommendations (numbers of replicas) for stabilization windows, and the
-earlier changes for scaling policies. `replica_calculator.py` needs to know when each pod was *serving*, that
-is, running and ready.
-
-Unlike Kubernetes, Orchestra also scales on *brief* measurements, which average CPU usage over less than 10 s.
-Such a measurement may show only a spike or a pause in the load.
+Stabilization windows need the earlier recommendations (numbers of replicas), and scaling policies the earlier
+changes. The replica calculator needs to know when each pod was *serving*, that is, running and ready.
 
 All times are readings of the monotonic clock, in nanoseconds.
 """
@@ -45,7 +39,9 @@ def _with_extreme(series: Series, now_ns: int, number: int, sign: int = 1) -> Se
 class AutoscalerHistory:
     """The past of one autoscaler. A new leader begins with an empty history."""
 
-    # The recommendations that may still be the highest of a window, and those that may be the lowest.
+    # The recommendations that may still be the highest of a window, and those that may be the lowest. The
+    # stabilization window for scaling down uses `highs`. The minimum of `lows` shows whether a high load has
+    # lasted without a break.
     highs: Series = ()
     lows: Series = ()
     # Like `lows`, but it omits a decrease that may be only a pause in the load. The stabilization window for

@@ -1,8 +1,4 @@
-"""The inputs of a HorizontalPodAutoscaler's decision, which the controller gathers and `decision.plan` reads.
-
-The node agents (Orchestra's kubelets) measure CPU and memory. Custom and external metrics come from
-*adapters*, aggregated API servers such as prometheus-adapter.
-"""
+"""The inputs of a HorizontalPodAutoscaler's decision."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -52,8 +48,8 @@ class AutoscalerObserved:
     readings: Mapping[int, MetricReading] = field(default_factory=dict)
     # The names of the other autoscalers that select some of the pods.
     overlapping_autoscalers: Sequence[str] = ()
-    # Whether the target is at zero replicas because its Services were idle (Orchestra's scale-to-zero
-    # feature). This only selects the status message that explains why the autoscaler is inactive.
+    # Whether the target is at zero replicas because its Services were idle. This only selects the status
+    # message that explains why the autoscaler is inactive.
     is_asleep: bool = False
 
 

@@ -1,18 +1,8 @@
 """Computes the *proposal* of one HorizontalPodAutoscaler metric: the number of replicas that it calls for.
 
-`decision.py` calls `propose` for each metric. The algorithm is that of Kubernetes' replica_calculator.go.
-Values are in thousandths of their unit, and a *ratio* is a measured value divided by its target. The node
-agents (Orchestra's kubelets) measure CPU and memory. All other metrics are *readings* from a metrics adapter.
-A reading's `asked_ns` is the monotonic time at which it was requested, and its `items` are pairs of an
-object's name and its value.
-
-A *decision* is one computation of an autoscaler's replicas, and `observed` is its input: the `autoscaler`,
-its workload's `scale` subresource and `pods`, the `readings` by the metric's index, the agents' measurements
-(`loads`) by pod uid, and the current time by the monotonic clock (`now_ns`) and the wall clock (`wall_ns`).
-
-A pod is *serving* while it is running and ready. `history` is what earlier decisions have recorded, with
-monotonic times. `history.serving` maps each serving pod's uid to the time at which it began to serve.
-`history.past_serving_periods` has a pair (began, stopped) for each pod that has recently stopped serving.
+The algorithm is that of Kubernetes' replica_calculator.go. Values are in thousandths of their unit, and a
+*ratio* is a measured value divided by its target. The agents measure CPU and memory. All other metrics are
+*readings* from a metrics adapter.
 
 Kubernetes decides every 15 s, on measurements that all pods took at about the same time. Here a decision can
 follow the last within a second, on measurements of different ages. That causes two special cases:
@@ -51,8 +41,8 @@ _CPU_INITIALIZATION_NS: Final = 300 * NS_PER_SECOND
 _INITIAL_READINESS_NS: Final = 30 * NS_PER_SECOND
 # For this long after a pod has become ready, its CPU usage may still be due to its start-up.
 _YOUNG_NS: Final = 60 * NS_PER_SECOND
-# A node is "lost" when its agent has disconnected, and its pods are then marked unready. They may in fact
-# still handle requests, until they are evicted. By default that happens after this time.
+# The pods of a lost node are marked unready. They may in fact still handle requests, until they are evicted.
+# By default that happens after this time.
 _LOST_NODE_SERVING_NS: Final = 300 * NS_PER_SECOND
 # The time that traffic takes to reach a pod that has become ready.
 _TRAFFIC_SHIFT_NS: Final = NS_PER_SECOND
@@ -115,7 +105,6 @@ class _PerPodTarget(NamedTuple):
 def propose(observed: AutoscalerObserved, history: AutoscalerHistory, index: int) -> Proposal:
     """Returns the proposal of the metric at `index` in spec.metrics. Raises: UnusableMetric."""
     metric = observed.autoscaler.spec.metrics[index]
-    # For example `metric.resource`, if the metric's type is Resource.
     source = source_of(metric)
     if is_from_agents(metric):
         try:
@@ -172,7 +161,6 @@ def _milli(quantity: Any) -> int:
 def _value_status(field: str, milli: int, resource: str = "") -> v2.MetricValueStatus:
     """Builds a metric's status in which `field`, which is "value" or "averageValue", is set."""
     value_status = v2.MetricValueStatus()
-    # The suffixes of the quantity's text: BINARY has Ki and Mi, and DECIMAL has m, k and M.
     form = BINARY if resource == "memory" else DECIMAL
     # Memory is rounded down to whole KiB, because a fraction of a byte would make the text unreadable.
     shown = milli // 1_024_000 * 1_024_000 if resource == "memory" else milli
@@ -264,7 +252,6 @@ def _sample(load: PodUsage | None, names: list[str], resource: str) -> _Sample |
         return None
     position, milli_per_amount = _MEASURED[resource]
     value = sum(load.containers[name][position] for name in names) * milli_per_amount
-    # CPU usage is averaged over a window that starts at `began_ns` and lasts `window_ns`.
     return _Sample(value, load.began_ns, resource == "cpu" and load.window_ns < _BRIEF_NS)
 
 

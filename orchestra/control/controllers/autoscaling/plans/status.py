@@ -1,8 +1,7 @@
 """Builds the status and the warning events of a HorizontalPodAutoscaler each time that it is evaluated.
 
 Measurements vary a little all the time. So this module also decides whether a new status differs enough from
-the stored one to be worth a write. The autoscaling controller and `decision.py`, which chooses the number of
-replicas, fill an `AutoscalerReport`. A `ReasonAndMessage` is the tuple (reason, message).
+the stored one to be worth a write.
 """
 
 import re
@@ -129,7 +128,6 @@ def _has_value_changed(metric: v2.MetricSpec, old: v2.MetricStatus, new: v2.Metr
         return True
     if old == new or new.type != metric.type:
         return False
-    # `source_of` returns the field that the metric's type selects, such as `resource` or `pods`.
     source = source_of(metric)
     before = source_of(old).current
     after = source_of(new).current

@@ -1,4 +1,4 @@
-"""Decides whether a CronJob starts a Job now, and computes its status. The CronJob controller calls this.
+"""Decides whether a CronJob starts a Job now, and computes its status.
 
 Each scheduled time gets at most one Job. While that Job exists, its name, which is derived from the time,
 prevents a second one. Later, status.lastScheduleTime prevents it. So the history limits and
@@ -75,7 +75,6 @@ def plan(cron: batch.CronJob, owned: Sequence[batch.Job], now: int) -> CronPlan:
         )
         return CronPlan(next_time, notice=("Normal", "JobAlreadyActive", message))
     job = jobs.job_from(cron, name=job_name(cron, due))
-    # This is the annotation batch.kubernetes.io/cronjob-scheduled-timestamp.
     job.metadata.annotations[jobs.SCHEDULED_AT] = due_text
     if spec.HasField("startingDeadlineSeconds"):
         # Times that are older than the deadline do not count towards _MISSED_TIMES_MAX.

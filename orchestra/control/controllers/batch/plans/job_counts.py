@@ -1,7 +1,6 @@
 """Counts each pod of a Job exactly once as a success or a failure, even if the controller crashes.
 
-This is Kubernetes' job tracking with finalizers. The Job controller calls it in each reconcile. Counting a
-pod that has ended takes three writes:
+This is Kubernetes' job tracking with finalizers. Counting a pod that has ended takes three writes:
 
 1. Its uid is added to status.uncountedTerminatedPods.
 2. Its tracking finalizer is removed, after which the pod may disappear.
@@ -9,16 +8,6 @@ pod that has ended takes three writes:
 
 Between any two writes, the pod and the status show which step is next. The successes of an Indexed Job need
 no uids, because adding an index to status.completedIndexes twice does no harm.
-
-A `PodEnding` is a pod that has ended. Its `verdict` is SUCCESS, STOPPED (the pod is not counted, for
-example because the Job itself has deleted it), or for a failed pod an action of podFailurePolicy: COUNT,
-FAIL_INDEX, FAIL_JOB or IGNORE. `counts_as_failed` is true for COUNT, FAIL_INDEX and FAIL_JOB.
-
-With backoffLimitPerIndex, a pod's annotations say how often its completion index has failed before.
-`earlier_failures` reads them as a pair: the failures that used up a retry, and those with the verdict IGNORE.
-`PodEnding.failures` is the same pair, after adding the pod's own failure.
-
-`Indexes` is a set of completion indexes, and its method `below` returns those that are less than a limit.
 """
 
 from collections.abc import Mapping, Sequence

@@ -1,4 +1,4 @@
-"""Decides for the Job controller whether a Job has succeeded or failed, from the counts of its pods.
+"""Decides whether a Job has succeeded or failed, from the counts of its pods.
 
 The reasons and messages are exactly those of Kubernetes, because programs match them.
 """
@@ -40,11 +40,9 @@ def decide_outcome(
 
 def _failure(spec: batch.JobSpec, tally: JobTally, active: Sequence[core.Pod]) -> tuple[str, str] | None:
     """Returns the reason and the message if the Job has failed."""
-    # `new_endings` has a record for each pod that has ended since the Job's status was written.
     # `tally.failed` and `tally.succeeded` already count these pods.
     for ending in tally.new_endings:
         if ending.verdict is PodVerdict.FAIL_JOB:
-            # The pod matches a podFailurePolicy rule with the action FailJob. `matched_rule` describes it.
             return "PodFailurePolicy", ending.matched_rule
     # With restartPolicy OnFailure, the limit applies separately to the container failures in running pods.
     if max(tally.failed, sum(map(container_failure_count, active))) > spec.backoffLimit:
@@ -60,7 +58,6 @@ def _failure(spec: batch.JobSpec, tally: JobTally, active: Sequence[core.Pod]) -
 def _success(spec: batch.JobSpec, tally: JobTally, active: Sequence[core.Pod]) -> tuple[str, str] | None:
     """Returns the reason and the message if the Job has succeeded."""
     for number, rule in enumerate(spec.successPolicy.rules):
-        # A set of completion indexes, parsed from a text such as "1,3-5".
         rule_indexes = Indexes.parse(rule.succeededIndexes)
         succeeded_count = (
             rule_indexes.overlap_count(tally.completed_indexes) if rule_indexes else tally.succeeded

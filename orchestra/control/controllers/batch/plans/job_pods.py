@@ -1,12 +1,7 @@
 """The pods of a Job: how one is built, how its end is counted, and how long its replacement has to wait.
 
-The Job controller calls these pure functions. An *index* is the completion index of a pod in an Indexed Job.
-The constants `jobs.INDEX*` are Kubernetes' annotation keys for the index and its failure counts. A failure is
-*counted* if it uses up a retry, and *ignored* if the podFailurePolicy says Ignore. Times are seconds since
-the epoch.
-
-A pod `is_active` if it is neither finished nor being deleted. It `has_ended` if it has succeeded or failed,
-or if it is being deleted and its deletionGracePeriodSeconds is 0, so that it waits only for its finalizers.
+An *index* is the completion index of a pod in an Indexed Job. A failure is *counted* if it uses up a retry,
+and *ignored* if the podFailurePolicy says Ignore. Times are seconds since the epoch.
 """
 
 from collections.abc import Iterable
@@ -87,8 +82,8 @@ def mark_stopped(pod: core.Pod) -> bool:
 def blocks_replacement(job: batch.Job, pod: core.Pod) -> bool:
     """Whether the replacement of a deleted pod has to wait until that pod has stopped.
 
-    That is so with the podReplacementPolicy Failed, and for a pod that `is_fenced`: Orchestra's annotation
-    `orchestra.dev/at-most-one` forbids such a pod to run at the same time as its replacement.
+    That is so with the podReplacementPolicy Failed, and for a fenced pod, which must not run at the same time
+    as its replacement.
     """
     return job.spec.podReplacementPolicy == "Failed" or is_fenced(pod)
 
@@ -184,7 +179,6 @@ def new_pod(job: batch.Job, index: int | None = None, failures: tuple[int, int] 
     """Builds a pod of the Job. `failures` is the index's (counted, ignored) failures so far."""
     pod = pod_from_template(job)
     metadata = pod.metadata
-    # This is Kubernetes' job-tracking finalizer, which keeps the pod until the Job has recorded its end.
     add_tracking_finalizer(pod)
     if index is None:
         return pod

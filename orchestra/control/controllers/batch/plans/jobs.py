@@ -1,10 +1,7 @@
 """Decides the next step of a Job: which pods to create and to delete, and its new status.
 
-The Job controller calls the pure function `plan`. A *tally* has the numbers of the Job's succeeded and failed
-pods, and the completion indexes that have succeeded or permanently failed. A pod keeps the finalizer
-`batch.kubernetes.io/job-tracking` (its tracking finalizer) until the status has counted it. A pod is *active*
-if it has neither finished nor been deleted. It has *ended* if it has finished, or is deleted and kept only by
-finalizers. Times are seconds since the epoch.
+A pod is *active* if it has neither finished nor been deleted. It has *ended* if it has finished, or is
+deleted and kept only by finalizers. Times are seconds since the epoch.
 """
 
 from collections.abc import Sequence
@@ -61,17 +58,12 @@ def plan(job: batch.Job, pods: Sequence[core.Pod], streak: FailureStreak, now: i
     tally = job_counts.tally_of(job, pods)
     active = [pod for pod in pods if is_active(pod)]
     terminating = [pod for pod in pods if is_deleting(pod) and not has_ended(pod)]
-    # `new_endings` are the pods that have ended, and that the Job's status has not recorded yet.
     updated_streak = streak.after(tally.new_endings, now)
     step = JobPlan(copy_of(job.status), updated_streak)
     status = step.status
     _suspend_or_start(job, status, now)
     deadline = _deadline(job, status)
-    # The outcome is the Job's success or failure, or None while that is undecided.
     outcome = decide_outcome(job, tally, active, is_past_deadline=deadline is not None and now >= deadline)
-    # This updates the counts in `status`, and returns the pods whose finalizer can be removed. With
-    # `may_retry` and backoffLimitPerIndex, an index's last failed pod keeps its finalizer until the index has
-    # a new pod.
     step.untrack = job_counts.write_tally(job, tally, status, may_retry=outcome is None)
     step.discard = [pod for pod in step.untrack if is_lost_in_reboot(job, pod)]
     if outcome is None:
@@ -186,8 +178,8 @@ def _surplus(job: batch.Job, tally: JobTally, active: Sequence[core.Pod], wanted
     """
     indexed = jobs.is_indexed(job.spec)
     if len(active) > wanted or (indexed and len({index_of(job, pod) for pod in active}) < len(active)):
-        # The pods that are most worth keeping come first. `neighbours` is the number of sibling pods on the
-        # pod's node. Passing 0 for every pod turns that criterion off.
+        # The pods that are most worth keeping come first. `neighbours=0` turns off the criterion of sibling
+        # pods on the same node.
         active = sorted(active, key=lambda pod: deletion_rank(pod, neighbours=0), reverse=True)
     if not indexed:
         return list(active[wanted:])
@@ -218,12 +210,9 @@ def _fill_indexes(
     further indexes would start and fail in its place, and ever more failed pods would have to be kept.
     """
     finished_indexes = tally.completed_indexes | tally.failed_indexes
-    # `missing(n)` yields the indexes below n that are not among `finished_indexes`.
     for index in finished_indexes.missing(job.spec.completions):
         if index in occupied_indexes:
             continue
-        # The index's last failed pod. Its `failures` are two numbers: the index's failures that count against
-        # the back-off limit, and those that the podFailurePolicy ignores.
         last = tally.awaiting_retry.get(index)
         retry_time = now if last is None else retry_at(last.pod, sum(last.failures), now)
         if retry_time > now:

@@ -1,9 +1,5 @@
 """Decides what the garbage collector does with the dependents of deleted owners: delete or orphan them.
 
-A *dependent* is an object with owner references. The controller in `garbage_collection/garbage_collector.py`
-calls the pure functions `plan_dependent`, for an object whose owners may be gone, and `plan_owner`, for an
-object whose deletion waits for its dependents.
-
 Source: Kubernetes' pkg/controller/garbagecollector.
 """
 

@@ -1,7 +1,6 @@
 """Decides the steps of a namespace's deletion: first its pods, then its other objects, then the namespace.
 
-The namespace controller calls these pure functions, which also build the conditions of the namespace's
-status.
+It also builds the conditions of the namespace's status.
 
 Source: Kubernetes' pkg/controller/namespace/deletion, with the feature gate OrderedNamespaceDeletion.
 """
@@ -58,7 +57,7 @@ class NamespacePlan:
 
     # The kinds whose objects are to be deleted.
     delete: tuple[Kind, ...] = ()
-    # Whether to remove FINALIZER, which is "kubernetes", from the namespace's spec.finalizers.
+    # Whether to remove FINALIZER from the namespace's spec.finalizers.
     finalize: bool = False
 
 

@@ -1,8 +1,7 @@
 """The rules of the pod garbage collector: which pods are abandoned, and which finished pods are surplus.
 
-A pod is finished if its phase is Succeeded or Failed. It is abandoned if no agent (a node's daemon, like the
-kubelet) is responsible for it: its node does not exist, or it is terminating and was never scheduled. The
-controller in `garbage_collection/pod_garbage_collector.py` calls these functions.
+A pod is finished if its phase is Succeeded or Failed. It is abandoned if no agent is responsible for it: its
+node does not exist, or it is terminating and was never scheduled.
 
 Source: Kubernetes' pkg/controller/podgc.
 """

@@ -1,7 +1,6 @@
 """Builds the EndpointSlices of the Services with which monitoring stacks find Kubernetes' components.
 
-These are pure functions, which `../component_endpoints.py` calls. `objects/components.py` explains these
-*metrics Services*. Their endpoints are masters or nodes, and not pods.
+`objects/components.py` explains these *metrics Services*. Their endpoints are masters or nodes, and not pods.
 """
 
 import hashlib

@@ -1,8 +1,7 @@
 """Computes the writes that bring a Service's EndpointSlices up to date, with as few writes as possible.
 
-These are pure functions, which the controller in `network.endpoint_slices` calls. Functions that return
-`Steps` are generators that yield regularly, so that a large Service does not block the event loop. `finish`
-runs such a generator to its end, and returns its result.
+Functions that return `Steps` are generators that yield regularly, so that a large Service does not block the
+event loop.
 
 All endpoints of a slice have the same IP family and ports, which together are called the slice's *group*.
 
@@ -30,7 +29,7 @@ from orchestra.pb import core, discovery
 SERVICE_NAME_LABEL = "kubernetes.io/service-name"
 MANAGED_BY_LABEL = "endpointslice.kubernetes.io/managed-by"
 MANAGED_BY = "endpointslice-controller.k8s.io"
-# The manager of the slices that list masters and nodes as Kubernetes' components (`component_endpoints.py`).
+# The manager of the slices that list masters and nodes as Kubernetes' components.
 COMPONENTS_MANAGED_BY = "component-endpoints.orchestra.dev"
 ENDPOINTS_PER_SLICE_MAX = 100
 # The annotations that ask for topology aware routing. The first one, which is deprecated, takes precedence.
@@ -50,8 +49,7 @@ class EndpointsObserved:
     slices: Sequence[discovery.EndpointSlice]
     # The zone of each node, by node name.
     zones: Mapping[str, str] = field(default_factory=dict)
-    # Whether the Service selects a workload that Orchestra scales to zero when idle
-    # (docs/how-to/scale-to-zero.md).
+    # Whether the Service selects a workload that uses scale to zero.
     may_scale_to_zero: bool = False
     # The uids of pods that must get no new connection, even if they are ready, because they will soon stop.
     # An example is the pods of an idle workload that is about to be scaled to zero.
@@ -334,7 +332,6 @@ def _declared_ports(pod: core.Pod) -> dict[tuple[str, str | int], int]:
     """Maps (protocol, port name or number) to the port that reaches it. The first declaration wins."""
     host_ports = _host_ports(pod)
     ports: dict[tuple[str, str | int], int] = {}
-    # These are the regular containers and the sidecars.
     for container in long_running_containers(pod.spec):
         for declared in container.ports:
             protocol = declared.protocol or "TCP"

@@ -1,8 +1,7 @@
 """Converts between the two forms of a Service's endpoints: Endpoints and EndpointSlices.
 
 For a Service with a selector, the Endpoints are *filled* from the slices. For a Service without one, the
-Endpoints are *mirrored* into slices. These are pure functions. The controller that calls them and stores the
-results is `../endpoints_mirroring.py`.
+Endpoints are *mirrored* into slices.
 
 Source: Kubernetes' pkg/controller/endpoint and pkg/controller/endpointslicemirroring.
 """
@@ -51,8 +50,7 @@ def build_endpoints(
 ) -> Steps[core.Endpoints]:
     """Builds the Endpoints that correspond to a Service's slices. `existing` is the stored object.
 
-    A pod appears once, with its address in the Service's primary IP family. `Steps[X]` is a generator whose
-    return value is an X. It yields no values: each `yield` only lets the caller run other tasks.
+    A pod appears once, with its address in the Service's primary IP family.
     """
     built = core.Endpoints() if existing is None else core.Endpoints(metadata=existing.metadata)
     metadata = built.metadata

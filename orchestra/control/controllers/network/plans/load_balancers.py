@@ -1,7 +1,6 @@
-"""Chooses the IP addresses of a LoadBalancer Service, for the controller in `network.load_balancers`.
+"""Chooses the IP addresses of a LoadBalancer Service.
 
-These are pure functions. The *pool* is the set of addresses from the control plane's flag
-`--load-balancer-pool`. It consists of *spans*, each of which is a pair of a first and a last address.
+The pool consists of *spans*, each of which is a pair of a first and a last address.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -33,7 +32,6 @@ def needs_pool_address(service: core.Service) -> bool:
 
 def parse_addresses(texts: Iterable[str]) -> list[Address]:
     """Parses the texts as IP addresses, and skips the invalid ones."""
-    # `ip_problem` returns a validation error, or None for a valid address.
     return [ip_address(text) for text in texts if text and ip_problem(text) is None]
 
 

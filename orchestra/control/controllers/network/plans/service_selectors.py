@@ -23,8 +23,7 @@ class ServiceSelectorIndex:
     def service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
         """Updates the index. It is a handler for the informer of Services.
 
-        It indexes only the Services for which `needs_managed_slices` is true: those that have a selector and
-        are not of the type ExternalName.
+        It indexes only the Services that have a selector and are not of the type ExternalName.
         """
         if old is not None and needs_managed_slices(old):
             label = self._label_by_service.pop((old.metadata.namespace, old.metadata.name))

@@ -1,9 +1,9 @@
 """Topology aware routing: gives each zone a share of a Service's endpoints that fits its share of the CPUs.
 
-The EndpointSlice controller uses this module for a Service whose annotation
-`service.kubernetes.io/topology-mode` is `Auto`. Each ready endpoint gets a hint for one zone, and the nodes
-of a zone use only the endpoints with that zone's hint. Traffic is assumed to come from each zone in
-proportion to its CPUs. A zone with too many endpoints *lends* some: their hints name another zone.
+It applies to a Service whose annotation `service.kubernetes.io/topology-mode` is `Auto`. Each ready endpoint
+gets a hint for one zone, and the nodes of a zone use only the endpoints with that zone's hint. Traffic is
+assumed to come from each zone in proportion to its CPUs. A zone with too many endpoints *lends* some: their
+hints name another zone.
 
 Source: Kubernetes, "Topology Aware Routing", and k8s.io/endpointslice/topologycache.
 """
@@ -39,7 +39,6 @@ def capacity_of(node: core.Node | None) -> tuple[str, int] | None:
     is_labeled = any(label in labels for label in _CONTROL_PLANE_LABELS)
     if is_labeled and CONTROL_PLANE_LABEL_ADDED not in node.metadata.annotations:
         return None
-    # `string` is the text of the Quantity, such as "3500m".
     millicores = amount_of("cpu", allocatable["cpu"].string) if "cpu" in allocatable else 0
     return labels.get(ZONE_LABEL, ""), millicores
 
@@ -57,8 +56,7 @@ def cpu_by_zone(capacities: Iterable[tuple[str, int]]) -> dict[str, int] | None:
 def add_hints(endpoints: Sequence[discovery.Endpoint], zone_cpus: Mapping[str, int] | None) -> Steps[str]:
     """Sets the zone hints of the ready endpoints in place. Pass the endpoints of one Service and IP family.
 
-    This is a generator (`Steps`) that yields between batches, so that its caller can let other tasks run. It
-    returns "", or the reason why no hints can be set. Without hints, every node uses all endpoints.
+    It returns "", or the reason why no hints can be set. Without hints, every node uses all endpoints.
     """
     ready = [each for each in endpoints if each.conditions.ready]
     if not zone_cpus:

@@ -1,9 +1,8 @@
 """Makes pods ready again if their node counted as lost for a moment, although only its agent had died.
 
-After an agent's crash, a helper process on the node tells the master that the pods still run. On a slow or
-busy machine, that call arrives after the master has marked the pods as not ready. They would then get no
-traffic until a new agent reports them. The node lifecycle controller calls these functions, which do no I/O,
-while a node's agent restarts.
+After an agent's crash, the spawner tells the master that the pods still run. On a slow or busy machine, that
+call arrives after the master has marked the pods as not ready. They would then get no traffic until a new
+agent reports them. These functions apply while a node's agent restarts.
 """
 
 from typing import Final

@@ -1,8 +1,7 @@
-"""The ordered set of lost nodes, that is, nodes whose agents have lost their connection to the control plane.
+"""The ordered set of lost nodes.
 
-An agent is the node daemon, like the kubelet. The node controller's module `health.py` updates the set
-whenever an agent's state changes, so that counting the lost nodes needs no pass over all nodes. All times are
-monotonic.
+It is updated whenever an agent's state changes, so that counting the lost nodes needs no pass over all nodes.
+All times are monotonic.
 """
 
 from bisect import bisect_left, insort

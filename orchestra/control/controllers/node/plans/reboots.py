@@ -1,21 +1,11 @@
 """Plans the reboots of nodes, one at a time: which node is next, and the next step of the current reboot.
 
-Coordinated reboots are a feature of Orchestra that Kubernetes lacks. These are pure functions, which the
-reboot controller (`node.reboots`) calls. The node agent is Orchestra's kubelet, and the masters are the
-control plane servers. A pod is "healthy" if it is ready, has left the phase Pending, and is not terminating.
+Coordinated reboots are a feature of Orchestra that Kubernetes lacks. A pod is "healthy" if it is ready, has
+left the phase Pending, and is not terminating.
 
-A `Reboot` is a record in an annotation of the Node. `reboot.at(stage, now)` returns a copy that has entered
-another stage. Its main fields are:
-
-- `id`: identifies the reboot, also in the agent's report of a failure.
-- `since`: when its current stage began.
-- `message`: what it waits for, or why it ended.
-- `force`: whether it may evict pods that have no controller, and take down a mirrored volume whose second
-  node is away.
-- `masters`: how many masters ran before the drain.
-- `ready`: how many healthy pods each affected workload had before the drain, by the workload's uid.
-
-A reboot passes through these stages, of which Draining, Rebooting and Returning are UNDER_WAY:
+A `Reboot` is a record in an annotation of the Node. With `force`, it may evict pods that have no controller,
+and take down a mirrored volume whose second node is away. A reboot passes through these stages, of which
+Draining, Rebooting and Returning are UNDER_WAY:
 
 - Waiting: requested, but another reboot or an obstacle delays it.
 - Draining: the node is cordoned, and its pods are evicted.
@@ -42,10 +32,8 @@ from orchestra.pb import core, storage
 
 # A reboot fails if one of its stages takes longer than this.
 STAGE_SECONDS: Final = 30 * 60
-# A replicated volume is a PersistentVolume whose data is on one node, and is regularly copied to another.
-# After its pods have stopped, it is copied one last time, so that they can start on the other node with all
-# their data. Once the stage Draining has lasted this long, the node is rebooted even without that copy, and
-# the volume's pods cannot start until the node is back.
+# Once the stage Draining has lasted this long, the node is rebooted even without the last copy of a
+# replicated volume, and the volume's pods cannot start until the node is back.
 LAST_COPY_SECONDS: Final = 20 * 60
 # The shortest duration of the stage Returning. Right after the boot, a pod's status may still show Ready from
 # before the reboot, because the agent has not updated it yet.
@@ -75,7 +63,6 @@ class RebootObserved:
     # Whether the time window for automatic reboots is open. In it, nodes whose package manager asks for a
     # reboot (`needs_reboot`) get one without a user's request.
     allows_automatic_reboots: bool = False
-    # Returns all PersistentVolumes. The default returns none, because `tuple()` is empty.
     volumes: Callable[[], Sequence[storage.PersistentVolume]] = tuple
 
 
@@ -152,7 +139,6 @@ def _obstacle(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> str:
         for pod in _pods_to_drain(cluster, node):
             if not _controller_uid(pod) and not is_deleting(pod):
                 return f"pod {name_of(pod)} has no controller, and would be lost (use --force to override)"
-    # `why_cannot_reboot` gives a reason if the node's agent has no means to reboot its machine.
     return (
         why_cannot_reboot(node)
         or _why_unavailable(cluster, node, reboot)
@@ -186,7 +172,6 @@ def _begin(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> RebootSt
     ready = dict.fromkeys(sorted(_ready_daemons(cluster, node)), 1)
     for pod in _pods_to_drain(cluster, node):
         if workload := cluster.workload(_controller_uid(pod)):
-            # `workload.ready` is the list of its healthy pods.
             ready[_controller_uid(pod)] = len(workload.ready)
     begun = replace(
         reboot.at(stages.DRAINING, cluster.now),
@@ -232,7 +217,6 @@ def _plan_draining(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> 
         p for p in _pods_to_drain(cluster, node) if p.metadata.creationTimestamp.seconds <= reboot.since + 1
     ]
     evict, wait_reasons = choose_evictions(cluster.workload, pods)
-    # `pending_message` is "" unless the workload has a pod that is starting or yet to be created.
     wait_reasons += [
         workload.pending_message
         for workload in _degraded_workloads(cluster, reboot)
@@ -244,8 +228,6 @@ def _plan_draining(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> 
         )
     if why := _awaited_handover(cluster, node, reboot):
         return RebootStep(node, replace(reboot, message=why))
-    # The node's replicated volumes that still need their last copy. A volume is left out if waiting is
-    # useless, for example because its previous copy has failed.
     uncopied = awaited_copies(cluster.volumes(), name_of(node), cluster.pods_on(name_of(node)))
     if uncopied and cluster.now - reboot.since < LAST_COPY_SECONDS:
         claim_name = "/".join(claim_of(uncopied[0]))  # Its PersistentVolumeClaim, as NAMESPACE/NAME.
@@ -280,7 +262,6 @@ def choose_evictions(
     wait_reasons = []
     for pod in sorted(pods, key=lambda pod: (not is_healthy(pod), name_of(pod))):
         workload = workload_of(_controller_uid(pod))
-        # A workload's last healthy pod must wait while another of its pods is starting or yet to be created.
         why = workload.why_not_to_evict(pod) if workload else ""
         if why:
             wait_reasons.append(f"pod {name_of(pod)} has to wait: {why}")
@@ -306,8 +287,8 @@ def _plan_returning(cluster: RebootObserved, node: core.Node, reboot: Reboot) ->
         if workload.pending_message:
             wait_reasons.append(workload.pending_message)
         elif not node.spec.unschedulable:
-            # `unschedulable_message` is "" unless the workload has a pod that cannot be scheduled. Such a pod
-            # may fit only on this node, so it is not waited for if a user keeps the node cordoned.
+            # A pod that cannot be scheduled may fit only on this node, so it is not waited for if a user
+            # keeps the node cordoned.
             wait_reasons.append(workload.unschedulable_message)
     if any(map(cluster.is_daemon_set, reboot.ready.keys() - _ready_daemons(cluster, node))):
         wait_reasons.append("the pod of a DaemonSet is not ready yet")

@@ -1,4 +1,1 @@
-"""Pure functions, without I/O, that compute desired API objects for the controllers of the parent package.
-
-The only module, `flow_control`, computes the default FlowSchemas and PriorityLevelConfigurations.
-"""
+"""Pure functions, without I/O, that compute desired API objects for the controllers of the parent package."""

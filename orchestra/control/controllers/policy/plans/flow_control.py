@@ -1,10 +1,9 @@
 """Computes the desired default objects of API Priority and Fairness, and the Dangling condition.
 
-The controller in `policy.flow_control` calls these pure functions. As in Kubernetes, a default FlowSchema or
-PriorityLevelConfiguration is either *mandatory* ("exempt" and "catch-all") or *suggested*. The control plane
-resets the spec of both sorts to the default, except that of the exempt priority level. A user can prevent
-this for a suggested object by setting its annotation AUTO_UPDATE (`apf.kubernetes.io/autoupdate-spec`) to
-"false".
+As in Kubernetes, a default FlowSchema or PriorityLevelConfiguration is either *mandatory* ("exempt" and
+"catch-all") or *suggested*. The control plane resets the spec of both sorts to the default, except that of
+the exempt priority level. A user can prevent this for a suggested object by setting its annotation
+AUTO_UPDATE (`apf.kubernetes.io/autoupdate-spec`) to "false".
 
 Source: k8s.io/kubernetes/pkg/registry/flowcontrol/ensurer.
 """
@@ -58,7 +57,6 @@ def corrected_default(stored: ObjectWithSpec, default: ObjectWithSpec) -> Object
         wanted.metadata.annotations[AUTO_UPDATE] = str(is_auto_updated).lower()
     # Users may set the concurrency shares of the exempt level, so its spec is never reset.
     is_exempt = isinstance(stored, flowcontrol.PriorityLevelConfiguration) and stored.spec.type == "Exempt"
-    # `same` is like `==`, but an unset field equals its zero value wherever it does in Kubernetes' Go types.
     if is_auto_updated and not is_exempt and not same(stored.spec, default.spec):
         wanted.spec.CopyFrom(default.spec)
     return None if wanted == stored else wanted

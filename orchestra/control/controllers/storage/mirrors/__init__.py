@@ -2,7 +2,6 @@
 
 Read `orchestra/objects/volumes/mirrors.py` first, which defines the protocol and its terms.
 
-- `loader` starts the controller when the cluster gets its first mirrored volume.
 - `arbiter` decides the next change of a volume's record, without I/O.
 - `placement` decides where the volume's pods need the copies to be, without I/O.
 - `status` explains to users why a volume is not redundant.

@@ -1,9 +1,8 @@
 """Decides the next change of a mirrored volume's record: links, failovers, handovers and new peers.
 
-`reconciler.py` calls the pure function `decide`, and stores the result if the record is still the same. So
-does the deterministic simulation in tests/simulation/mirrors. `orchestra/objects/volumes/mirrors.py` defines
-the terms, and the rules that keep the data safe. Times only decide when a change is made, never whether it is
-safe.
+The caller of `decide` stores the result only if the record is still the same.
+`orchestra/objects/volumes/mirrors.py` defines the terms, and the rules that keep the data safe. Times only
+decide when a change is made, never whether it is safe.
 """
 
 from collections.abc import Mapping, Sequence

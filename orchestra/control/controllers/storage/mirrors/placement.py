@@ -1,8 +1,7 @@
 """Decides on which nodes the pods of a mirrored volume need its copies, and which pods are stranded.
 
-`reconciler.py` calls these pure functions, and passes their results on to `arbiter.py`. A pod can only run
-where all of its volumes are, so the volumes that share pods (a *group*) need the same primary and the same
-peer. The group's volume whose name sorts first leads, and the others follow it.
+A pod can only run where all of its volumes are, so the volumes that share pods (a *group*) need the same
+primary and the same peer. The group's volume whose name sorts first leads, and the others follow it.
 """
 
 import zlib

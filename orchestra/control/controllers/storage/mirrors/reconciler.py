@@ -70,7 +70,6 @@ class MirrorsReconciler:
         context.liveness.on_mirror_reports = self._queue_volumes_of
 
     def all_keys(self) -> list[str]:
-        """Returns the names of the mirrored volumes."""
         return [volume.metadata.name for volume in self._volumes.list() if volumes.is_mirrored(volume)]
 
     def _volume_changed(

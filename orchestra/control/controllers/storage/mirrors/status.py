@@ -1,4 +1,4 @@
-"""Explains why a mirrored volume is not redundant. `reconciler.py` writes that to the annotation DEGRADED."""
+"""Explains why a mirrored volume is not redundant, for the annotation DEGRADED."""
 
 from collections.abc import Collection
 from typing import Final

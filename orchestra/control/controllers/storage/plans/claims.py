@@ -1,14 +1,10 @@
 """Plans the next step of a PersistentVolumeClaim: binding it, resizing it, or finishing its deletion.
 
-These are pure functions, which the PersistentVolume controller (`storage.binder`) calls.
-
 Binding takes two writes, and each fails if its object has changed since it was read. First the volume is
 *reserved*: its claimRef gets the claim's uid. Then the claim's volumeName is set, which happens only once.
 Pods use only a claim and a volume that refer to each other.
 
-A `BinderStep` has a verb, the object to write, and an Event to record. Without a verb, nothing is written.
-The verb "status" means an update of the status subresource. Unlike Kubernetes, Orchestra has a built-in
-provisioner, which creates volumes that are folders on one node.
+Unlike Kubernetes, Orchestra has a built-in provisioner, which creates volumes that are folders on one node.
 """
 
 from collections.abc import Callable, Sequence
@@ -117,7 +113,6 @@ def _plan_binding(claim: Claim, observed: ClaimObserved) -> BinderStep:
             return BinderStep("update", changed)
     if candidates := _candidates(claim, observed):
         return _reserve(claim, candidates[0])
-    # `lacks_class` is False for an explicit storageClassName of "".
     if matching.lacks_class(claim) and observed.default_class:
         changed.spec.storageClassName = observed.default_class
         return BinderStep("update", changed)
@@ -128,8 +123,8 @@ def _candidates(claim: Claim, observed: ClaimObserved) -> list[Volume]:
     """Returns the existing volumes that the claim may be bound to, the best first."""
     if reserved := matching.suitable_volumes(claim, observed.reserved):
         return reserved
-    # A class that "waits for a pod" binds a claim only after the scheduler has chosen a node for its pod. The
-    # volume must then be "reachable", which means that this node satisfies its node affinity.
+    # A class that waits for a pod binds a claim only after the scheduler has chosen a node for its pod. That
+    # node must then satisfy the volume's node affinity.
     if not matching.waits_for_pod(observed.storage_class):
         return matching.suitable_volumes(claim, observed.free)
     if observed.node is None:
@@ -156,7 +151,6 @@ def _provision(claim: Claim, observed: ClaimObserved) -> BinderStep:
     elif volumes.is_external(storage_class):
         return _ask_provisioner(claim, storage_class, node)
     else:
-        # "" if the built-in provisioner can create a volume for this claim.
         why = matching.why_not_provisioned(claim, storage_class)
         if not why and node is not None and matching.is_in_topology(storage_class, node.metadata.labels):
             if volumes.CLAIM_PROTECTION not in claim.metadata.finalizers:
@@ -246,7 +240,6 @@ def new_volume(claim: Claim, storage_class: storage.StorageClass, node: str) -> 
     spec.storageClassName = storage_class.metadata.name
     spec.persistentVolumeReclaimPolicy = storage_class.reclaimPolicy
     spec.claimRef.CopyFrom(_reference(claim))
-    # Gives the volume a node affinity for this node alone.
     volumes.set_node(volume, node)
     if volumes.is_mirrored_class(storage_class):
         from orchestra.objects.volumes.mirrors import Mirror, write_mirror

@@ -1,18 +1,11 @@
 """Plans the next step of a PersistentVolume: its phase, its finalizer, and whether its data is erased.
 
-These are pure functions, which the PersistentVolume controller (`storage.binder`) calls.
-
 A claim may be missing although nobody has deleted it, for example after a restore from an older backup. So a
 volume's data is erased only if the volume itself is being deleted, or has the annotation CLAIM_DELETED. The
 controller sets that annotation when it sees the claim being deleted.
 
-`is_provisioned` means that Orchestra's built-in provisioner has created the volume. Its data is then in the
-folder `home_of(volume)` on the node `node_of(volume)`. Unlike in Kubernetes, other nodes may have copies. The
-`holders` are all nodes that have the data or a copy.
-
 To have the data erased, the plan "marks the volume for erasure": it sets the annotation `ERASE` to the
 volume's uid. Each holder that has erased its files is added to the list in the annotation `ERASED_ON`.
-`VOLUME_PROTECTION` is the finalizer kubernetes.io/pv-protection.
 """
 
 from collections.abc import Collection

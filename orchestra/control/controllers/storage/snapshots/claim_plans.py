@@ -1,4 +1,4 @@
-"""Plans the volume of a claim whose data source is a VolumeSnapshot or another claim. The functions are pure.
+"""Plans the volume of a claim whose data source is a VolumeSnapshot or another claim.
 
 The binder chooses the claim's node, and then asks for the volume with the same annotations as for an external
 provisioner. It binds the claim once that volume is filled.

@@ -1,6 +1,6 @@
 """Plans the next step of a VolumeSnapshotContent: creating its snapshot volume, its status, or its deletion.
 
-For a CSI driver, that is the work of the external-snapshotter. The functions are pure.
+For a CSI driver, that is the work of the external-snapshotter.
 """
 
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""Runs the two controllers of VolumeSnapshots and clones. `loader.py` imports it when they are needed."""
+"""Runs the two controllers of VolumeSnapshots and clones."""
 
 import contextlib
 from collections.abc import Mapping
@@ -23,7 +23,6 @@ _COPIES_MAX: Final = 4
 
 
 async def run(context: ControllerContext, run_commands: RunCommands) -> None:
-    """Runs the controllers until it is cancelled."""
     with contextlib.closing(VolumeFiller(context, run_commands)) as filler:
         async with Supervisor("volume-snapshots", rng=context.rng) as tasks:
             tasks.start("filler", Controller("volume-filler", filler, _COPIES_MAX))

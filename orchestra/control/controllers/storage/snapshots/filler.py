@@ -106,7 +106,6 @@ class VolumeFiller:
                     self.queue.add(name)
 
     def all_keys(self) -> list[str]:
-        """Returns the names of the volumes that are not filled yet."""
         return [volume.metadata.name for volume in self._volumes.list() if _needs_copy(volume)]
 
     def _volume_changed(

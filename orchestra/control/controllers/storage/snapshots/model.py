@@ -67,7 +67,6 @@ class Snapshot:
 
     @classmethod
     def of(cls, obj: custom.CustomObject) -> "Snapshot":
-        """Parses an object."""
         document = content_of(obj)
         spec = document.get("spec", {})
         source = spec.get("source", {})
@@ -118,7 +117,6 @@ class Content:
 
     @classmethod
     def of(cls, obj: custom.CustomObject) -> "Content":
-        """Parses an object."""
         document = content_of(obj)
         spec = document.get("spec", {})
         source = spec.get("source", {})
@@ -159,7 +157,6 @@ class SnapshotClass:
 
     @classmethod
     def of(cls, obj: custom.CustomObject) -> "SnapshotClass":
-        """Parses an object."""
         document = content_of(obj)
         is_default = obj.metadata.annotations.get(DEFAULT_CLASS) == "true"
         return cls(

@@ -1,6 +1,6 @@
 """Reconciles VolumeSnapshots, their contents, and claims with a data source, for the built-in provisioner.
 
-It collects each plan's input from the caches, and carries out the plan's step. `controllers.py` runs it.
+It collects each plan's input from the caches, and carries out the plan's step.
 """
 
 from collections.abc import Iterable, Mapping

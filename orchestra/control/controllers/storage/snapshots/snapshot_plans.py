@@ -1,6 +1,6 @@
-"""Plans the next step of a VolumeSnapshot, as Kubernetes' snapshot-controller does. The functions are pure.
+"""Plans the next step of a VolumeSnapshot, as Kubernetes' snapshot-controller does.
 
-They act only on snapshots of the built-in provisioner's volumes. A cluster with a CSI driver also runs the
+It acts only on snapshots of the built-in provisioner's volumes. A cluster with a CSI driver also runs the
 real snapshot-controller, which acts on all snapshots. Both write the same names and statuses.
 """
 

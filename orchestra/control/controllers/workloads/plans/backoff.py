@@ -6,8 +6,7 @@ container in Kubernetes. Each such wait is a *round*. The first few replacements
 replacement of a pod that lived for 10 s or more, or whose node became not ready after the pod was created.
 For a DaemonSet, a failed pod counts as having ended early whatever its age, and the waits grow to 15 min.
 
-The workload controllers call these pure functions. The *owner* is the workload. Times are monotonic, except
-for `wall_ns`.
+The *owner* is the workload. Times are monotonic, except for `wall_ns`.
 """
 
 from dataclasses import dataclass, replace
@@ -116,9 +115,9 @@ def next_change_ns(state: BackoffState) -> int | None:
 def restored_state(age_ns: int, cause: str, now_ns: int) -> BackoffState:
     """Returns the state to assume for an owner that has been backing off for `age_ns`.
 
-    The state is kept only in memory, so it must be rebuilt when another control plane server becomes the
-    leader. The first n waits add up to 2**n - 1 seconds, so the round is the largest n whose sum fits into
-    `age_ns`. The next replacement is due at once, and the wait after it is that of the following round.
+    The state is kept only in memory, so it must be rebuilt when another master becomes the leader. The first
+    n waits add up to 2**n - 1 seconds, so the round is the largest n whose sum fits into `age_ns`. The next
+    replacement is due at once, and the wait after it is that of the following round.
     """
     round_ = max(1, (max(0, age_ns) // WAIT_MIN_NS + 1).bit_length() - 1)
     return BackoffState(

@@ -1,9 +1,7 @@
 """Decides which ControllerRevision holds a workload's pod template, and which old revisions to delete.
 
-The StatefulSet and DaemonSet controllers use these pure functions. A revision stores its template as JSON in
-`data`, which `revision_data` encodes and `template_in` decodes. The template's hash is in the label
-REVISION_LABEL ("controller-revision-hash") and at the end of the revision's name. `hash_of` reads the label
-or, without one, the name.
+A revision stores its template as JSON in `data`. The template's hash is in the label REVISION_LABEL and at
+the end of the revision's name.
 """
 
 from collections.abc import Callable, Container, Sequence

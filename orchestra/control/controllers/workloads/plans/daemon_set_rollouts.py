@@ -6,26 +6,6 @@ a change on one node needs no pass over the others. The DaemonSet controller mar
 or their pods change, and then plans them again.
 
 The parameter `name` is a node's name. Times are monotonic, except for `wall_ns` and `available_at_ns`.
-
-`daemon` describes one metadata.generation of the DaemonSet. `daemon.owner` is the DaemonSet object, and
-`daemon.pod_for` builds the pod for a node. `daemon.uses_surge` is whether maxSurge is set, so that a node's
-new pod starts before its old pod is deleted.
-
-When a node's pods fail, or end soon after their creation, the controller waits longer and longer before it
-creates the next one (a back-off). In a node's back-off state, `round` is the number of waits so far, `held`
-is the number of pods that must not be created yet, `until_ns` is when the current wait ends, and `cause`
-tells users why the last pod ended.
-
-A node's plan (`DaemonNodePlan`) has:
-- its actions: whether to `create` a pod, the active pods to `delete` gracefully, the finished pods to
-  `remove`, and the pods to `release` because the selector no longer matches them;
-- `reset_ready`, a further action: the pods whose Ready condition has a lastTransitionTime in the future,
-  written by a machine whose clock is ahead. That time is reset, so that it does not prolong minReadySeconds;
-- `outdated`, the node's available pod with an old template, which a rolling update has yet to replace;
-- `in_update`, whether the node counts against maxUnavailable or maxSurge;
-- `status_counters`, the names of the status fields that count the node, and `revisions`, the template hashes
-  of its pods;
-- `available_at_ns`, the wall time at which its ready pod becomes available.
 """
 
 from bisect import bisect_left, insort
@@ -123,7 +103,6 @@ class DaemonRollout:
         self, name: str, node: core.Node | None, pods: Sequence[core.Pod], now_ns: int, wall_ns: int
     ) -> None:
         """Computes the plan of one node, and updates the sums and the node's timer."""
-        # `state_at` brings the back-off up to date, since its wait may have ended.
         state = (
             backoff.NO_BACKOFF
             if node is None
@@ -218,7 +197,6 @@ class DaemonRollout:
             # A back-off is reported as a failure with the reason BackOff.
             cause = next(iter(self._causes.values()))
             failure = ReplicaFailure(backoff.REASON, backoff.message_of(cause))
-        # This keeps the old conditions, and sets or drops the condition ReplicaFailure.
         copy_conditions(new, old, failure, wall_ns)
         return new
 

@@ -1,8 +1,8 @@
 """Decides which pods a DaemonSet creates and deletes on one node.
 
-`daemon_set_rollouts` calls the pure function `plan` for each node, and combines the results. That module also
-decides when it is a node's *turn* in a rolling update, that is, when maxUnavailable or maxSurge lets the node
-replace its *old* pod, the one with an earlier template.
+`daemon_set_rollouts` combines the nodes' plans, and decides when it is a node's *turn* in a rolling update,
+that is, when maxUnavailable or maxSurge lets the node replace its *old* pod, the one with an earlier
+template.
 
 Source: Kubernetes' pkg/controller/daemon. Unlike in Kubernetes, a node that is not ready gets no pod whatever
 the template tolerates, so that a dead machine does not hold up later updates.
@@ -30,7 +30,6 @@ from orchestra.objects.times import ns_of
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
 from orchestra.pb import apps, core
 
-# PRESSURE_TAINTS maps node conditions, such as MemoryPressure, to the keys of their taints.
 _NO_NETWORK_TAINT = lifecycle.PRESSURE_TAINTS["NetworkUnavailable"]
 # The taints, as (key, effect), that daemon pods tolerate. No other node can take over such a pod, so it stays
 # when its own node has a problem. Only a hostNetwork pod tolerates _NO_NETWORK_TAINT.
@@ -54,7 +53,6 @@ class DaemonSetGeneration:
         self.uses_surge = uses_surge(owner)
         self._generation = str(owner.metadata.generation)
         self._pod = pod_from_template(owner)
-        # These labels are Kubernetes' controller-revision-hash and pod-template-generation.
         self._pod.metadata.labels.update({REVISION_LABEL: revision, GENERATION_LABEL: self._generation})
         _add_tolerations(self._pod.spec)
 
@@ -62,7 +60,6 @@ class DaemonSetGeneration:
         """Builds a pod for a node. The scheduler binds it, and so checks the node's resources and ports."""
         pod = core.Pod()
         pod.CopyFrom(self._pod)
-        # This sets a required node affinity for the node's name, which `pinned_node` reads back.
         pin_to_node(pod.spec, node)
         return pod
 
@@ -76,7 +73,6 @@ class DaemonSetGeneration:
 
     def may_stay_on(self, node: core.Node) -> bool:
         """Whether an existing pod may keep running on the node."""
-        # `selects_node` checks the nodeName, the nodeSelector and the required node affinity.
         return selects_node(self._pod.spec, node) and self._tolerates(node, lifecycle.NO_EXECUTE)
 
     def may_start_on(self, node: core.Node) -> bool:
@@ -163,8 +159,6 @@ def plan(
     `pods` are the DaemonSet's pods on that node, and `now_ns` is wall time. `held` means that the node is in
     a back-off and gets no new pod yet, because its last pod failed, or was gone soon after its creation.
     """
-    # Divides the pods into those that the DaemonSet owns, and those to release because their labels no longer
-    # match. A pod is "active" if it is neither finished nor being deleted.
     ownership = plan_ownership(daemon.owner, pods)
     min_ready_seconds = daemon.owner.spec.minReadySeconds
     active = sorted(filter(is_active, ownership.owned), key=_rank)

@@ -1,7 +1,6 @@
 """A Deployment's history: the pod template, the revision number and the annotations of its ReplicaSets.
 
 The *new* ReplicaSet is the one with the Deployment's current template, and all others are *old*.
-`deployments.py`, which decides what the Deployment controller writes, calls these pure functions.
 
 Source: Kubernetes' pkg/controller/deployment/util.
 """
@@ -73,7 +72,6 @@ def find_new(deployment: apps.Deployment, sets: Iterable[apps.ReplicaSet]) -> ap
 
 def by_age(sets: Iterable[apps.ReplicaSet]) -> list[apps.ReplicaSet]:
     """Sorts ReplicaSets by age, oldest first, and then by name."""
-    # `ns_of` converts a timestamp to nanoseconds since the epoch.
     return sorted(sets, key=lambda s: (ns_of(s.metadata.creationTimestamp), s.metadata.name))
 
 

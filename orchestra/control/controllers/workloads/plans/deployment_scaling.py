@@ -1,13 +1,7 @@
 """How many pods each ReplicaSet of a Deployment may have: maxSurge, maxUnavailable and proportional scaling.
 
-`deployments.py`, which decides the Deployment controller's next writes (its *plan*), calls these functions.
-They change only the `size` and the annotations of *drafts*, which are working copies of ReplicaSets. The
-*new* ReplicaSet has the Deployment's current template, and all others are *old*. A ReplicaSet is *active* if
-its size is above 0. `wanted_replicas` returns an object's spec.replicas.
-
-When a ReplicaSet is scaled, `annotate_sizes` sets two annotations: DESIRED_REPLICAS is the Deployment's
-spec.replicas at that time, and MAX_REPLICAS is that plus maxSurge. `annotated_number` reads one of them, or
-returns None.
+These functions change only the `size` and the annotations of drafts. A ReplicaSet is *active* if its size is
+above 0.
 
 Source: Kubernetes' pkg/controller/deployment (rolling.go, sync.go, util/deployment_util.go).
 """
@@ -46,7 +40,6 @@ class ReplicaSetDraft:
 
     @property
     def name(self) -> str:
-        """The ReplicaSet's name."""
         return self.original.metadata.name
 
     @property

@@ -1,11 +1,7 @@
 """The status of a Deployment: its counts, and its conditions Available, Progressing and ReplicaFailure.
 
-`deployments.py`, which decides what the Deployment controller writes, calls these pure functions. A *draft*
-holds the planned changes to one of the Deployment's ReplicaSets: `original` is the ReplicaSet as it was
-observed, and `size` is its planned number of replicas. The parameter `new` is the draft with the Deployment's
-current template, or None if there is none yet. `wanted_replicas` returns spec.replicas, which defaults to 1.
-`now_ns` is wall time, in nanoseconds since the Unix epoch. `time_from_ns` and `ns_of` convert such a time to
-and from a timestamp of the API.
+The parameter `new` is the draft with the Deployment's current template, or None if there is none yet.
+`now_ns` is wall time, in nanoseconds since the Unix epoch.
 
 Source: Kubernetes' pkg/controller/deployment/progress.go and util/deployment_util.go.
 """

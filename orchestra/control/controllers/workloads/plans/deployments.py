@@ -1,10 +1,5 @@
 """Decides the next step of a Deployment's rollout: which ReplicaSets to create, scale and delete.
 
-The Deployment controller calls the pure function `plan`, and performs the `DeploymentPlan` that it returns.
-The *new* ReplicaSet has the Deployment's current pod template, and all others are *old*. A *draft* is a
-working copy of a ReplicaSet: `original` is the cached object, `changed` is a copy that collects the changes,
-and `size_before` and `size` are its current and its planned number of replicas.
-
 Source: Kubernetes' pkg/controller/deployment.
 """
 
@@ -72,12 +67,9 @@ class DeploymentPlan:
 
 
 class _Planner:
-    """Builds one plan."""
-
     def __init__(self, observed: DeploymentObserved, now_ns: int) -> None:
         self.deployment = observed.deployment
         self.pods = observed.pods
-        # `ownership.owned` are the ReplicaSets that the Deployment has after adopting and releasing.
         self.ownership = plan_ownership(observed.deployment, observed.replica_sets)
         self.now_ns = now_ns
         self.drafts = [ReplicaSetDraft.of(replica_set) for replica_set in self.ownership.owned]
@@ -102,7 +94,6 @@ class _Planner:
         if self.new is not None:
             changed = self.new.changed
             # After a rollback, an existing ReplicaSet becomes the new one and gets a higher revision number.
-            # With `exists`, its previous number is added to the annotation revision-history.
             deployment_revisions.annotate_new(deployment, changed, revision, exists=True)
             if changed.spec.minReadySeconds != deployment.spec.minReadySeconds:
                 changed.spec.minReadySeconds = deployment.spec.minReadySeconds
@@ -113,12 +104,10 @@ class _Planner:
             return
         if not create:
             return
-        # `new=None` says that the new ReplicaSet does not exist yet.
         size = deployment_scaling.new_size(deployment, self.drafts, new=None)
         new = deployment_revisions.new_set(deployment, replicas=size)
         deployment_revisions.annotate_new(deployment, new, revision, exists=False)
         replicas = wanted_replicas(deployment)
-        # This sets the ReplicaSet's annotations deployment.kubernetes.io/desired-replicas and max-replicas.
         deployment_revisions.annotate_sizes(
             new, desired=replicas, maximum=replicas + deployment_scaling.max_surge(deployment)
         )
@@ -169,7 +158,6 @@ class _Planner:
     def recreate(self) -> None:
         """Recreate: scales old ReplicaSets to 0, and the new one up once their pods are gone."""
         self.sync_new(create=False)
-        # The old ReplicaSets whose size is above 0.
         active_old = deployment_scaling.active(self.old)
         for draft in active_old:
             draft.size = 0
@@ -241,13 +229,10 @@ def plan(observed: DeploymentObserved, now_ns: int) -> DeploymentPlan:
     planner = _Planner(observed, now_ns)
     if deployment.metadata.HasField("deletionTimestamp"):
         return planner.finish(progress=False)
-    # If the Deployment was paused or resumed, this records that in the condition Progressing.
     deployment_status.report_pause(deployment, planner.draft_status, now_ns)
-    # `is_scaling` means that the Deployment's spec.replicas has changed since a ReplicaSet that has replicas
-    # was last scaled. The ReplicaSets are then scaled first, without advancing the rollout.
+    # After a change of spec.replicas, the ReplicaSets are scaled first, without advancing the rollout.
     if deployment.spec.paused or deployment_scaling.is_scaling(deployment, planner.drafts):
         planner.sync_new(create=False)
-        # This distributes the Deployment's replicas over its ReplicaSets.
         deployment_scaling.scale(deployment, planner.old, planner.new)
         if deployment.spec.paused:
             planner.clean_up()

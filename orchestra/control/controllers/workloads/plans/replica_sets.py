@@ -1,11 +1,6 @@
 """Decides which pods a ReplicaSet or ReplicationController (the *owner*) creates and deletes.
 
-The controller in `workloads/replica_sets.py` calls these pure functions. The plans of the other workloads
-reuse the helpers for conditions and availability. A pod is *active* if it has not finished and has no
-deletionTimestamp. `now_ns` is wall time.
-
-A function that returns `Steps[T]` is a generator with the result T. It yields wherever its caller may pause
-it to let other tasks run. `finish(steps)` runs such a generator without pauses, and returns its result.
+`now_ns` is wall time.
 
 Source: Kubernetes' pkg/controller/replicaset (manageReplicas, calculateStatus).
 """
@@ -51,8 +46,8 @@ REPLICA_FAILURE = "ReplicaFailure"
 # Each owner keeps up to this many finished pods, for their logs and their status. An owner that is scaled to
 # 0 keeps none.
 FINISHED_MAX = 10
-# The clocks of masters (control plane servers) may differ. If the lastTransitionTime of a pod's Ready
-# condition is further in the future than this, the controller overwrites it with the current time.
+# The clocks of masters may differ. If the lastTransitionTime of a pod's Ready condition is further in the
+# future than this, the controller overwrites it with the current time.
 CLOCK_SKEW_NS_MAX = 2_000_000_000
 
 
@@ -222,10 +217,8 @@ def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan
         PodActions(
             OwnershipPlan(tuple(adopt), tuple(release), tuple(owned)),
             create=new_pods(owner, create, kept_silent, [*active, *kept_silent]) if create else (),
-            # Both delete pods: `delete` active ones with a grace period, `remove` finished ones at once.
             delete=surplus[:PODS_PER_RECONCILE_MAX],
             remove=_oldest(finished, len(finished) - (FINISHED_MAX if wanted else 0)),
-            # The lastTransitionTime of these pods' Ready condition is set to the current time.
             reset_ready=tuple(ready_time_in_future),
         ),
         held=held,

@@ -2,7 +2,7 @@
 
 The StatefulSet (the "set") deletes no claim itself. Where its persistentVolumeClaimRetentionPolicy is Delete,
 the claim gets an owner reference to the set or to its pod. The garbage collector then deletes the claim once
-all its owners are gone. `workloads/stateful_set_claims.py` calls these pure functions.
+all its owners are gone.
 
 Source: Kubernetes' pkg/controller/statefulset/stateful_set_utils.go.
 """
@@ -41,7 +41,6 @@ def owners_of(
     as owner. So if the pod is evicted while a scale-down is held up, the claim is not deleted with it.
     """
     current_owners = list(claim.metadata.ownerReferences)
-    # `own` has the references to the set or to the claim's pod, matched by name.
     own, others = _split_owners(owner, claim)
     uids = {owner.metadata.uid, pod.metadata.uid} if pod is not None else {owner.metadata.uid}
     if any(each.uid not in uids for each in own):
@@ -50,7 +49,6 @@ def owners_of(
     if any(each.controller for each in others):
         return others
     policy = owner.spec.persistentVolumeClaimRetentionPolicy
-    # `split_ordinal` splits a name such as `data-db-2` into `data-db` and 2.
     is_scaled_away = split_ordinal(claim.metadata.name)[1] not in ordinals_of(owner)
     has_handled_pod = pod is not None and not is_waiting
     pod_may_own = has_handled_pod or any(each.kind == "Pod" for each in own)

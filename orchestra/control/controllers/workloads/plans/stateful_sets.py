@@ -1,9 +1,7 @@
 """Decides which pods a StatefulSet (the "set") creates, deletes and replaces, and computes its status.
 
-The StatefulSet controller calls the pure functions `plan` and `status`. A set has one pod for each ordinal.
-An *ordered* set, with the podManagementPolicy OrderedReady, starts and stops its pods one at a time. A
-*surplus* pod has an ordinal outside the desired range, after a scale-down. An *active* pod has not finished,
-and is not being deleted.
+A set has one pod for each ordinal. An *ordered* set, with the podManagementPolicy OrderedReady, starts and
+stops its pods one at a time. A *surplus* pod has an ordinal outside the desired range, after a scale-down.
 
 An ordered set makes no progress beyond the lowest desired ordinal that has no available pod. The pods from
 that ordinal on, and the surplus pods, are then *waiting*. `_Ordinals.waiting` has the exact rule.
@@ -92,7 +90,6 @@ def plan(observed: StatefulSetObserved, now_ns: int) -> StatefulSetPlan:
     """Plans the next step at the wall time `now_ns`. Its cost grows with the pods, not with spec.replicas."""
     owner = observed.owner
     min_ready_seconds = observed.owner.spec.minReadySeconds
-    # `split_ordinal` splits a pod's name into the set's name and the ordinal.
     members = [pod for pod in observed.pods if split_ordinal(pod.metadata.name)[0] == owner.metadata.name]
     ownership = plan_ownership(owner, members)
     ordinals = _Ordinals(
@@ -112,10 +109,9 @@ def plan(observed: StatefulSetObserved, now_ns: int) -> StatefulSetPlan:
         ownership,
         create=tuple(new_pod(observed, ordinal) for ordinal in create),
         delete=tuple(ordinals.pods[ordinal] for ordinal in delete),
-        # The pods in `delete` get a grace period. Those in `remove` are deleted without one.
         remove=tuple(finished[:PODS_PER_RECONCILE_MAX]),
-        # A master (control plane server) with a fast clock may have given a pod's Ready condition a time in
-        # the future, which would delay the pod's availability. That time is reset to the present.
+        # A master with a fast clock may have given a pod's Ready condition a time in the future, which would
+        # delay the pod's availability. That time is reset to the present.
         reset_ready=ready_in_future(active, min_ready_seconds, now_ns),
     )
     return StatefulSetPlan(actions, next_available_at(active, min_ready_seconds, now_ns), waiting)
@@ -232,7 +228,6 @@ def new_pod(observed: StatefulSetObserved, ordinal: int) -> core.Pod:
     pod.metadata.labels.update(
         {POD_NAME_LABEL: name, POD_INDEX_LABEL: str(ordinal), REVISION_LABEL: revision.metadata.name}
     )
-    # Gives the pod a volume for its PersistentVolumeClaim from each of the volumeClaimTemplates.
     add_claims(pod.spec, owner.spec.volumeClaimTemplates, name)
     return pod
 

@@ -3,7 +3,7 @@
 Unlike HTTP-01, this needs no connection from the CA to the cluster, and can prove a wildcard. See
 docs/how-to/dns-challenges.md.
 
-In the leader (the master that runs the controllers):
+In the leader:
 
 - `zone_index` follows the Secrets in which administrators describe their DNS zones.
 - `solver` adds the records, waits until they are visible, and removes them again.

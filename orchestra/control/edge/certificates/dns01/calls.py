@@ -1,8 +1,8 @@
-"""The DNS operations that the ACME client's process runs for the leader's `solver.py`.
+"""The DNS operations that the ACME client's process runs for the leader.
 
-`acme_process.py` imports this module at the first call whose name starts with "dns.". The arguments, with
-a provider's credentials, arrive on the process's standard input. Error messages end up in Events that tenants
-read, so the credentials are removed from them.
+This module is imported at the first call whose name starts with "dns.". The arguments, with a provider's
+credentials, arrive on the process's standard input. Error messages end up in Events that tenants read, so the
+credentials are removed from them.
 """
 
 import contextlib

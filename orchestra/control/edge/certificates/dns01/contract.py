@@ -1,4 +1,4 @@
-"""The interface of a DNS provider, which writes the TXT records of DNS-01 challenges for `calls.py`."""
+"""The interface of a DNS provider, which writes the TXT records of DNS-01 challenges."""
 
 from typing import Final, Protocol
 

@@ -1,8 +1,8 @@
 """Writes the records of DNS-01 challenges through the APIs of DNS providers, with the library dns-lexicon.
 
-`calls.py` uses this module in the ACME client's process. The library's public `Client` is bypassed, because
-it guesses the zone, which is known here, from a list that it downloads and caches in the home directory. The
-library has no other public way to a provider's class, so a test loads each provider from its private module.
+The library's public `Client` is bypassed, because it guesses the zone, which is known here, from a list that
+it downloads and caches in the home directory. The library has no other public way to a provider's class, so a
+test loads each provider from its private module.
 """
 
 import argparse

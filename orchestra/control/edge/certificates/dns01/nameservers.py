@@ -1,9 +1,9 @@
 """Finds and queries the authoritative DNS servers of a name, to see what an ACME server will see.
 
-`calls.py` uses this module in the ACME client's process, to follow CNAME records and to check that a
-challenge's TXT record has propagated. It does not ask the machine's resolver for these records: a resolver
-caches their absence, and at home it often has its own version of the zone (split-horizon DNS). Instead it
-follows the delegations from the top-level domain down, as the CA's resolver does.
+It follows CNAME records, and checks that a challenge's TXT record has propagated. It does not ask the
+machine's resolver for these records: a resolver caches their absence, and at home it often has its own
+version of the zone (split-horizon DNS). Instead it follows the delegations from the top-level domain down, as
+the CA's resolver does.
 
 Names are in lower case, without the final dot.
 """

@@ -1,7 +1,7 @@
 """Writes the records of DNS-01 challenges with dynamic updates (RFC 2136), signed with a TSIG key.
 
-BIND, Knot, PowerDNS and Technitium accept these. `calls.py` uses this module in the ACME client's process.
-dns-lexicon has such a provider too, but it reports a refused update as a success, and supports only port 53.
+BIND, Knot, PowerDNS and Technitium accept these. dns-lexicon has such a provider too, but it reports a
+refused update as a success, and supports only port 53.
 """
 
 import socket

@@ -1,7 +1,7 @@
 """Writes the records of DNS-01 challenges through the API of Amazon Route 53.
 
-`calls.py` uses this module in the ACME client's process. dns-lexicon's provider needs boto3, whose 18 MB
-every node would have to download for the three requests below.
+dns-lexicon's provider needs boto3, whose 18 MB every node would have to download for the three requests
+below.
 Source: https://docs.aws.amazon.com/Route53/latest/APIReference/
 """
 

@@ -1,7 +1,7 @@
 """Publishes the TXT records of an order's DNS-01 challenges, has them validated, and removes them again.
 
-`acme_orders.py` uses it on the leader (the master that runs the controllers). All network I/O happens in the
-ACME client's child process: `call("dns.METHOD")` runs a method of `calls.ZoneCalls` there.
+All network I/O happens in the ACME client's child process: `call("dns.METHOD")` runs a method of
+`calls.ZoneCalls` there.
 
 Before a TXT record is added, it is noted in a journal in the cluster's store. So if the leader crashes or the
 provider fails, `remove_leftovers` of this or a later leader removes the record. An entry of the journal is a
@@ -191,7 +191,7 @@ class DnsSolver:
             try:
                 await _call_zone(call, "add", zone, name=record.name, value=record.value)
             except AcmeError as error:
-                # `is_over` means that the provider has certainly not created the record.
+                # The provider has certainly not created the record.
                 if error.is_over and is_new:
                     await self.journal.write({record.key: None})
                 raise

@@ -1,7 +1,4 @@
-"""Follows the Secrets in kube-system that describe DNS zones, so that a change needs no restart.
-
-`controllers.py` feeds the index from the informer of Secrets, and `issuer.py` asks it which hosts use DNS-01.
-"""
+"""Follows the Secrets in kube-system that describe DNS zones, so that a change needs no restart."""
 
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
@@ -36,7 +33,6 @@ class ZoneIndex:
 
     def secret_changed(self, old: core.Secret | None, new: core.Secret | None) -> None:
         """Handles an event of the informer of all Secrets."""
-        # `latest` is the new object, or the old one if it was deleted.
         metadata = latest(old, new).metadata
         if metadata.namespace != SYSTEM_NAMESPACE:
             return

@@ -1,8 +1,8 @@
 """Tests the credentials of a DNS zone on request, so that `orchestra certificate dns add` reports a mistake.
 
 The request and the result are values of an annotation of the zone's Secret (`dns_zones.TEST_ANNOTATION`). The
-test runs on the leader (the master that runs the controllers), because a provider or a DNS server may accept
-requests only from that machine's address. `controllers.py` runs it.
+test runs on the leader, because a provider or a DNS server may accept requests only from that machine's
+address.
 """
 
 import asyncio
@@ -43,8 +43,6 @@ class ZoneTester:
         self._has_requests = asyncio.Event()
 
     def secret_changed(self, old: core.Secret | None, new: core.Secret | None) -> None:
-        """Handles an event of the informer of all Secrets."""
-        # `latest` is the new object, or the old one if it was deleted.
         secret = latest(old, new)
         metadata = secret.metadata
         if metadata.namespace != SYSTEM_NAMESPACE or secret.type != DNS_ZONE_SECRET_TYPE:

@@ -1,12 +1,7 @@
 """Compiles the filters and the backends of a rule of an HTTPRoute or a GRPCRoute.
 
-`rules.py` compiles the rule's matches, and combines each with the *action*: a protobuf message `routes.Rule`
-that has everything but the match. An action without a redirect or backends answers 500, and so does a
-`routes.Backend` without a Service or a redirect.
-
-A `ParsedResource` is the route, with its kind, namespace and name in `ref`, and its spec as a dict (`Json`).
-`PlanInputs` looks up the Services and ReferenceGrants of the cluster, and `BackendSecurity` its
-BackendTLSPolicies.
+The result is the *action*: a `routes.Rule` that has everything but the match. An action without a redirect or
+backends answers 500, and so does a `routes.Backend` without a Service or a redirect.
 """
 
 from typing import Final
@@ -42,8 +37,7 @@ class RouteActions:
         self._route = route
         self._inputs = inputs
         self._security = security
-        # The route's status condition ResolvedRefs. It starts as true (RESOLVED). The first
-        # UnresolvedReference replaces it with the false condition that this exception carries.
+        # The route's condition ResolvedRefs. The first UnresolvedReference replaces it with a false one.
         self.resolved = RESOLVED
         # The field path and a description of each detail that the proxy does not honor, in a rule that it
         # serves.

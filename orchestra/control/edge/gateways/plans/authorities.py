@@ -1,7 +1,5 @@
-"""Resolves the `caCertificateRefs` of the Gateway API to a bundle of trusted certificate authorities (CAs).
-
-`gateway_tls.py` uses it for the CAs of clients, and `tls_policies.py` for those of backends. It does no I/O:
-other objects are looked up through `PlanInputs`.
+"""Resolves the `caCertificateRefs` of the Gateway API to a bundle of trusted certificate authorities
+(CAs).
 """
 
 from collections.abc import Iterable
@@ -22,8 +20,6 @@ _KINDS: Final = ("ConfigMap", "Secret")
 
 
 class Authorities(NamedTuple):
-    """The result of resolving a list of references."""
-
     # The certificates of all valid references, as PEM. It is empty if no reference is valid.
     pem: bytes
     # The condition ResolvedRefs, which describes the first invalid reference.

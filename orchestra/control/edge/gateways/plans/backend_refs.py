@@ -1,4 +1,4 @@
-"""Resolves a backendRef of a Gateway API route to a port of a Service, for `actions.py` and `streams.py`."""
+"""Resolves a backendRef of a Gateway API route to a port of a Service."""
 
 from typing import NamedTuple
 
@@ -7,8 +7,6 @@ from orchestra.pb import core
 
 
 class BackendPort(NamedTuple):
-    """The port of a Service that a backendRef names."""
-
     namespace: str
     service: str
     port: core.ServicePort
@@ -27,9 +25,7 @@ def resolve_backend_ref(
         raise UnresolvedReference(
             "InvalidKind", f'The backend "{name}" is a {kind}: only Services are supported'
         )
-    # A Service of another namespace needs a ReferenceGrant.
     inputs.check_grant(route, ResourceRef(kind, namespace, name))
-    # This raises UnresolvedReference if the Service is missing, or cannot be a backend.
     service = inputs.backend(namespace, name)
     ports = {each.protocol: each for each in service.spec.ports if each.port == number}
     if (port := ports.get(protocol)) is None:

@@ -2,7 +2,7 @@
 
 `spec.tls.frontend` says which certificates clients need on each port, and applies to the listeners of the
 Gateway's ListenerSets too. `spec.tls.backend` names the client certificate that the proxy presents to
-backends with a BackendTLSPolicy. `listeners.py` and `gateways.py` use this module, which does no I/O.
+backends with a BackendTLSPolicy.
 """
 
 from typing import NamedTuple

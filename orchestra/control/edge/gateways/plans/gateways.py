@@ -1,22 +1,11 @@
 """Computes the plans of GatewayClasses and Gateways: their conditions, listening ports and certificates.
 
-`planner.py` calls these functions, which do no I/O. A plan is all that is computed for one object. It goes
-into the object's status and into the route table, which merges the routes of all Ingresses and Gateways for
-the HTTP proxy on each node. A `ParsedResource` is an object with its spec as parsed JSON, and its `ref` is
-its kind, namespace and name.
-
-A "front" is a port on which the proxies accept requests. Clients can reach a Gateway's port 443 by two
-fronts:
+Clients can reach a Gateway's port 443 by two fronts:
 
 - The Gateway's own front. Clients connect to port 443 of the Gateway's Service, which forwards to a "target
   port" on the proxies that is allocated to this front alone.
 - A "node front". Clients connect to port 443 of a node's own address, which Ingresses and other Gateways
   share. Gateways use it only if the cluster has no "pool": IP addresses to assign to LoadBalancer Services.
-
-A "fact" is a tuple that serves as the key of one input of a plan. For example, the input with the key
-("node host", 443, "a.com") is the set of Gateways that serve that host name on that node front. `PlanInputs`
-looks inputs up, and records their facts in `dependencies`. When such an input changes, the plan is computed
-again.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -98,10 +87,10 @@ class GatewayPlan:
     fronts: dict[int, routes.Front] = field(default_factory=dict)
     # The node fronts that also serve it, by port. It is empty if the cluster has a load-balancer pool.
     node_fronts: dict[int, routes.Front] = field(default_factory=dict)
-    # The host names and ports that it occupies on the node fronts (see `node_access.py`).
+    # The host names and ports that it occupies on the node fronts.
     node_reservations: dict[Fact, Age] = field(default_factory=dict)
-    # The ports of its UDP listeners, which have no fronts (see `udp.py`), and those of them that are also
-    # published on the nodes' addresses.
+    # The ports of its UDP listeners, which have no fronts, and those of them that are also published on the
+    # nodes' addresses.
     udp_ports: list[int] = field(default_factory=list)
     udp_node_ports: list[int] = field(default_factory=list)
     # Without a pool: why node fronts do not serve all its ports, as a sentence without a full stop, or "".
@@ -212,7 +201,6 @@ def plan_gateway(
         _assign_node_fronts(plan, access)
     for listener in _accepted_listeners(plan):
         fronts = plan.fronts_at(listener.port)
-        # `listener.fronts` names the fronts that serve it: none for HTTPS without a usable certificate.
         listener.fronts = () if listener.certificate_error else tuple(front.name for front in fronts)
         if listener.certificates and not listener.hostname:
             for front in fronts:

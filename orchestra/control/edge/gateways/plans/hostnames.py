@@ -1,7 +1,7 @@
 """Compares the host names of the Gateway API's listeners and routes.
 
 A host name is an exact name, a wildcard "*.SUFFIX" whose "*" stands for one or more DNS labels, or "" for all
-names. The main user of these functions is the Gateway controller.
+names.
 """
 
 from collections.abc import Container, Iterator

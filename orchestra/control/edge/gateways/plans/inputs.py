@@ -1,13 +1,9 @@
 """The shared types of the Gateway API planner, and the dependency tracking between its plans.
 
-Gateways are served by the HTTP proxy that Orchestra runs on the nodes. The planner turns the objects of the
-Gateway API, whose API group is GROUP, into the route table, which has the routing rules for that proxy.
-
-A plan is what the planner computes for one object, such as an HTTPRoute: its routing rules and its status
-conditions. The code that computes a plan reads other objects only through `PlanInputs`, which records each
-lookup as a fact. A fact is a tuple. It names either an object, such as ("Service", NAMESPACE, NAME), or
-something that an object declares ("provides"), such as one permission in a ReferenceGrant. When a fact
-changes, `planner.py` computes again the plans that depend on it.
+The code that computes a plan reads other objects only through `PlanInputs`, which records each lookup as a
+*fact*. A fact is a tuple. It names either an object, such as ("Service", NAMESPACE, NAME), or something that
+an object declares ("provides"), such as one permission in a ReferenceGrant. When a fact changes, the plans
+that depend on it are computed again.
 """
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
@@ -71,7 +67,6 @@ class ParsedResource(NamedTuple):
 
     @classmethod
     def parse(cls, ref: ResourceRef, obj: "custom.CustomObject") -> "ParsedResource":
-        """Parses a custom object. Its "content" is its JSON without apiVersion, kind and metadata."""
         return cls(ref, obj.metadata, content_of(obj).get("spec") or {})
 
     @property
@@ -81,8 +76,6 @@ class ParsedResource(NamedTuple):
 
 
 class ConditionValue(NamedTuple):
-    """The status, reason and message of a condition."""
-
     is_true: bool
     reason: str
     message: str
@@ -108,7 +101,6 @@ class Relation(Generic[A, B]):
         self._owners: dict[B, dict[A, None]] = {}
 
     def owners(self, key: B) -> Collection[A]:
-        """The owners that have a key."""
         return self._owners.get(key, ())
 
     def replace(self, owner: A, keys: Iterable[B]) -> list[B]:
@@ -132,7 +124,6 @@ class Relation(Generic[A, B]):
 class ClusterLookups:
     """The functions that look up built-in objects for plans."""
 
-    # Returns a Service by its namespace and name.
     service: Callable[[str, str], core.Service | None]
     namespace_labels: Callable[[str], Mapping[str, str]]
     # Returns the TLS certificate in a Secret, by the Secret's namespace and name. The result is an error
@@ -162,7 +153,6 @@ class PlanInputs:
         self.dependencies: dict[Fact, None] = {}
 
     def service(self, namespace: str, name: str) -> core.Service | None:
-        """Returns a Service, or None if it does not exist."""
         self.dependencies["Service", namespace, name] = None
         return self._cluster.service(namespace, name)
 
@@ -183,7 +173,6 @@ class PlanInputs:
         return service
 
     def namespace_labels(self, name: str) -> Mapping[str, str]:
-        """The labels of a namespace."""
         self.dependencies["Namespace", "", name] = None
         return self._cluster.namespace_labels(name)
 
@@ -193,17 +182,14 @@ class PlanInputs:
         return self._cluster.certificate(namespace, name)
 
     def ca_file(self, ref: ResourceRef) -> bytes | None:
-        """Returns the key ca.crt of a ConfigMap or a Secret. See `ClusterLookups.ca_file`."""
         self.dependencies[ref] = None
         return self._cluster.ca_file(ref)
 
     def session_keys(self) -> SessionKeys | None:
-        """Returns the keys for the routes that require sign-in, or None while browsers cannot sign in."""
         self.dependencies["Secret", *SESSION_KEYS_KEY] = None
         return self._cluster.session_keys()
 
     def has_pool(self) -> bool:
-        """Whether the cluster has a pool of IP addresses for LoadBalancer Services."""
         self.dependencies[POOL_FACT] = None
         return self._cluster.has_pool()
 

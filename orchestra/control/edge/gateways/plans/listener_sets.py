@@ -1,8 +1,7 @@
 """ListenerSets: objects that add listeners to a Gateway, typically from another namespace.
 
-`gateways.py` calls `attach_listener_sets` while it plans a Gateway, so the plan of a ListenerSet is a part of
-its Gateway's plan. No I/O is done here. The Gateway's own listeners take precedence, and then those of the
-oldest ListenerSet. A listener that loses is refused, and has no effect on any other.
+The plan of a ListenerSet is a part of its Gateway's plan. The Gateway's own listeners take precedence, and
+then those of the oldest ListenerSet. A listener that loses is refused, and has no effect on any other.
 """
 
 from collections.abc import Callable, Iterable, Sequence

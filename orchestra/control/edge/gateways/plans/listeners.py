@@ -1,9 +1,6 @@
 """Validates the listeners of a Gateway or a ListenerSet, and resolves their certificates and allowedRoutes.
 
-`gateways.py` calls `evaluate_listeners` when it plans a Gateway, that is, computes its status and what
-Orchestra's HTTP proxies on the nodes must serve for it. This module does no I/O: other objects are looked up
-through `PlanInputs`. A `ParsedResource` is an API object with its spec parsed from JSON. A listener's
-"owner" is the Gateway or the ListenerSet that declares it.
+A listener's "owner" is the Gateway or the ListenerSet that declares it.
 """
 
 from collections.abc import Iterable, Sequence
@@ -67,7 +64,7 @@ class Listener:
     kinds: tuple[str, ...] = ()
     # The namespaces whose routes may attach: "Same", "All", or a label selector. NOTHING matches none.
     namespaces: str | Selector = NOTHING
-    # The names of the proxies' ports that serve its routes. "nodes/443" is port 443 on the nodes' addresses.
+    # The names of the fronts that serve its routes. An HTTPS listener without a usable certificate has none.
     fronts: tuple[str, ...] = ()
     # Whether it has the protocol TLS, and forwards connections without decrypting them.
     is_passthrough: bool = False
@@ -119,7 +116,6 @@ class TakenPorts:
                 self.add(listener)
 
     def add(self, listener: Listener) -> None:
-        """Records a listener's port and hostname."""
         port = listener.port, listener.is_udp
         self._by_protocol.setdefault(port, {}).setdefault(listener.protocol, listener)
         self._by_hostname.setdefault((*port, listener.hostname), listener)
@@ -220,7 +216,6 @@ def _validate_clients(listener: Listener, validation: ClientValidation) -> None:
 def _allow_routes(listener: Listener, allowed: Json) -> None:
     """Sets a listener's `kinds` and `namespaces` from its allowedRoutes."""
     supported_kinds = _PROTOCOLS[listener.protocol]
-    # GROUP is the Gateway API's group.
     requested_kinds = [(each.get("group", GROUP), each["kind"]) for each in allowed.get("kinds", ())]
     listener.kinds = tuple(
         kind for kind in supported_kinds if not requested_kinds or (GROUP, kind) in requested_kinds
@@ -273,13 +268,11 @@ def _resolve_certificates(
                 "InvalidCertificateRef", "A listener that terminates TLS needs tls.certificateRefs"
             )
         for secret in secrets:
-            # This raises if the Secret is in another namespace and no ReferenceGrant allows its use.
             inputs.check_grant(owner.ref, secret)
             if secret.kind != "Secret":
                 raise UnresolvedReference(
                     "InvalidCertificateRef", f"A certificate is a Secret, not a {secret.kind}"
                 )
-            # The certificate, or a string that says why it is unusable, or None if the Secret is missing.
             found = inputs.certificate(secret.namespace, secret.name)
             # The owner's annotations can ask Orchestra to issue the certificate and to create the Secret.
             is_issued_by_orchestra = bool(requested_issuer(owner.metadata.annotations))

@@ -1,12 +1,11 @@
 """Decides which listeners of a Gateway may use the ports of the nodes' own addresses.
 
 In a cluster without a pool of load-balancer addresses, all Gateways and Ingresses share these ports.
-`gateways.py` uses this module while it plans a Gateway. No I/O is done here.
 
-A listener that is served there has *reservations*: facts (see `inputs.py`) that stand for its port and its
-host name. If the listeners of two Gateways overlap, the older listener wins. A listener is as old as the
-Gateway or the ListenerSet that declares it, but never older than its Gateway. So a new ListenerSet of an old
-Gateway cannot take a host name from a Gateway that already has it.
+A listener that is served there has *reservations*: facts that stand for its port and its host name. If the
+listeners of two Gateways overlap, the older listener wins. A listener is as old as the Gateway or the
+ListenerSet that declares it, but never older than its Gateway. So a new ListenerSet of an old Gateway cannot
+take a host name from a Gateway that already has it.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
@@ -45,7 +44,6 @@ def reservations_of(listener: Listener) -> Iterator[Fact]:
 
 def _conflicting_reservations(listener: Listener) -> Iterator[Fact]:
     """Yields the reservations of the same, a wider or a narrower host name, or of another use of the port."""
-    # The wider names of "a.b.c" are "*.b.c", "*.c" and "" (all names).
     for name in (listener.hostname, *wider_names(listener.hostname)):
         yield "node host", listener.port, name
     yield "node hosts below", listener.port, listener.hostname

@@ -1,7 +1,7 @@
 """Compiles the regular expressions (patterns) of an HTTPRoute or a GRPCRoute ahead of its translation.
 
 The translation into proxy rules runs on the event loop, and compiling one pattern can take seconds. So
-`gateways/controllers.py` first calls `compile_ahead` in a thread, which fills the cache of compiled patterns.
+`compile_ahead` first runs in a thread, and fills the cache of compiled patterns.
 """
 
 from collections.abc import Iterator
@@ -12,8 +12,7 @@ from orchestra.objects.cel.patterns import PatternError, compile_pattern
 from orchestra.objects.codec.content import content_of
 from orchestra.pb import custom
 
-# The limit for the total size of one route's patterns. The regex library RE2 compiles a pattern to a program,
-# and measures its size in instructions.
+# The limit for the total size of one route's patterns, in RE2 instructions.
 INSTRUCTIONS_MAX: Final = 60_000
 _REGEX_MATCH_TYPE: Final = "RegularExpression"
 
@@ -24,7 +23,6 @@ class _TooManyInstructions(Exception):
 
 def has_patterns(route: custom.CustomObject) -> bool:
     """Whether a route may have a regular expression. It searches the JSON text without parsing it."""
-    # `content` is the object's spec and status, as JSON bytes.
     return _REGEX_MATCH_TYPE.encode() in route.content
 
 
@@ -41,7 +39,6 @@ def compile_ahead(route: custom.CustomObject) -> None:
     with suppress(_TooManyInstructions):
         for pattern in _patterns(content_of(route).get("spec")):
             with suppress(PatternError):
-                # This passes the pattern's size to `count_instructions`, which may raise.
                 compile_pattern(pattern, count_instructions)
 
 

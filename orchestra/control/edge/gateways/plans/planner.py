@@ -1,13 +1,8 @@
 """Keeps the plans of all Gateway API objects up to date, incrementally and without I/O.
 
-A plan is the result for one object: its conditions, and its entries for the route table, from which the
-nodes' proxies get their routing rules. `gateways/controllers.py` reports changes and calls `plan` for each
-outdated object. A "route" is an object of one of ROUTE_KINDS, such as an HTTPRoute.
-
-A *fact* is a tuple that stands for something on which a plan can depend. It is either the name of an object,
-such as ("Service", NAMESPACE, NAME), or a statement that one plan provides for others, such as "this
-ReferenceGrant permits that reference". A plan looks facts up through `PlanInputs`, which records each as a
-dependency. When a fact changes, only the plans that depend on it become outdated.
+A plan is the result for one object: its conditions, and its entries for the route table. The caller reports
+changes, and calls `plan` for each outdated object. When a fact changes, only the plans that have looked it up
+through `PlanInputs` become outdated.
 """
 
 from collections import OrderedDict
@@ -51,7 +46,6 @@ from orchestra.control.edge.gateways.plans.udp import UdpRoutes
 from orchestra.control.edge.route_table import RouteTable
 
 # The kinds that have plans. A plan depends on the plans of earlier kinds, so those are computed first.
-# TLS_POLICY is the kind BackendTLSPolicy.
 KINDS: Final = (REFERENCE_GRANT, TLS_POLICY, GATEWAY_CLASS, LISTENER_SET, GATEWAY, *ROUTE_KINDS)
 
 
@@ -60,8 +54,6 @@ class Planner:
 
     The exception is a Gateway, which is planned together with all of its ListenerSets.
 
-    cluster: looks up built-in objects, such as Services and the labels of namespaces.
-    ports: allocates the port on which the nodes' proxies listen for each port of a Gateway.
     enqueue_status: called with each object whose status may have to change.
     """
 
@@ -83,9 +75,7 @@ class Planner:
         self.tls_policies: dict[ResourceRef, TlsPolicyPlan] = {}
         # All ListenerSets. Their plans are a part of their Gateways' plans.
         self.listener_sets: dict[ResourceRef, ParsedResource] = {}
-        # The facts on which each object's plan depends, and the facts that it provides. A Relation is a
-        # many-to-many mapping, whose `owners(fact)` returns the objects that have a fact, and whose `replace`
-        # returns the facts that an object has gained or lost.
+        # The facts on which each object's plan depends, and the facts that it provides.
         self._dependencies: Relation[ResourceRef, Fact] = Relation()
         self._provided: Relation[ResourceRef, Fact] = Relation()
         # The objects to plan, by kind, in the order in which they became outdated.
@@ -103,7 +93,6 @@ class Planner:
         return bool(dependents)
 
     def is_outdated(self, ref: ResourceRef) -> bool:
-        """Whether an object's plan is outdated."""
         return ref in self._outdated[ref.kind]
 
     def next_outdated(self) -> ResourceRef | None:
@@ -120,7 +109,6 @@ class Planner:
         return sorted({gateway for route in routes for gateway in self.routes[route].gateways})
 
     def policy_accepted(self, plan: TlsPolicyPlan) -> ConditionValue:
-        """Returns the condition Accepted of a BackendTLSPolicy."""
         conflict = policy_conflict(
             plan, lambda fact: (self.tls_policies[ref] for ref in self._provided.owners(fact))
         )
@@ -203,7 +191,6 @@ class Planner:
         plan = None
         if resource is not None:
             class_ref = ResourceRef(GATEWAY_CLASS, "", resource.spec["gatewayClassName"])
-            # An object's ResourceRef is also the fact that names it. `dependencies` is an ordered set.
             inputs.dependencies[class_ref] = None
             if class_ref in self.classes:
                 children = inputs.providers_of(child_fact(ref))
@@ -221,8 +208,8 @@ class Planner:
         reservations = plan.node_reservations if plan else {}
         for fact in _changed_keys(before.node_reservations if before else {}, reservations):
             self.invalidate_dependents(fact)
-        # Each port of a Gateway (a key of `fronts`) is allocated a port on the nodes' proxies. Free the
-        # allocations that are no longer needed, and then retry the Gateways that have found no free port.
+        # Free the target ports that are no longer needed, and then retry the Gateways that have found no free
+        # port.
         gateway_ports = plan.fronts.keys() if plan else ()
         has_freed_ports = self._ports.keep_only(ref, gateway_ports)
         if has_freed_ports:
@@ -262,7 +249,6 @@ class Planner:
         # The route's Gateways may have changed, and so may the conflicts among these policies.
         for policy in plan.tls_policies:
             self._enqueue_status(policy)
-        # The route provides an `attachment_fact` for each listener that has accepted it.
         return [*plan.attachments, *map(_policy_user_fact, plan.tls_policies)]
 
 

@@ -1,16 +1,4 @@
-"""Computes the part of a Gateway's status that depends on the nodes: its addresses and Programmed conditions.
-
-`gateways/status_writer.py` passes in the Gateway's plan (what should be served) and the observed state.
-
-In Orchestra, nodes run an HTTP proxy that serves Ingresses and Gateways. A "front" is a port on which these
-proxies listen. A listener's port, such as 80, has up to two fronts, in two dictionaries keyed by that port:
-
-- `plan.fronts`: the Gateway's own front. Clients connect to port 80 of the Gateway's Service, which forwards
-  to a port of the proxies that is allocated to this Gateway alone.
-- `plan.node_fronts`: a "node front". Clients connect to port 80 of a node's IP address, which Ingresses and
-  other Gateways use too. Gateways get node fronts only if the cluster has no pool of addresses to assign to
-  LoadBalancer Services.
-"""
+"""Computes the part of a Gateway's status that depends on the nodes: addresses and Programmed conditions."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -34,7 +22,7 @@ _SERVED: Final = ConditionValue(True, "Programmed", "The listener is served")
 class ObservedGateway(NamedTuple):
     """The observed state from which a Gateway's status is computed."""
 
-    # Which nodes serve each of its fronts (`nodes`), or why none does (`why_unserved`), by the front's name.
+    # By the front's name.
     front_statuses: Mapping[str, "FrontStatus"]
     # Its Service, or why it has none.
     service: core.Service | str
@@ -72,7 +60,6 @@ def programmed_status(plan: GatewayPlan, observed: ObservedGateway) -> Programme
             [], ConditionValue(False, "Invalid", plan.accepted.message), listeners, resolved_refs
         )
     addresses = [*_node_addresses(plan, observed), *_service_addresses(plan, observed)]
-    # `requested_addresses` has the values of the Gateway's spec.addresses.
     unusable = [each for each in plan.requested_addresses if each not in addresses]
     notes = _unserved_notes(listeners)
     if (failure := _listeners_failure(own_listeners, listeners, observed.now)) is not None:
@@ -86,7 +73,6 @@ def programmed_status(plan: GatewayPlan, observed: ObservedGateway) -> Programme
     elif not addresses:
         programmed = ConditionValue(False, "AddressNotAssigned", _why_no_address(observed.service))
     else:
-        # `why_not_on_node_fronts` says why a port of the Gateway has got no node front, or is "".
         notes += filter(
             None, (plan.why_not_on_node_fronts, _node_front_remark(plan, observed), _udp_remark(observed))
         )
@@ -96,7 +82,6 @@ def programmed_status(plan: GatewayPlan, observed: ObservedGateway) -> Programme
     shown = [each for each in addresses if each in plan.requested_addresses or not plan.requested_addresses][
         :_ADDRESSES_MAX
     ]
-    # `ip_problem` returns a message if the text is not an IP address.
     typed = [{"type": "Hostname" if ip_problem(each) else "IPAddress", "value": each} for each in shown]
     return ProgrammedStatus(typed, programmed, listeners, resolved_refs)
 
@@ -180,7 +165,6 @@ def _listener_programmed(plan: GatewayPlan, listener: Listener, observed: Observ
         if isinstance(observed.service, str):
             return ConditionValue(False, "Pending", _why_no_address(observed.service))
         return _SERVED
-    # If an HTTPS listener has no usable certificate, `certificate_error` is the condition to report for it.
     if listener.certificate_error:
         return listener.certificate_error
     if why := _why_certificate_invalid(listener, observed.now):
@@ -188,7 +172,6 @@ def _listener_programmed(plan: GatewayPlan, listener: Listener, observed: Observ
     for name in (each.certificate.name for each in listener.certificates):
         if why := observed.refusal_reason(name):
             return ConditionValue(False, "Invalid", f"The proxy has refused the certificate {name}: {why}")
-    # `listener.fronts` has the names of the fronts that serve the listener's routes.
     serving = [observed.front_statuses[front] for front in listener.fronts]
     if not any(each.nodes for each in serving):
         return ConditionValue(
@@ -212,8 +195,7 @@ def _node_addresses(plan: GatewayPlan, observed: ObservedGateway) -> list[str]:
 
 def _proxy_addresses(plan: GatewayPlan, observed: ObservedGateway) -> list[str]:
     """Returns the addresses of the nodes whose proxies serve all node fronts of a Gateway."""
-    # A node that has to listen on another port, such as 8080 in place of 80, does not count. `node.port` is
-    # its actual port, and `public_addresses` are its ExternalIPs, or else its InternalIPs.
+    # A node that has to listen on another port, such as 8080 in place of 80, does not count.
     nodes_of_first_port, *nodes_of_other_ports = (
         [node.public_addresses for node in observed.front_statuses[front.name].nodes if node.port == port]
         for port, front in plan.node_fronts.items()

@@ -1,15 +1,4 @@
-"""Computes the plan of a route, such as an HTTPRoute: its listeners, its conditions and its rules.
-
-A "plan" is everything that is computed for one Gateway API object: how to serve it, and its status.
-`planner.py` calls `plan_route`, which does no I/O. A plan reads other objects through `PlanInputs`, which
-records each lookup, so that the plan is computed again when those objects change.
-
-Orchestra serves Gateways itself, with an HTTP proxy on the nodes. The control plane collects all routing
-rules for these proxies in the "route table". The table is keyed by host name and "front". A front is a port
-on which the proxies listen, either at every node's address or at one Gateway's own address.
-
-GROUP is the API group of the Gateway API.
-"""
+"""Computes the plan of a route, such as an HTTPRoute: its listeners, its conditions and its rules."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -64,7 +53,7 @@ class RoutePlan:
     # The Gateways whose listeners have accepted it, and the BackendTLSPolicies that name one of its Services.
     gateways: set[ResourceRef] = field(default_factory=set)
     tls_policies: Sequence[ResourceRef] = ()
-    # For each listener that has accepted the route, the tuple that `attachment_fact` returns.
+    # An `attachment_fact` for each listener that has accepted the route.
     attachments: list[Fact] = field(default_factory=list)
     # Its entry for the route table, or None if the route is refused as a whole.
     table_entry: SourceRoutes | None = None
@@ -113,9 +102,9 @@ class _RuleVariants:
 
 
 def attachment_fact(owner: ResourceRef, listener: str) -> Fact:
-    """Returns a hashable tuple (a `Fact`) that means "attached to this listener of this object".
+    """Returns the fact that means "attached to this listener of this object".
 
-    A listener's `status.attachedRoutes` is the number of route plans whose `attachments` have this tuple.
+    A listener's `status.attachedRoutes` is the number of route plans whose `attachments` have this fact.
     """
     return "attached", owner, listener
 
@@ -163,8 +152,8 @@ def _parents(
         if spec.get("group", GROUP) != GROUP or kind not in (GATEWAY, LISTENER_SET):
             continue
         ref = ResourceRef(kind, spec.get("namespace") or route.ref.namespace, spec["name"])
-        # Record the parent in `dependencies`, an ordered set, even if it does not exist. The route is then
-        # planned again when the parent is created.
+        # Depend on the parent even if it does not exist, so that the route is planned again when it is
+        # created.
         inputs.dependencies[ref] = None
         gateway_ref = parent_of(listener_sets[ref]) if ref in listener_sets else ref
         if gateway_ref is not None:
@@ -216,7 +205,7 @@ def _attach(
         raise RouteTooLarge(
             f"With a copy for each port and hostname, its rules have more than {_BYTES_MAX} bytes"
         )
-    # `created` is the route's creationTimestamp. If two routes conflict in the table, the older one wins.
+    # If two routes conflict in the table, the older one wins.
     plan.table_entry = SourceRoutes(
         source=str(route.ref),
         created=route.created,
@@ -282,8 +271,6 @@ def _match_parent(
         return ConditionValue(False, "NotAllowedByListeners", message), []
     matching = []
     for listener in allowing:
-        # The intersection of `*.example.com` and `a.example.com` is `a.example.com`. It is None for names
-        # that do not overlap. The name "" matches every host.
         shared = (intersection(listener.hostname, name) for name in route.spec.get("hostnames") or ("",))
         if names := [name for name in shared if name is not None]:
             matching.append((listener, names))

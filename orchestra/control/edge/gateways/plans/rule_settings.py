@@ -1,8 +1,7 @@
 """Translates the `timeouts`, `retry` and `sessionPersistence` of a Gateway API route's rule for the proxies.
 
-`actions.py` calls these functions. The proxy cannot honor every detail of these fields. The rule is then
-served all the same, and the function returns a *remark*: a phrase for the route's status that says what
-differs.
+The proxy cannot honor every detail of these fields. The rule is then served all the same, and the function
+returns a *remark*: a phrase for the route's status that says what differs.
 """
 
 import hashlib

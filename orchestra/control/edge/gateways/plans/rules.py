@@ -1,12 +1,7 @@
-"""Compiles the rules of an HTTPRoute or a GRPCRoute into rules for the nodes' proxies (`routes_v1.proto`).
+"""Compiles the rules of an HTTPRoute or a GRPCRoute into rules for the nodes' proxies.
 
-Each node runs an ingress proxy. The sibling module `routes.py` uses `RouteRules` to compute the proxies'
-rules and a route's status. Each match of a rule becomes one proxy rule, the protobuf message `routes.Rule`. A
-proxy rule without a redirect or backends answers 500. A pattern is a regular expression. This module compiles
-the matches, and `actions.py` the filters and the backends.
-
-A `ParsedResource` is the route, with its kind, namespace and name in `ref`, and its spec as a dict (`Json`).
-`PlanInputs` looks up the Services, ReferenceGrants and BackendTLSPolicies of the cluster.
+Each match of a rule becomes one proxy rule, a `routes.Rule`. A proxy rule without a redirect or backends
+answers 500.
 """
 
 import re
@@ -62,7 +57,7 @@ class RouteRules:
         self._actions = RouteActions(route, inputs, security)
         self._is_grpc = route.ref.kind == GRPC_ROUTE
         self._access_log = route.metadata.annotations.get(ACCESS_LOG_ANNOTATION, "").strip().lower()
-        # The total size of the route's patterns so far, in instructions of the regex library RE2.
+        # The total size of the route's patterns so far, in RE2 instructions.
         self._instructions = 0
         # Why a pattern of the rule that is being read is invalid, or "".
         self._pattern_error = ""
@@ -92,7 +87,6 @@ class RouteRules:
         # lead its requests to the same application.
         are_all_invalid = bool(rule_specs) and len(self.dropped) == len(rule_specs)
         self.are_all_dropped = are_all_invalid and not self._sign_in_error
-        # See the attributes of `RouteActions`.
         self.resolved = self._actions.resolved
         self.remarks = self._actions.remarks
 
@@ -130,7 +124,6 @@ class RouteRules:
             pattern was replaced by a wider one. A longer path pattern takes precedence over a shorter one,
             and the rule must rank by the length of the user's pattern, not by that of the replacement.
         """
-        # `source` names the route that the rule comes from, as KIND/NAMESPACE/NAME.
         action.source = str(self._ref)
         action.grpc = self._is_grpc
         if self._access_log in ("true", "false"):
@@ -198,7 +191,6 @@ class RouteRules:
     def _is_valid(self, pattern: str) -> bool:
         """Whether a pattern compiles. The rule's first error is stored in `_pattern_error`."""
         try:
-            # `spend` is called with the cost of compiling, and may abort the work by raising.
             compile_pattern(pattern, spend=self._count_instructions, only_validate=True)
         except PatternError as error:
             self._pattern_error = self._pattern_error or str(error)

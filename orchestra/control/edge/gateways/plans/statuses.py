@@ -1,10 +1,7 @@
-"""Builds the JSON statuses of the Gateway API's objects, for `gateways/status_writer.py`.
+"""Builds the JSON statuses of the Gateway API's objects.
 
-Each function takes the stored status (`before`) and the object's plan, which holds the conditions that the
-other modules of this package have computed from its spec. The result keeps the entries of other controllers,
-and the lastTransitionTime of unchanged conditions. `now` is an RFC 3339 time.
-
-A "proxy" is the HAProxy on a node, which serves the routes. CONTROLLER is Orchestra's controllerName.
+Each function takes the stored status (`before`) and the object's plan. The result keeps the entries of other
+controllers, and the lastTransitionTime of unchanged conditions. `now` is an RFC 3339 time.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -104,7 +101,6 @@ def _keep_order(before: Sequence[Json], after: list[Json]) -> list[Json]:
 
 
 def class_status(before: Json, plan: ClassPlan, now: str) -> Json:
-    """The status of a GatewayClass."""
     conditions = _conditions(before, {"Accepted": plan.accepted}, plan.generation, now)
     return {**before, "conditions": conditions, "supportedFeatures": [{"name": name} for name in FEATURES]}
 
@@ -112,11 +108,8 @@ def class_status(before: Json, plan: ClassPlan, now: str) -> Json:
 def gateway_status(
     before: Json, plan: GatewayPlan, programmed: ProgrammedStatus, attached: Callable[[str], int], now: str
 ) -> Json:
-    """The status of a Gateway. `attached(name)` returns the number of routes of the listener with that name.
-
-    The ProgrammedStatus has the parts of the status that depend on the nodes. Its fields are:
-    - `addresses` and `programmed`: the Gateway's addresses, and its condition Programmed.
-    - `listeners` and `resolved`: each listener's conditions Programmed and ResolvedRefs, by its name.
+    """The status of a Gateway. `attached(name)` returns the number of routes of the listener with that
+    name.
     """
     generation = plan.resource.metadata.generation
     own_listeners = plan.listeners_of(plan.resource.ref)
@@ -210,7 +203,6 @@ def _listener_statuses(
         statuses.append(
             {
                 "name": listener.name,
-                # `listener.kinds` are the kinds of routes that may attach, such as HTTPRoute.
                 "supportedKinds": [{"group": GROUP, "kind": kind} for kind in listener.kinds],
                 "attachedRoutes": attached(listener.name),
                 "conditions": _conditions(old.get(listener.name, {}), wanted, generation, now),
@@ -258,14 +250,12 @@ def route_status(
     stored = before.get("parents", [])
     parents = [each for each in stored if each["controllerName"] != CONTROLLER]
     if plan is not None:
-        # Each parentRef that names one of Orchestra's Gateways comes with its condition Accepted.
         for parent, accepted in plan.parents:
             condition = _amend_accepted(accepted, refusal, conflicts) if accepted.is_true else accepted
             if condition.is_true and plan.remarks:
                 condition = condition._replace(
                     message=f"{condition.message}. In {'; in '.join(plan.remarks)}"
                 )
-            # `plan.dropped` describes the route's invalid rules, which are left out.
             dropped = ConditionValue(True, "UnsupportedValue", f"Dropped Rule {'; '.join(plan.dropped)}")
             wanted = {
                 "Accepted": condition,

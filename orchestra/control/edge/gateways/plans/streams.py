@@ -1,4 +1,4 @@
-"""Compiles the backends of a TLSRoute, a TCPRoute or a UDPRoute. `routes.py` calls this module.
+"""Compiles the backends of a TLSRoute, a TCPRoute or a UDPRoute.
 
 These routes forward a "stream": a whole TCP connection, or a flow of UDP datagrams. They have no matches and
 no filters. The nodes' proxies forward the connections, and `udp.py` explains what happens to datagrams.

@@ -1,13 +1,6 @@
 """Turns the plan of a Gateway into entries for the route table: its ports, host names and certificates.
 
-`planner.py` puts these entries into the table, from which the nodes' proxies are configured. They have no
-routing rules, which come from the routes. No I/O is done here. `gateways.py` defines "front" and "node
-front".
-
-The table keeps routing rules and a certificate for each "host": a pair of a front and a host name
-(`HostKey`). A `HostPart` is what one object contributes to a host. With `one_label`, a wildcard matches
-exactly one DNS label, as in a certificate. With `ends_search`, a request for "a.b.c" that matches no rule of
-its host is not tried against the rules of "*.b.c".
+These entries have no routing rules, which come from the routes.
 """
 
 from collections.abc import Iterable, Iterator
@@ -66,7 +59,6 @@ def _hosts_and_certificates(
     hosts: dict[HostKey, HostPart] = {}
     certificates = {}
     for listener in listeners:
-        # The certificates to serve. The attribute `certificate` of each is the message that the proxies get.
         served = listener.certificates if listener.fronts else ()
         certificates.update({each.certificate.name: each.certificate for each in served})
         # If a less specific listener covers this one, requests must not fall through to its routes.
@@ -111,7 +103,6 @@ def _additional_certificate_names(plan: GatewayPlan, listener: Listener) -> Iter
     return [
         (name, certificate)
         for name, certificate in islice(named, _ADDITIONAL_NAMES_MAX)
-        # `dns_subdomain` returns the errors of a name.
         if not dns_subdomain(name.removeprefix("*."))
         and not first.covers(name)
         and plan.is_most_specific(listener, name)

@@ -1,9 +1,7 @@
 """Allocates target ports: for each port of a Gateway, the port on the nodes to which its Service forwards.
 
-The nodes' HTTP proxies listen on these ports, so that several Gateways can each have, say, port 80. The
-code that computes the desired state of each Gateway (the planner, in `gateways.py`) allocates them. They are
-stored only as the `targetPort`s of the Services. A control plane server that takes over the controllers reads
-them from the Services and passes them to `adopt`. A `ResourceRef` is an object's kind, namespace and name.
+The proxies listen on these ports, so that several Gateways can each have, say, port 80. They are stored only
+as the `targetPort`s of the Services. A new leader reads them from there and passes them to `adopt`.
 """
 
 from collections.abc import Collection
@@ -14,17 +12,14 @@ from orchestra.control.edge.gateways.plans.inputs import Fact, ResourceRef
 
 # The range lies above the NodePorts and Linux's ephemeral ports.
 TARGET_PORTS: Final = range(61_000, 65_536)
-# The planner recomputes a Gateway's desired state when one of its inputs changes. A `Fact` is an input's key.
-# A Gateway that got no target port depends on this key. The planner marks the key as changed whenever a port
-# is freed, so that the Gateway gets another try.
+# A Gateway that got no target port depends on this fact, which changes whenever a port is freed.
 FREE_PORT_FACT: Final[Fact] = ("free target port",)
 
 
 class TargetPorts:
-    """The allocator.
+    """The search for a free port starts at a hash of the Gateway and its port.
 
-    The search for a free port starts at a hash of the Gateway and its port. So a port that was just freed is
-    unlikely to go to another Gateway.
+    So a port that was just freed is unlikely to go to another Gateway.
     """
 
     def __init__(self, ports: range = TARGET_PORTS) -> None:

@@ -1,9 +1,5 @@
 """BackendTLSPolicies: they make the proxy connect to a Service with TLS, and verify its certificate.
 
-`planner.py` computes a plan for each policy with `plan_tls_policy`. When it plans a route, a
-`BackendSecurity` applies these plans to the route's backends. No I/O is done here: other objects are looked
-up through `PlanInputs`, which records each lookup as a dependency (a `Fact`).
-
 Of the policies for one port of a Service, one with the port's `sectionName` wins over one for the whole
 Service, and otherwise the oldest wins.
 """
@@ -35,8 +31,6 @@ class PolicyTarget(NamedTuple):
 
 
 class TlsPolicyPlan(NamedTuple):
-    """The plan of a BackendTLSPolicy."""
-
     resource: ParsedResource
     targets: list[PolicyTarget]
     # The settings for the proxies, or None if the policy is invalid. Its backends then get no requests.
@@ -60,7 +54,6 @@ def _service_fact(namespace: str, service: str) -> Fact:
 
 
 def plan_tls_policy(policy: ParsedResource, inputs: PlanInputs) -> TlsPolicyPlan:
-    """Plans a BackendTLSPolicy."""
     targets = [
         PolicyTarget(each["name"], each.get("sectionName", ""))
         for each in policy.spec["targetRefs"]

@@ -1,8 +1,8 @@
-"""Decides which UDPRoute serves each UDP port of a Gateway. `planner.py` calls this module.
+"""Decides which UDPRoute serves each UDP port of a Gateway.
 
 HAProxy cannot forward UDP, so UDPRoutes are not in the route table. Instead, the Gateway's Service gets
-EndpointSlices that lead straight to the pods of the route's backends (see `edge/udp_endpoints.py`), and the
-nodes forward the datagrams as for any other Service. Of several routes on one port, the oldest is served.
+EndpointSlices that lead straight to the pods of the route's backends, and the nodes forward the datagrams as
+for any other Service. Of several routes on one port, the oldest is served.
 """
 
 from collections.abc import Collection, Sequence
@@ -17,8 +17,6 @@ UdpPort = tuple[ResourceRef, int]
 
 
 class UdpRoute(NamedTuple):
-    """The ports and backends of a UDPRoute."""
-
     # Its creationTimestamp, in seconds.
     created: int
     ports: Sequence[UdpPort]

@@ -1,9 +1,9 @@
 """Keeps a new CustomResourceDefinition (CRD) from damaging the existing objects of a bundled kind.
 
 The masters serve the Gateway API and VolumeSnapshots from definitions that come with Orchestra, until a user
-creates a CRD of the same name (see `store/objects/bundled`). Some Helm charts contain such CRDs, often of an
-older release. On Kubernetes, Helm would skip them because the CRDs exist. Here it creates them, so this
-admission plugin checks that they fit the stored objects.
+creates a CRD of the same name. Some Helm charts contain such CRDs, often of an older release. On Kubernetes,
+Helm would skip them because the CRDs exist. Here it creates them, so this admission plugin checks that they
+fit the stored objects.
 """
 
 from collections.abc import Awaitable, Callable, Iterable

@@ -1,9 +1,9 @@
 """An admission plugin that limits how many CRDs, webhooks, admission policies and routes a cluster has.
 
-The routes are the paths of Ingresses, and the Gateway API's HTTPRoutes and similar kinds. Every control plane
-server holds all these objects in memory, and many requests have to consult them. The limits are far above
-the needs of large installations. A write that does not increase the count always passes, so objects that
-predate a limit can be updated and deleted. Concurrent writes may together exceed a limit slightly.
+The routes are the paths of Ingresses, and the Gateway API's HTTPRoutes and similar kinds. Every master holds
+all these objects in memory, and many requests have to consult them. The limits are far above the needs of
+large installations. A write that does not increase the count always passes, so objects that predate a limit
+can be updated and deleted. Concurrent writes may together exceed a limit slightly.
 """
 
 from collections.abc import Callable, Mapping
@@ -43,7 +43,7 @@ def _count_paths(ingress: "networking.Ingress") -> int:
     return max(1, sum(len(rule.ingressRuleValue.http.paths) for rule in ingress.spec.rules))
 
 
-# By `Kind.resource`, the plural name with the API group, such as `ingresses.networking.k8s.io`.
+# By `Kind.resource`.
 LIMITS: Final[Mapping[str, ClusterLimit]] = {
     kinds.CUSTOM_RESOURCE_DEFINITION.resource: ClusterLimit(5_000, "CustomResourceDefinitions"),
     kinds.MUTATING_WEBHOOK_CONFIGURATION.resource: ClusterLimit(500, "mutating webhooks", _count_webhooks),
@@ -63,10 +63,7 @@ LIMITS: Final[Mapping[str, ClusterLimit]] = {
 
 
 class ClusterLimits(Plugin):
-    """Refuses an API request that takes the cluster over one of LIMITS.
-
-    `store` is a client of the cluster's key-value store, which is like etcd. This plugin only reads from it.
-    """
+    """Refuses an API request that takes the cluster over one of LIMITS."""
 
     def __init__(self, store: GuardedStore, decoder: ObjectDecoder) -> None:
         self._store = store
@@ -76,7 +73,6 @@ class ClusterLimits(Plugin):
         self._counted: dict[Kind, tuple[int, dict[bytes, int]]] = {}
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
-        """Whether `admit` has to be called for such requests."""
         limit = LIMITS.get(kind.resource)
         if limit is None or subresource:
             return False
@@ -114,8 +110,6 @@ class ClusterLimits(Plugin):
         changed = await self._store.range(_range_of(kind, after=revision))
         counts = dict(known)
         for kv in changed.kvs:
-            # Decoding many objects would block the event loop, so let other tasks run now and then.
-            # `for_response` charges the time to the event loop's budget for responses to API calls.
             await yield_if_due(for_response=True)
             try:
                 counts[kv.key] = count(self._decoder.decode(kind, kv))
@@ -134,7 +128,6 @@ def _range_of(kind: Kind, *, count_only: bool = False, after: int = 0, revision:
 
     The `count` in its result is still the number of all objects.
     """
-    # All objects of a kind have this prefix in the key-value store.
     prefix = kind.prefix.encode()
     first = after + 1 if after else 0
     return Range(prefix, prefix_end(prefix), revision=revision, count_only=count_only, min_mod_revision=first)

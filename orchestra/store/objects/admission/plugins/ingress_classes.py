@@ -1,11 +1,7 @@
 """Admission plugins that depend on which IngressClasses exist.
 
-Orchestra has a built-in Ingress controller, whose IngressClass is OWN_CLASS. It also serves the classes
-"nginx" and "traefik" while those controllers are not installed.
-
-A plugin runs for its `kinds` and `operations` (by default only CREATE): `mutate` before validation, and
-`admit` after it. A `LookupPlugin` reads other objects through `_lookups`. In a `Request`, `obj` is the object
-being written, and `old` is the stored one, or None for a create.
+Besides its OWN_CLASS, Orchestra serves the classes "nginx" and "traefik" while those controllers are not
+installed.
 """
 
 from typing import TYPE_CHECKING, Final

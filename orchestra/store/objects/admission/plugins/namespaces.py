@@ -1,8 +1,4 @@
-"""Admission plugins that depend on an object's namespace: Kubernetes' NamespaceLifecycle and PodSecurity.
-
-For each write that a plugin `wants`, the API server calls its `mutate` before validation, and `admit` after
-it (see `../contract.py`). Both may reject the write. A `LookupPlugin` reads objects through `self._lookups`.
-"""
+"""Admission plugins that depend on an object's namespace: Kubernetes' NamespaceLifecycle and PodSecurity."""
 
 from functools import partial
 
@@ -63,8 +59,7 @@ class PodSecurity(LookupPlugin[core.Pod]):
         if request.old is not None and _security_relevant_parts(pod) == _security_relevant_parts(request.old):
             return
         is_mirror_pod = bool(mirrored_hash(pod))
-        # AUTHOR has the identity that makes this write. It `is_exempt` for some of the control plane's own
-        # writes, such as that of the mirror pod of Orchestra's ingress proxy.
+        # Some of the control plane's own writes are exempt, such as that of the proxy's mirror pod.
         if is_mirror_pod and AUTHOR.get().is_exempt:
             # A static pod runs whether or not its mirror pod is admitted. A rejection would only hide it from
             # users.
@@ -72,11 +67,10 @@ class PodSecurity(LookupPlugin[core.Pod]):
         namespace = await self._lookups.get(request, NAMESPACE, request.namespace)
         level = PRIVILEGED if namespace is None else level_of(namespace.metadata.labels, mode="enforce")
         if level != PRIVILEGED:
-            # `run_pure_step` runs the check in a thread if the pod is large.
             if violated := await request.run_pure_step(partial(violations, pod, level)):
                 raise request.forbidden(f"violates {violated}")
-            # Unlike in Kubernetes, a container may have no image, and then runs on the node's file system.
-            # This annotation tells the node to hide most of that file system, except programs and libraries.
+            # A container without an image runs on the node's file system. This annotation tells the node to
+            # hide most of that file system, except programs and libraries.
             pod.metadata.annotations[CONFINED] = level
 
 

@@ -2,13 +2,6 @@
 
 Orchestra records the cluster's address ranges in the ServiceCIDR named `kubernetes`: those for Services in
 its spec, and those for pods in an annotation.
-
-A plugin runs for its `kinds` and `operations` (by default only CREATE): `mutate` before validation, and
-`admit` after it. A `LookupPlugin` reads other objects through `_lookups`.
-
-In a `Request`, `obj` is the object being written and `old` the stored one, or None for a create. `existing`
-is `old`, asserted not to be None. `reservations` are the node ports and cluster IPs that the write acquires
-or releases.
 """
 
 from dataclasses import replace
@@ -56,7 +49,6 @@ class ServiceAllocation(Plugin["core.Service"]):
 
     kinds = (SERVICE,)
     operations = (CREATE, UPDATE, DELETE)
-    # None means that the plugin sees the writes to the Service itself and to every subresource.
     subresources = None
 
     def __init__(self, ports: NodePortAllocator, addresses: ClusterIpAllocator) -> None:
@@ -66,17 +58,13 @@ class ServiceAllocation(Plugin["core.Service"]):
     async def admit(self, request: "Request[core.Service]") -> None:
         new = request.obj
         old = request.old
-        # `removes` means that the object leaves the store. A delete may only mark it as terminating, and an
-        # update removes it if it drops the last finalizer.
         if request.removes:
             old = request.existing
             request.reservations += ReservationSet(
                 released=release_node_ports(old) + await self._addresses.release(old, addresses_of(old))
             )
         elif request.operation is not DELETE and not request.subresource:
-            # `plan` returns reservations, which are committed in the same transaction as the Service.
-            # With `strict`, a cluster IP outside the Service ranges is refused, as in Kubernetes. It is true
-            # for a Service written through the REST API, but not through Orchestra's own gRPC API.
+            # With `strict`, a cluster IP outside the Service ranges is refused, as in Kubernetes.
             ports = await self._ports.plan(new, old)
             addresses = await self._addresses.plan(new, old, strict=request.write_options.strict)
             request.reservations += ports + addresses

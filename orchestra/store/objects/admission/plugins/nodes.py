@@ -16,13 +16,11 @@ if TYPE_CHECKING:
 class NewNodeTaint(Plugin["core.Node"]):
     """Taints a Node that is created through the API as not ready, so that it gets no pods yet.
 
-    It corresponds to Kubernetes' TaintNodesByCondition. The taint is removed when the node agent (Orchestra's
-    kubelet) connects to the control plane. If an agent connects and has no Node yet, the control plane
-    creates the Node itself, without this taint.
+    It corresponds to Kubernetes' TaintNodesByCondition. The taint is removed when the agent connects. If an
+    agent connects and has no Node yet, the control plane creates the Node itself, without this taint.
     """
 
     kinds = (NODE,)
-    # The plugin applies only to API requests, and not to Orchestra's own writes.
     needs_caller = True
 
     async def mutate(self, request: "Request[core.Node]") -> None:

@@ -1,13 +1,7 @@
 """Admission plugins for pods: default tolerations, ServiceAccounts, PriorityClasses and RuntimeClasses.
 
-They correspond to Kubernetes' DefaultTolerationSeconds, ServiceAccount, Priority and RuntimeClass. The
-plugins look up the related objects through `self._lookups`, a cache of the store; the rules themselves are in
-`orchestra.objects.pods`. A plugin's `mutate` runs before validation, and `admit` after it. `mutate_again`
-runs after a mutating webhook has patched the object.
-
-A write through the REST API is "strict", and gets exactly Kubernetes' behaviour. Writes by controllers and
-through Orchestra's own gRPC API are not strict: for backward compatibility, any that Orchestra 0.4.0 accepted
-must succeed. `request.refuse_if_strict` fails a strict write, and lets any other continue with a warning.
+They correspond to Kubernetes' DefaultTolerationSeconds, ServiceAccount, Priority and RuntimeClass. The rules
+themselves are in `orchestra.objects.pods`.
 """
 
 from collections.abc import Callable
@@ -58,7 +52,7 @@ class PodServiceAccount(LookupPlugin["core.Pod"]):
 
     async def mutate(self, request: "Request[core.Pod]") -> None:
         if request.old is None:
-            # A mirror pod gets no ServiceAccount. `mirrored_hash` reads kubernetes.io/config.mirror.
+            # A mirror pod gets no ServiceAccount.
             is_mirror_pod = bool(mirrored_hash(request.obj))
             if not is_mirror_pod:
                 await self._set_account(request)
@@ -78,7 +72,6 @@ class PodServiceAccount(LookupPlugin["core.Pod"]):
             )
         if wants_token(spec, account):
             mount_token = partial(token_volume.mount, spec, token_volume.PREFIX + self._suffix())
-            # This calls `mount_token`, in a thread if the pod is large.
             await request.run_pure_step(mount_token)
         if account is not None and account.imagePullSecrets and not spec.imagePullSecrets:
             spec.imagePullSecrets.extend(each for each in account.imagePullSecrets if each.name)
@@ -90,12 +83,10 @@ def _keep_account(request: "Request[core.Pod]") -> None:
     A client can then update a pod with the manifest from which it was created, as in Orchestra 0.4.0.
     """
     spec = request.obj.spec
-    # `existing` is `request.old`, asserted not to be None.
     old = request.existing.spec
     if not spec.serviceAccountName and old.serviceAccountName == DEFAULT:
         spec.serviceAccountName = spec.serviceAccount = DEFAULT
     if token_volume.find_token_volume(spec) is None:
-        # The name is "" unless the old pod has the token volume exactly as admission added it.
         volume_name = token_volume.removable_volume_name(old)
         if volume_name:
             token_volume.mount(spec, volume_name)
@@ -118,11 +109,7 @@ class PodPriority(LookupPlugin["core.Pod"]):
             )
         else:
             global_defaults = await self._lookups.get_all(request, PRIORITY_CLASS, only=_IS_DEFAULT)
-            # If there are several, this picks the one with the lowest value.
             found = priorities.default_of(global_defaults)
-        # This sets the pod's priority and preemption policy. It raises Forbidden if the named class does not
-        # exist, or the pod contradicts its class. It returns an error message only if a pod without a class
-        # sets a preemption policy other than the default, which Kubernetes would refuse.
         if why := priorities.admit(request.obj, found):
             request.refuse_if_strict(why)
 
@@ -146,25 +133,17 @@ class PriorityClassRules(LookupPlugin["scheduling.PriorityClass"]):
 
 
 class PodRuntimeClass(LookupPlugin["core.Pod"]):
-    """Gives a new pod the overhead, the node selector and the tolerations of its RuntimeClass.
-
-    It runs only for CREATE, which is the default of `operations`.
-    """
+    """Gives a new pod the overhead, the node selector and the tolerations of its RuntimeClass."""
 
     kinds = (POD,)
 
     async def mutate(self, request: "Request[core.Pod]") -> None:
         pod = request.obj
-        # A pod needs this plugin if it names a RuntimeClass, or sets an overhead.
         if runtime_classes.needs_admission(pod):
             name = pod.spec.runtimeClassName
             found = await self._lookups.get(request, RUNTIME_CLASS, name) if name else None
-            # This changes the pod in place. It raises Forbidden if the class does not exist, contradicts the
-            # pod, or asks for a sandboxed runtime such as gVisor or Kata, which Orchestra's nodes lack.
             runtime_classes.admit(pod, found)
             if found is not None:
-                # With any other handler that the nodes lack, the pod runs on Orchestra's built-in runtime,
-                # and the client gets a warning.
                 warning = runtime_classes.handler_warning(found.handler)
                 if warning:
                     request.write_options.warn(f"spec.runtimeClassName: {warning}")

@@ -1,8 +1,8 @@
 """Enforces the LimitRanges and ResourceQuotas of a namespace.
 
-`LimitRanger` is an ordinary admission plugin. `Quotas` is called by `writes/commit.py`: the transaction that
-stores an object also adds its usage to each quota's status (a "reservation"), and fails if a quota has
-changed since it was read.
+`LimitRanger` is an ordinary admission plugin. `Quotas` is part of the commit: the transaction that stores an
+object also adds its usage to each quota's status (a "reservation"), and fails if a quota has changed since it
+was read.
 
 A write first assumes that its namespace has no quota, and its transaction checks that. Only after that check
 has failed are the namespace's quotas read. So writes in a namespace without quotas need no extra read.
@@ -42,12 +42,7 @@ _VIOLATIONS_SHOWN: Final = 100
 
 
 class LimitRanger(LookupPlugin[ObjectWithSpec]):
-    """Applies a LimitRange's defaults to new pods, and enforces its limits on pods and volume claims.
-
-    The base class provides `_lookups`, a cache through which a plugin reads other objects.
-    `run_pure_for_kind` calls a pure function, in a thread if its second argument is true. The kind only
-    selects the queue in which the call waits for a thread.
-    """
+    """Applies a LimitRange's defaults to new pods, and enforces its limits on pods and volume claims."""
 
     kinds = limit_ranges.LIMITED_KINDS
     operations = (CREATE, UPDATE)
@@ -107,7 +102,6 @@ def _needs_thread(request: Request[ObjectWithSpec], ranges: Sequence[core.LimitR
             f"its containers and the amounts of the namespace's LimitRanges make {count} pairs, and at most "
             f"{COMBINATIONS_MAX} are allowed: use fewer of either",
         )
-    # `is_large` means that the new or the old object has so many bytes that it needs a thread anyway.
     return count > _FEW_COMBINATIONS or request.is_large
 
 
@@ -134,9 +128,6 @@ class Quotas:
         kind = request.kind
         if request.operation is CREATE:
             return kind.namespaced and kind is not EVENT
-        # USAGE_FUNCTIONS has the kinds whose usage depends on their spec; other objects are only counted.
-        # `removes` means that the update deletes a terminating object, by dropping its last finalizer.
-        # `existing` is `request.old`, the object before the update, with a type that excludes None.
         return (
             request.subresource in _USAGE_SUBRESOURCES
             and kind in quotas.USAGE_FUNCTIONS
@@ -147,7 +138,7 @@ class Quotas:
     def expect_quota(self, namespace: str) -> None:
         """Notes that the namespace may have a quota, so that the next write in it reads its quotas.
 
-        `writes/commit.py` calls this when a transaction has failed because of a quota, and then retries.
+        It is called when a transaction has failed because of a quota, before the retry.
         """
         if namespace not in self._locks:
             if len(self._locks) >= QUOTA_NAMESPACES_MAX:
@@ -167,8 +158,6 @@ class Quotas:
         # A dry run has no transaction that would check the assumption that there is no quota.
         if namespace not in self._locks and not request.dry_run:
             return _no_quota_precondition(namespace)
-        # `current` lists the quotas. It also returns a precondition for the transaction, which fails if a
-        # quota of the namespace is created or changed after this read.
         found, no_new_quotas = await self._lister.current(Filter(RESOURCE_QUOTA, namespace))
         if not found:
             self._locks.pop(namespace, None)
@@ -179,8 +168,8 @@ class Quotas:
         kind = request.kind
         new = request.obj
         old = request.old
-        # A pod must specify each CPU and memory amount that the quota limits. `why_unspecified` returns an
-        # error message if it does not. That is tolerated in an update of a pod that already lacked an amount.
+        # A pod must specify each CPU and memory amount that the quota limits. An update of a pod that already
+        # lacked an amount is tolerated.
         if kind is POD and (old is None or not quotas.why_unspecified(quota, old)):
             _forbid(request, quotas.why_unspecified(quota, new))
         if _becomes_unlimited(request) and quotas.limits_size(quota, new):
@@ -200,7 +189,6 @@ class Quotas:
             used |= quotas.total(quota, kind, existing, now_ns)
             _forbid(request, quotas.why_exceeded(quota, used, growth))
         charged = quotas.with_usage(quota, used | {name: used[name] + growth[name] for name in growth})
-        # The reservation makes the write's transaction overwrite the stored quota with `charged`.
         return object_update_reservation(charged)
 
 

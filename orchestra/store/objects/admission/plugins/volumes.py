@@ -2,10 +2,6 @@
 
 They correspond to Kubernetes' DefaultStorageClass, StorageObjectInUseProtection and
 PersistentVolumeClaimResize.
-
-In a `Request`, `obj` is the object being written, and `existing` is the stored object that it replaces. A
-plugin's `mutate` may change the object, and its `admit` may refuse it. A plugin without `operations` sees
-only creates. A `LookupPlugin` also reads other objects, through the cache `_lookups`.
 """
 
 from typing import TYPE_CHECKING
@@ -31,7 +27,6 @@ from orchestra.store.objects.admission.lookups import LookupPlugin
 if TYPE_CHECKING:
     from orchestra.pb import storage
 
-# The finalizer for each kind.
 _PROTECTIONS: dict[Kind, str] = {
     PERSISTENT_VOLUME_CLAIM: CLAIM_PROTECTION,
     PERSISTENT_VOLUME: VOLUME_PROTECTION,
@@ -46,8 +41,7 @@ class DefaultStorageClass(LookupPlugin["storage.PersistentVolumeClaim"]):
 
     async def mutate(self, request: "Request[storage.PersistentVolumeClaim]") -> None:
         claim = request.obj
-        # `lacks_class` is false if the claim names a class, even "". Unlike in Kubernetes, a claim that sets
-        # `volumeName` gets no default class either.
+        # Unlike in Kubernetes, a claim that sets `volumeName` gets no default class.
         if lacks_class(claim):
             name = default_class(await self._lookups.get_all(request, STORAGE_CLASS))
             if name:
@@ -58,7 +52,6 @@ class StorageProtection(Plugin):
     """Adds the finalizer that prevents the deletion of an object while it is in use."""
 
     kinds = tuple(_PROTECTIONS)
-    # Run only for requests from API clients, and not for objects that the control plane itself creates.
     needs_caller = True
 
     async def mutate(self, request: Request) -> None:
@@ -80,8 +73,6 @@ class ClaimResize(LookupPlugin["storage.PersistentVolumeClaim"]):
         if storage_bytes(claim.spec.resources.requests) <= current_bytes:
             return
         if old.status.phase != "Bound":
-            # This raises Forbidden if the write came through the Kubernetes REST API. A client of Orchestra's
-            # own gRPC API only gets a warning, to stay compatible with Orchestra 0.4.0, which allowed this.
             request.refuse_if_strict("Only bound persistent volume claims can be expanded")
         name = storage_class_name_of(claim)
         storage_class = await self._lookups.get(request, STORAGE_CLASS, name) if name else None

@@ -1,10 +1,4 @@
-"""Pairs each ValidatingAdmissionPolicy with its bindings, and matches both against requests.
-
-`reviewer.py` calls `bound_policies` again after the stored policies or bindings have changed. A kind may be
-served in several API groups and versions, such as autoscaling/v1 and autoscaling/v2. Each of these is called
-a *form* of the kind, and is described by a `Resource`. `Attributes` describes a request under admission, and
-its `form` is the one that the client has used.
-"""
+"""Pairs each ValidatingAdmissionPolicy with its bindings, and matches both against requests."""
 
 from collections import defaultdict
 from collections.abc import Sequence
@@ -32,11 +26,11 @@ class DefinitionTracker(Protocol):
     """Tracks the kinds that CustomResourceDefinitions define. `DefinedKinds` implements it."""
 
     async def catch_up(self) -> None:
-        """Waits until this API server has loaded every CustomResourceDefinition that is stored so far."""
+        """Waits until this master has loaded every CustomResourceDefinition that is stored so far."""
 
 
 class ParameterSource(Protocol):
-    """Reads the objects that bindings name in `paramRef`. The API server's ObjectStore implements it."""
+    """Reads the objects that bindings name in `paramRef`. ObjectStore implements it."""
 
     @property
     def defined(self) -> DefinitionTracker:
@@ -61,7 +55,6 @@ class _ResourceMatcher:
             for rules in (match.resourceRules, match.excludeResourceRules)
         )
         self._is_equivalent = match.matchPolicy != "Exact"
-        # The namespaceSelector and the objectSelector.
         self.selectors = MatchSelectors(match)
 
     def matching_form(self, attributes: Attributes) -> Resource | None:

@@ -1,11 +1,5 @@
 """Evaluates the ValidatingAdmissionPolicies that match a request, and applies their bindings' actions.
 
-`reviewer.py` creates a `PolicyReview` for each request. Variables named `form` hold a `Resource`: a kind in
-one API version, such as HorizontalPodAutoscaler in autoscaling/v1. `form.stored` is the same kind in its
-storage version. `Attributes` describes the request, as in Kubernetes' admission. Its `kinds` are the kinds
-that the server knows, and its `annotate` adds an annotation to the request's audit event. A `BoundPolicy` is
-a policy with its bindings, and it `ignores_errors` if its failurePolicy is Ignore.
-
 Source: k8s.io/apiserver/pkg/admission/plugin/policy.
 """
 
@@ -49,7 +43,7 @@ class PolicyReview:
     """The evaluation of all policies for one request.
 
     The first denial refuses the request, but only in `finish`, so that later policies can still warn and
-    audit. `objects` is the API server's object storage, from which the policies' parameter objects are read.
+    audit.
     """
 
     def __init__(self, attributes: Attributes, objects: ParameterSource) -> None:
@@ -69,8 +63,7 @@ class PolicyReview:
         attributes = self._attributes
         param_kind = policy.spec.paramKind
         if param_kind.kind and attributes.kinds.named(param_kind.apiVersion, param_kind.kind) is None:
-            # An API server that has just started may not know the kind yet. Wait until `defined`, its tracker
-            # of custom kinds, has loaded all existing CustomResourceDefinitions.
+            # A master that has just started may not know the kind yet.
             await self._objects.defined.catch_up()
         params_form = attributes.kinds.named(param_kind.apiVersion, param_kind.kind)
         if policy.spec.HasField("paramKind") and params_form is None:
@@ -82,12 +75,8 @@ class PolicyReview:
             return
         # For each key of the policy's auditAnnotations, the ordered set of its values.
         annotations: defaultdict[str, dict[str, None]] = defaultdict(dict)
-        # `_expressions.run` passes this an `Evaluation`, which runs CEL with the request's variables. The
-        # verdict has the failed validations and the audit annotations.
         evaluate = partial(Evaluation.verdict, spec=policy.spec)
         for binding in policy.bindings:
-            # Both the rules and the label selectors of the binding's matchResources have to match.
-            # `matching_form` returns None if the rules do not.
             if not (
                 binding.match.matching_form(attributes) and await binding.match.selectors.matches(attributes)
             ):
@@ -97,10 +86,8 @@ class PolicyReview:
             except _Misconfigured as error:
                 self._fail(policy, binding, f"failed to configure binding: {error}")
                 continue
-            # `policy_texts` collects the texts of the CEL expressions. They are compiled at their first use.
             policy.programs = policy.programs or await compile_programs(policy_texts(policy.spec))
             for each in parameters:
-                # The CEL variable `params` is the object as the REST API would serve it in JSON.
                 params = None if params_form is None or each is None else document_of(params_form, each)
                 verdict = await self._expressions.run(policy.programs, form, params, evaluate)
                 self._record_failures(policy, binding, verdict)
@@ -158,7 +145,6 @@ class PolicyReview:
         """Records the failed validations of one evaluation, according to the binding's validationActions."""
         actions = binding.spec.validationActions
         for failure in verdict.failures:
-            # `is_error` means that the expression could not be evaluated, as opposed to being false.
             if failure.is_error and policy.ignores_errors:
                 continue
             if "Deny" in actions:

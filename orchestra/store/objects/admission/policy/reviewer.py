@@ -1,15 +1,7 @@
 """The two steps of a write that involve CEL: enforcing admission policies, and compiling new expressions.
 
-`ObjectStore` runs both. A `Reviewer` is an admission step that objects in the cluster configure, and a
-`Plugin` is a built-in one. Both steps import the CEL modules in a thread when they first need them, so that a
-cluster that does not use CEL never loads them.
-
-`Attributes` describes one request, as in Kubernetes' admission. Its `snapshot` is a cached copy of the
-cluster's webhook configurations, admission policies and bindings. `snapshot.memoized(bound_policies)` returns
-the policies that have a binding, and computes them only once for each snapshot.
-
-`policy.match.matching_form` returns the resource under which a policy's rules match a request, or None. With
-`matchPolicy: Equivalent`, that resource may be in another API group or version than the client has used.
+Both import the CEL modules in a thread when they first need them, so that a cluster that does not use CEL
+never loads them.
 """
 
 from contextlib import suppress
@@ -52,10 +44,8 @@ class PolicyReviewer(Reviewer):
         review = PolicyReview(attributes, self._objects)
         for policy in attributes.snapshot.memoized(bound_policies):
             matched_resource = policy.match.matching_form(attributes)
-            # `selectors` has the policy's namespaceSelector and objectSelector.
             if matched_resource and await policy.match.selectors.matches(attributes):
                 await review.apply(policy, matched_resource)
-        # Reports the warnings, and raises the first denial.
         review.finish()
 
 
@@ -77,5 +67,4 @@ class CompiledExpressions(Plugin[Any]):
 
             # If the expressions exceed the compiler's limits, the validation reports that to the user.
             with suppress(ExpressionsTooLarge):
-                # Calls with the same `queue_name` run one at a time.
                 await compute_in_thread(partial(compile_all, obj), queue_name="compiling")

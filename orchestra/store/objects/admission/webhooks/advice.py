@@ -1,7 +1,5 @@
-"""Builds the explanation and the advice for a user when an admission or conversion webhook cannot be called.
-
-The error of a blocked write and the diagnostic command `orchestra doctor` both use these texts. The module
-does no I/O. A `Hook` is one webhook of a ValidatingWebhookConfiguration or MutatingWebhookConfiguration.
+"""Builds the explanation and the advice for a user when an admission or conversion webhook cannot be
+called.
 """
 
 import json
@@ -29,9 +27,7 @@ def describe_cause(client_config: "WebhookClientConfig", why: FailureCause) -> s
     return {
         FailureCause.NO_SERVICE: f"{server} does not exist, or has no port {service.port}",
         FailureCause.NO_ENDPOINTS: f"{server} has no ready pod",
-        # Orchestra can scale an idle workload to zero.
         FailureCause.ASLEEP: f"the pods of {server} are scaled to zero",
-        # A node is connected if its agent (Orchestra's kubelet) has a connection to the control plane.
         FailureCause.NO_AGENT: f"the pods of {server} are on nodes that are not connected",
         FailureCause.REFUSED: f"{server} cannot be reached",
         FailureCause.CERTIFICATE: f"{server} has no valid certificate that verifies against the caBundle",
@@ -55,7 +51,6 @@ def fix_advice(client_config: "WebhookClientConfig", why: FailureCause) -> str:
 
 def bypass_advice(hook: Hook, why: FailureCause) -> str:
     """Returns a clause with the commands that let writes bypass a failing webhook."""
-    # The kind and the name of the object that defines the webhook.
     configuration = f"{hook.kind.singular} {shlex.quote(hook.configuration)}"
     remove = f"`orchestra delete {configuration}`"
     already_ignores_failures = hook.fails_open

@@ -1,12 +1,4 @@
-"""Calls one admission webhook, applies its failurePolicy, and keeps statistics for metrics and diagnosis.
-
-`dispatching.py` decides which webhooks to call. A `form` is the requested resource in the API group and
-version that the webhook expects, such as deployments in apps/v1. `Attributes` describes the request, and its
-`author` is the user or component that makes the write. A master is a control plane server.
-
-A `Hook` is one webhook. Its `configuration` is the name of the Mutating- or ValidatingWebhookConfiguration
-that defines it, and its `kind` is the kind of that object.
-"""
+"""Calls one admission webhook, applies its failurePolicy, and keeps statistics for metrics and diagnosis."""
 
 import asyncio
 import random
@@ -71,7 +63,6 @@ class WebhookCaller:
         self.records: dict[HookKey, WebhookState] = {}
         # Makes tasks encode their large reviews one at a time, with a pause before each.
         self._pacer = LongStepPacer()
-        # The client that sends HTTP requests to the webhooks' servers.
         self._remote = remote
         self._rng = rng
 
@@ -112,14 +103,13 @@ class WebhookCaller:
                 if state.failure is None:
                     log.warning("a webhook fails", webhook=hook.name, of=hook.configuration, why=error)
                 state.failure = failure
-            # `fails_open` means the failurePolicy Ignore. But a timeout caused by the author's deadline is
-            # not ignored, or an author could bypass the webhook by setting a short deadline.
+            # A timeout caused by the author's deadline is not ignored, or an author could bypass the webhook
+            # by setting a short deadline.
             may_pass = hook.fails_open and not (is_capped_by_author and why is FailureCause.TIMEOUT)
             # Unlike Kubernetes, Orchestra ignores the failure in two more cases, whatever the failurePolicy.
             # In both, refusing the write could keep a webhook's own pod from ever serving again:
             # 1. A node writes a pod's status or requests a service account token, and the namespace is one
-            #    that has the Service of any webhook. `snapshot` has the current admission configuration, and
-            #    `memoized` builds the index of its webhooks only once.
+            #    that has the Service of any webhook.
             webhooks = attributes.snapshot.memoized(WebhookIndex)
             is_needed_by_webhook_pod = webhooks.is_needed_by_webhook_pod(attributes)
             # 2. The write registers a node, on which the webhook's pod may run. Only such writes have
@@ -129,7 +119,6 @@ class WebhookCaller:
                 raise _call_failed_error(hook, failure) from None
             outcome = "ignored"
             prefix = "mutation" if hook.is_mutating else "validating"
-            # `annotate` adds an annotation to the request's audit event.
             attributes.annotate(f"failed-open.{audit_key(prefix, hook, round_)}", hook.name)
             return []
         finally:
@@ -188,15 +177,13 @@ class WebhookCaller:
 
 def values_max(form: Resource) -> int:
     """Returns how many fields and list items an object may have after a patch."""
-    # A strategy has the rules and limits of one kind. `form.stored` is the kind, whatever the API version.
     return strategy_of(form.stored).values_max
 
 
 def audit_key(prefix: str, hook: Hook, round_: int) -> str:
     """Returns Kubernetes' audit annotation key for one call.
 
-    `prefix` is for example "mutation" or "patch". `hook.index` is the position among all webhooks of the same
-    kind of configuration.
+    `prefix` is for example "mutation" or "patch".
     """
     return f"{prefix}.webhook.admission.k8s.io/round_{round_}_index_{hook.index}"
 
@@ -211,7 +198,6 @@ def internal_error(why: str) -> ApiError:
 
 
 def _call_failed_error(hook: Hook, failure: CallFailure) -> ApiError:
-    # The module `advice` has texts for users: why the call has failed, and what to do about it.
     remedy = advice.remedy(hook, failure.why)
     return internal_error(
         f'failed calling webhook "{hook.name}": {failure.message.rstrip(".")}. '

@@ -1,24 +1,7 @@
 """Calls the admission webhooks that match a request: mutating ones in sequence, validating ones concurrently.
 
-`../reviewing.py` calls `WebhookReviewer` for a write, after the CEL admission policies. Besides calling the
-webhooks, that class applies the patches that they return, and implements `reinvocationPolicy`.
-
-A "form" (a `Resource`) is the API group and version in which a webhook gets the request's objects, such as
-autoscaling/v1. `form.stored` is their `Kind` in the store, whose API group and version may be different.
-
-`attributes` describes the request:
-
-- `author` is the user or controller that writes. A controller limits how many of its tasks run at once, and a
-  task inside `with author.waiting():` does not count against that limit.
-- `snapshot` has the cached webhook configurations. `memoized(WebhookIndex)` builds their index only once, and
-  the index's `candidates` are the webhooks with a rule for the request's operation and resource.
-- `check_preconditions` raises an exception if those cached configurations are out of date. The store catches
-  it, and retries the write.
-- `documents(form)` returns the new and the old object as JSON values. Either may be None.
-
-A `Hook` is one webhook. Its `configuration` and `kind` are the name and the kind of the
-MutatingWebhookConfiguration or ValidatingWebhookConfiguration that defines it. `is_equivalent` means
-`matchPolicy: Equivalent`, and `fails_open` means `failurePolicy: Ignore`.
+They run after the CEL admission policies. This module also applies their patches, and implements
+`reinvocationPolicy`.
 """
 
 import asyncio
@@ -56,10 +39,7 @@ _COPIES_BYTES_MAX = 128 << 10
 
 
 class WebhookReviewer(Reviewer):
-    """Dispatches requests to the admission webhooks. A control-plane process has one instance for all writes.
-
-    `remote` is the client that sends the HTTP requests to the webhooks' servers.
-    """
+    """Dispatches requests to the admission webhooks. A master has one instance for all writes."""
 
     def __init__(self, remote: ExtensionClient, rng: random.Random) -> None:
         self.calls = WebhookCaller(remote, rng)
@@ -71,7 +51,6 @@ class WebhookReviewer(Reviewer):
         hooks = attributes.snapshot.memoized(WebhookIndex)
         if hooks is not self._last_index:
             self._last_index = hooks
-            # Forgets the call statistics and the latest failure of webhooks that are no longer configured.
             self.calls.keep_only({each.key for each in hooks.all})
         return any(
             matching_form(each.rules, each.is_equivalent, attributes) for each in hooks.candidates(attributes)
@@ -115,13 +94,11 @@ class WebhookReviewer(Reviewer):
         await attributes.check_preconditions()
         try:
             with attributes.author.waiting(), excused_wait():
-                # This returns the webhook's JSON patch, and raises an ApiError if it denies the request.
                 operations = await self.calls.call(hook, attributes, form, round_)
             if operations:
                 has_changed = await self._patch(hook, attributes, form, operations)
                 patch_record = {**identity, "patch": operations, "patchType": "JSONPatch"}
-                # A patch may quote secret data from the object. With `quoted`, this audit annotation is added
-                # only if the audit policy logs the contents of objects of that kind.
+                # A patch may quote secret data from the object.
                 attributes.annotate(
                     audit_key("patch", hook, round_), _compact_json(patch_record), quoted=form.stored
                 )
@@ -139,8 +116,6 @@ class WebhookReviewer(Reviewer):
         if before is None:
             why = "attempted to modify the object, which is not supported for this operation"
             raise internal_error(f'admission webhook "{hook.name}" {why}')
-        # Whether the work may take so long that it has to run in a thread. `is_large` is about the size of
-        # the request's objects.
         is_long = (
             attributes.is_large
             or exceeds_size(operations, OFFLOAD_THRESHOLD_BYTES)
@@ -149,7 +124,6 @@ class WebhookReviewer(Reviewer):
 
         def patched() -> Any:
             after = json_patch(before, operations, copies_max=_COPIES_BYTES_MAX)
-            # Limits the depth of the result, and its number of JSON values to the maximum for its kind.
             check_depth_and_size(after, "the patched object", values_max(form))
             return after
 

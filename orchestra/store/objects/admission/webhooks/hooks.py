@@ -1,10 +1,4 @@
-"""The configured admission webhooks, in the order in which they are called, with their rules parsed.
-
-`dispatching.py` builds one `WebhookIndex` for each snapshot, which is the cached state of all webhook
-configurations at one time. `Attributes` describe an API request: `form.plural` is the name of its resource,
-such as "pods", and `author` is its user. `WebhookLike` and `WebhookConfigurationLike` stand for both the
-mutating and the validating API type.
-"""
+"""The configured admission webhooks, in the order in which they are called, with their rules parsed."""
 
 from collections.abc import Sequence
 from functools import lru_cache, partial
@@ -51,7 +45,6 @@ class Hook:
         self.fails_open: bool = spec.failurePolicy == "Ignore"
         self.is_equivalent: bool = spec.matchPolicy == "Equivalent"
         self.rules = [MatchRule(each) for each in spec.rules]
-        # The webhook's namespaceSelector and objectSelector.
         self.selectors = MatchSelectors(spec)
 
 
@@ -81,7 +74,7 @@ class WebhookIndex:
         """Returns whether this is a node's write that a webhook's own pod may need to start or become ready.
 
         Unlike Kubernetes, Orchestra lets such a write pass if a webhook call fails, even with failurePolicy
-        Fail. Otherwise the webhook could never recover from a restart. NODES_GROUP is system:nodes.
+        Fail. Otherwise the webhook could never recover from a restart.
         """
         return (
             (attributes.form.plural, attributes.subresource) in _POD_STARTUP_WRITES

@@ -1,7 +1,6 @@
 """Encodes the AdmissionReview for an admission webhook, and decodes and checks the webhook's response.
 
-A response is untrusted input, so the sizes of all its parts are limited. `calling.py` sends the requests;
-this module does no I/O.
+A response is untrusted input, so the sizes of all its parts are limited.
 """
 
 import base64
@@ -65,7 +64,6 @@ def decode_response(body: bytes, name: str, version: str, uid: str, *, is_mutati
     """Decodes the response of the webhook `name` to the review `uid`. Raises: InvalidResponse."""
     try:
         _check_delimiter_count(body, subject="the answer")
-        # `large_json` is like `json`, but lets other threads run while it parses a large document.
         review = large_json.loads(body.decode(errors="replace"))
     except (BadRequest, ValueError, RecursionError) as error:
         why = "it is nested too deeply" if isinstance(error, RecursionError) else error

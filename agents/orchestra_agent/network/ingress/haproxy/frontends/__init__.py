@@ -1,5 +1,4 @@
-"""Renders the frontend sections of the ingress proxy's HAProxy configuration. `../files.py` calls it.
+"""Renders the frontend sections of the proxy's configuration, one frontend for each front.
 
-A "front" is a port on which routes are served, and has one frontend. Start reading at `sections.py`, which
-assembles a frontend from the rules of the other modules. Nothing in this package does I/O.
+Start reading at `sections.py`.
 """

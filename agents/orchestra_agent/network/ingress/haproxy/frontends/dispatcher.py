@@ -1,4 +1,4 @@
-"""Renders the parts of a front that depend on a connection's server name (SNI). `sections.py` calls it.
+"""Renders the parts of a front that depend on a connection's server name (SNI).
 
 These are the dispatcher and the terminators, which `../tls/connections.py` explains, and the check for
 requests that have arrived on a connection for another listener of a Gateway.

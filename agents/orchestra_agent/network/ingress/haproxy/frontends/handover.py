@@ -10,8 +10,6 @@ needs, and one with HTTP/1. A request is handed over in these cases:
   request then goes to the port for that scheme, where necessary. Otherwise a redirect to HTTPS would loop.
 - The request's body has been buffered (see `spool.py`).
 - The request may have trailers, which only the parser for HTTP/2 checks (see `request_syntax.py`).
-
-`sections.py` calls this module.
 """
 
 from collections.abc import Iterator, Mapping

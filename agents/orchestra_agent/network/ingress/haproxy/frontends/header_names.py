@@ -2,7 +2,7 @@
 
 nginx forwards a header's name as it has received it, and some devices and small servers compare names with
 their case. HAProxy converts all names to lower case. It can only look up another spelling in a table, which
-this module makes for `../files.py`. A name that is not in the table stays in lower case.
+this module makes. A name that is not in the table stays in lower case.
 
 The look-ups take about a tenth of HAProxy's instructions for a small request. So they are turned on only for
 the routes that ask for them (see `../policies/transport.py`).

@@ -1,12 +1,9 @@
 """Renders the ingress proxy's HAProxy frontends, which choose a backend for each request.
 
-`ProxyState` is the agent's record of what the configuration contains, and `ProxyOptions` has the cluster's
-settings. `../files.py` calls this module.
-
-A "front" is a port on which routes are served. Each has one HAProxy frontend, and the Python name `front`
-always means that frontend's name. Routing is mostly done by look-ups in routes.map, which store their result
-in HAProxy's variable txn.to. A path with further conditions, such as on headers, leads to a "chain", a list
-of rules in the frontend. Other requests usually leave the frontend's rules early, at an `http-request allow`.
+Each front has one HAProxy frontend, and the Python name `front` always means that frontend's name. Routing is
+mostly done by look-ups in routes.map, which store their result in HAProxy's variable txn.to. A path with
+further conditions, such as on headers, leads to a "chain", a list of rules in the frontend. Other requests
+usually leave the frontend's rules early, at an `http-request allow`.
 
 A request's host name is looked up in several "levels", from the most specific to the least. A level is a
 number, and lower ones come first:
@@ -129,7 +126,7 @@ def frontend_sections(state: ProxyState, version: Version) -> Iterator[str]:
             yield section(spool.detour_rules(front))
         if is_lenient:
             yield section([SPELL_RESPONSES, *trailer_rules(front, frontend)])
-        # The backend's name is the first field of txn.to. NOT_FOUND is the backend that responds with 404.
+        # The backend's name is the first field of txn.to.
         yield section(["use_backend %[var(txn.to),field(1,:)]", f"default_backend {NOT_FOUND.key}"])
         yield from handover.handover_backends(front, frontend)
         if buffers_requests:
@@ -195,7 +192,6 @@ def _routing(
             "acl found var(txn.to) -m found",
             "acl decided var(txn.to) -m beg b",
             "acl weighted var(txn.to) -m beg /w",
-            # The ACL `unusual` matches the URL paths that NORMALIZATION_RULES, below, may have to rewrite.
             paths.UNUSUAL_ACL,
             # The fast path: the path needs no normalization, and a look-up leads straight to a backend.
             lookups[EXACT].removesuffix(" if !found"),
@@ -239,17 +235,13 @@ def _bind_options(address: str) -> str:
 def _lookup(front: str, level: int) -> str:
     """Returns the rule that looks the request up in the map, among the hosts of one level."""
     name, condition = name_at_level(_HOST_NAME, level)
-    # `level_mark` returns `:FRONT.LEVEL`, so the key is `HOST:FRONT.LEVEL/PATH?`.
+    # The key is `HOST:FRONT.LEVEL/PATH?`.
     key = f"{name},concat({level_mark(front, level)},txn.path,?)"
     return f"http-request set-var(txn.to) {key},map_beg(routes.map) if !found{condition}"
 
 
 def _released_frontend(version: Version) -> Iterator[str]:
-    """Yields the frontends to which the agent releases the requests and the connections that it has held.
-
-    Orchestra can scale an idle Service to zero pods. The agent then holds its requests until a pod listens
-    again (see `../../request_holder.py`).
-    """
+    """Yields the frontends to which the agent releases the requests and the connections that it has held."""
     # The agent sends the backend's key in the authority field of the PROXY protocol. The map has the
     # backend's name under RELEASED_MARK followed by that key.
     name = f"str({RELEASED_MARK}),concat(,sess.key),map(routes.map)"

@@ -3,8 +3,8 @@
 A browser sends the cookie with each request for its host, also to paths that an unprotected route serves. A
 ticket can arrive at such a path too, and an attacker who has begun the sign-in could redeem it. So while any
 rule requires sign-in, the frontends move both into variables, which `../policies/sign_in.py` reads. This also
-keeps them out of the access log. `sections.py` imports this module only while there is such a rule. A request
-that passes a frontend twice gets both back in between (see `handover.py`).
+keeps them out of the access log. A request that passes a frontend twice gets both back in between (see
+`handover.py`).
 """
 
 from typing import Final

@@ -10,8 +10,7 @@ request without its body, which the route's backend refuses or admits, and never
 HAProxy cannot count a body's bytes either. So a request without a length also takes the detour if its route
 has a size limit. The script then passes the body on as it arrives.
 
-`../policies/transport.py` marks the backends that need this. `sections.py` and `../files.py` call this
-module.
+`../policies/transport.py` marks the backends that need this.
 """
 
 from typing import Final

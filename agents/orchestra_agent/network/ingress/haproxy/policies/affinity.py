@@ -1,4 +1,4 @@
-"""Compiles sticky sessions (`Affinity`) into directives of an HAProxy backend, for `balancing.py`.
+"""Compiles sticky sessions (`Affinity`) into directives of an HAProxy backend.
 
 The proxy keeps no state, so a session works on every node. Its cookie or header has the value TOKEN.MARK:
 

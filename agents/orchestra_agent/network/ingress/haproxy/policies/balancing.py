@@ -1,6 +1,6 @@
 """Compiles a routing rule's choice of an endpoint (`Balancing` and `Retry`) into directives of its backend.
 
-Sticky sessions are in `affinity.py`. `../endpoint_tables.py` explains the look-ups in routes.map.
+`../endpoint_tables.py` explains the look-ups in routes.map.
 """
 
 from typing import Final

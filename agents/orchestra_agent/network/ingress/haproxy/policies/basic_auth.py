@@ -1,7 +1,7 @@
 """Compiles a routing rule's basic authentication into directives of its HAProxy backend.
 
-`access.py` calls this module. `../lua/passwords.lua` checks the passwords, and explains how it keeps slow
-hashes from stalling the proxy. `../proxy.py` calls `over_load_budget`, which does the same for reloads.
+`../lua/passwords.lua` checks the passwords, and explains how it keeps slow hashes from stalling the proxy.
+`over_load_budget` does the same for reloads.
 """
 
 import re

@@ -69,7 +69,6 @@ class BackendBuilder:
         return namespace_of(self.rule.source)
 
     def add(self, phase: Phase, *lines: str) -> None:
-        """Appends directives to a phase."""
         self._lines.setdefault(phase, []).extend(lines)
 
     def rewrite(self, phase: Phase, replacement: Callable[[str], Iterable[str]]) -> None:
@@ -92,7 +91,6 @@ class BackendBuilder:
         return storing_directive(variable, template)
 
     def build(self) -> BackendSpec:
-        """Returns the finished backend."""
         backend = self.backend
         text = section([line for phase in sorted(self._lines) for line in self._lines[phase]])
         return BackendSpec(

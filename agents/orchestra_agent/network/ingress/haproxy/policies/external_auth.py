@@ -1,7 +1,7 @@
 """Compiles a routing rule's external authentication into directives of its HAProxy backend.
 
-`access.py` calls this module. `../lua/external_auth.lua` asks the authentication service, and sets the
-variables that the directives here read.
+`../lua/external_auth.lua` asks the authentication service, and sets the variables that the directives here
+read.
 """
 
 from collections.abc import Iterator

@@ -1,7 +1,7 @@
 """Compiles the directives with which HAProxy speaks FastCGI to a backend, such as PHP-FPM.
 
-The application gets the parameters of nginx's file fastcgi_params, and those of the rule (`FastCgi` in
-`routes_v1.proto`). As in nginx, it gets no SCRIPT_FILENAME unless the rule has one.
+The application gets the parameters of nginx's file fastcgi_params, and those of the rule. As in nginx, it
+gets no SCRIPT_FILENAME unless the rule has one.
 """
 
 import re

@@ -1,8 +1,8 @@
 """Compiles a routing rule's rewrites, and its redirect to a template, into directives of its HAProxy backend.
 
-A rewrite (see `routes_v1.proto`) applies if its pattern matches the decoded path. Its groups are taken from
-the path as the client has encoded it, so that `/a/(.*)` captures `x%2Cy` from `/a/x%2Cy`. Only if the pattern
-does not match that form are they taken from the decoded path, and encoded again.
+A rewrite applies if its pattern matches the decoded path. Its groups are taken from the path as the client
+has encoded it, so that `/a/(.*)` captures `x%2Cy` from `/a/x%2Cy`. Only if the pattern does not match that
+form are they taken from the decoded path, and encoded again.
 
 The directives use these variables of HAProxy:
 

@@ -1,8 +1,7 @@
 """Compiles a routing rule's sign-in (the annotation `orchestra.dev/sign-in`) into HAProxy directives.
 
 HAProxy verifies each request's session cookie itself, so a signed-in user needs neither the masters nor the
-agent. `orchestra/objects/browser_sign_in/tickets.py` explains the protocol and its messages. `access.py`
-imports this module for the first rule that needs it.
+agent. `orchestra/objects/browser_sign_in/tickets.py` explains the protocol and its messages.
 
 A host has one cookie. Its value is a session, or else `n.RANDOM` while a sign-in is pending. After a sign-out
 it is `p.RANDOM`, which makes the provider prompt for the user's credentials again. The frontends have moved

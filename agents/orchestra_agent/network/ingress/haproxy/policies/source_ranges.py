@@ -1,7 +1,4 @@
-"""Compiles lists of IP address ranges into HAProxy conditions on the client's address.
-
-`access.py` uses them for allow and deny lists, and `limits.py` for the clients that a limit exempts.
-"""
+"""Compiles lists of IP address ranges into HAProxy conditions on the client's address."""
 
 import ipaddress
 from collections.abc import Sequence

@@ -1,7 +1,4 @@
-"""Compiles how the proxy opens TLS connections to a rule's backend: what it verifies and presents.
-
-`../backends.py` calls `add` for each rule, and `../tls/streams.py` calls `tls_arguments`.
-"""
+"""Compiles how the proxy opens TLS connections to a rule's backend: what it verifies and presents."""
 
 import re
 from typing import Final
@@ -17,7 +14,7 @@ from orchestra_agent.network.ingress.haproxy.tls.options import (
     versions_option,
 )
 
-# The name of a symbolic link to the node's trusted CA certificates. `../system_ca.py` finds its target.
+# The name of a symbolic link to the node's trusted CA certificates.
 SYSTEM_CA_FILE: Final = "system-ca-bundle.pem"
 _SERVER_NAME: Final = re.compile(r"[-\w.]{1,253}", re.ASCII)
 # The Host header without its port.

@@ -1,8 +1,7 @@
 """Compiles a routing rule's timeouts, limits and buffering into directives of its HAProxy backend.
 
 It also makes the changes that nginx's proxy module makes to a response: to cookies, to redirects, and by
-compression. `Transport` in `routes_v1.proto` describes each. The cluster's settings have some of the same
-fields, for which the frontends and the global section use the functions here.
+compression. The cluster's settings have some of the same fields, and are compiled with the same functions.
 """
 
 import re

@@ -9,8 +9,6 @@ A frontend has only one format, and each message pays for it. So there are two c
 - While no route has an access log, the format is short, and begins with the record.
 - Otherwise it is the access log's. The record is then in the message's "structured data", which only the ring
   buffer gets.
-
-`../frontends/sections.py` and `../files.py` call this module, which does no I/O.
 """
 
 import ipaddress

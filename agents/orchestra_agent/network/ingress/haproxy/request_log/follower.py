@@ -1,10 +1,10 @@
 """Reads the ring buffer of each HAProxy worker process, from the worker's start to its end.
 
 The command `show events -w` streams a ring buffer over a connection to the admin socket. That socket leads to
-the newest worker, so `../proxy.py` calls `follow_newest` after each reload. The connection stays with its
-worker when that is replaced, so the requests that an old worker finishes are counted too. But a worker does
-not exit while it has such a connection. A second connection therefore asks it regularly whether it still has
-clients. That connection also controls the sampling of busy routes, which only the newest worker does.
+the newest worker, so `follow_newest` must be called after each reload. The connection stays with its worker
+when that is replaced, so the requests that an old worker finishes are counted too. But a worker does not exit
+while it has such a connection. A second connection therefore asks it regularly whether it still has clients.
+That connection also controls the sampling of busy routes, which only the newest worker does.
 """
 
 import asyncio

@@ -1,8 +1,7 @@
 """Compiles a log format with nginx's variables into HAProxy's `log-format`, and the rules that it needs.
 
 HAProxy writes a line when its request has ended, when it has already freed the request's headers. So rules
-store each value in a variable beforehand, and escape it as nginx does. `directives.py` calls this module,
-which does no I/O.
+store each value in a variable beforehand, and escape it as nginx does.
 """
 
 from dataclasses import dataclass, field

@@ -7,8 +7,6 @@ be missing. The look-up that routes a request thus also labels it, and a new rou
 - LABEL is KIND/NAMESPACE/NAME of the route. Unless the proxy itself responds, `>NAMESPACE/SERVICE/PORT`
   follows.
 - SWITCH is there if the route has an annotation that turns its access log on or off.
-
-`../hosts.py` calls this module, which does no I/O.
 """
 
 import re

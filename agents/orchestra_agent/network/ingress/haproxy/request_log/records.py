@@ -1,4 +1,4 @@
-"""Parses the messages in HAProxy's ring buffer, whose formats `directives.py` defines. It does no I/O.
+"""Parses the messages in HAProxy's ring buffer, whose formats `directives.py` defines.
 
 A busy proxy writes tens of thousands of messages per second, and the agent has one thread. So regular
 expressions and a `Counter` reduce a batch to its distinct records before any Python code loops over them.

@@ -6,8 +6,7 @@ response is small and has a status 2xx. A few of these requests still get a reco
 "sample" tells the agent the latency, and is not counted a second time.
 
 A key of the map is a "suffix": the end of a route's value in routes.map, as `labels.py` defines it. Its value
-is a number, which is the route's key in the stick table. `directives.py` renders the rules of this module,
-which does no I/O. `worker_sampling.py` changes the map, and reads the table.
+is a number, which is the route's key in the stick table.
 """
 
 from typing import Final

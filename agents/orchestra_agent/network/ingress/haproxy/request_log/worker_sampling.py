@@ -1,7 +1,6 @@
 """Tells a running HAProxy worker process which routes to sample, and reads the counters of their requests.
 
-`sampling.py` explains the sampling, its map and its stick table. A "suffix" identifies a route and a Service
-in that map. `follower.py` has a `WorkerSampling` for each worker process.
+`sampling.py` explains the design.
 """
 
 import asyncio

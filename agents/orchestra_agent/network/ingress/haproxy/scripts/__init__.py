@@ -3,7 +3,5 @@
 `routes_v1.proto` defines `Script` and `HostScript`. HAProxy has no nested conditions, so a script becomes a
 flat list of rules, whose conditions test the variables that earlier rules have set.
 
-`values` compiles templates, and `steps` the steps of a script. `rule_scripts` adds a rule's script to its
-backend, and `host_scripts` runs a host's scripts in the frontend, before its rules are matched. The package
-is imported only when a route has a script. No module does I/O.
+The package is imported only when a route has a script.
 """

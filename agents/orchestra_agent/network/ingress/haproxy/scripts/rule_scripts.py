@@ -1,7 +1,6 @@
 """Compiles a routing rule's script into directives of its HAProxy backend: its steps and its header edits.
 
-`../backends.py` calls `add_script` for a rule that has a script. The script then also has the edits that the
-rule inherits from its host (see `host_scripts.py`).
+The script also has the edits that the rule inherits from its host.
 """
 
 import re

@@ -1,8 +1,7 @@
 """Compiles the steps of a script into `http-request` rules of HAProxy.
 
-`rule_scripts.py` puts these rules into a backend, and `host_scripts.py` into a frontend. A "guard" is a tuple
-of HAProxy conditions, all of which must hold for a rule to run. A "flag" is a variable that is either set or
-not.
+A "guard" is a tuple of HAProxy conditions, all of which must hold for a rule to run. A "flag" is a variable
+that is either set or not.
 """
 
 from collections.abc import Callable, Sequence

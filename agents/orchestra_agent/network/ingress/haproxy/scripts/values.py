@@ -1,8 +1,7 @@
 """Compiles the templates of a script into HAProxy's sample expressions and log-format strings.
 
 `orchestra.objects.network.route_scripts` defines the variables. An "action" here is the part of an HAProxy
-rule after `http-request` or `http-after-response`, without a condition. `steps.py` and `rule_scripts.py` call
-this.
+rule after `http-request` or `http-after-response`, without a condition.
 """
 
 import re

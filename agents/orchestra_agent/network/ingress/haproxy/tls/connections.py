@@ -4,14 +4,13 @@ Normally one `bind` line of a front's HTTP frontend terminates all TLS. But a ho
 need a handshake of its own, such as one that asks for a client certificate. Then a "dispatcher" takes over
 the port: a TCP frontend that looks the server name up in routes.map. It forwards the connection to the
 backend of a "stream" (see `streams.py`), or else through a Unix socket to a "terminator", which is a `bind`
-line with one set of TLS options. The PROXY protocol keeps the client's address. A front (a port of Ingresses
-or of a Gateway) with only ordinary hosts has no dispatcher.
+line with one set of TLS options. The PROXY protocol keeps the client's address. A front with only ordinary
+hosts has no dispatcher.
 
-A "snippet" is configuration with a user's text, which HAProxy has to validate. `rejected` maps each snippet
-that HAProxy has rejected to the reason.
+`rejected` maps each snippet that HAProxy has rejected to the reason.
 
-`../plan.py` calls this module, and `../frontends/dispatcher.py` renders the result. The map's keys are like
-those of `../hosts.py`, but have no path, and have one of the marks below after the frontend's name.
+The map's keys are like those of `../hosts.py`, but have no path, and have one of the marks below after the
+frontend's name.
 """
 
 from collections import defaultdict

@@ -1,8 +1,7 @@
 """Turns the TLS settings of routes into the files and options that HAProxy's `bind` and `server` lines take.
 
-The policies for TLS and `connections.py` call this module, which does no I/O. A file is named after a digest
-of its content. So a changed file needs a reload, which also forgets all TLS sessions that relied on the old
-one.
+A file is named after a digest of its content. So a changed file needs a reload, which also forgets all TLS
+sessions that relied on the old one.
 """
 
 import re

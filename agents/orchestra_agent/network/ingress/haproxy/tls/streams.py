@@ -1,7 +1,6 @@
 """Compiles a stream, which forwards whole TCP connections, into HAProxy backends.
 
-Streams (`Stream` in `routes_v1.proto`) come from TLSRoutes, TCPRoutes and the annotation ssl-passthrough.
-`connections.py` calls this module.
+Streams come from TLSRoutes, TCPRoutes and the annotation ssl-passthrough.
 """
 
 from collections.abc import Iterator

@@ -4,6 +4,6 @@ Unlike Kubernetes, Orchestra itself copies the data of local PersistentVolumes. 
 volume to another node, taking and restoring snapshots, keeping a replica (a periodic copy on a second node),
 and failing over to that replica.
 
-The controller in `storage.volume_copies` calls the module `planner`, which asks the other modules, in order
-of priority, what to do next for one volume. Start reading at `model`, which defines their inputs and outputs.
+`planner` asks the other modules, in order of priority, what to do next for one volume. Start reading at
+`model`, which defines their inputs and outputs.
 """

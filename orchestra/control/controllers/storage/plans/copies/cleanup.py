@@ -1,25 +1,14 @@
-"""Plans the clean-up of a volume's outdated data on nodes. `planner` calls these pure functions.
+"""Plans the clean-up of a volume's outdated data on nodes.
 
-A volume's data is on one node. It may have *copies*: snapshots, and a *replica*, which is a periodic copy on
-another node for failover. The *record* is the annotation of the PersistentVolume that lists them.
-
-A *chore* (`Cleanup`) is an entry in that record for clean-up that a node still has to do, for example after
-the volume has moved to another node. It is carried out once that node is connected. Its `what` describes the
-data for Events, such as "snapshot daily". Its `remove` lists folders, and its `keep` describes one copy. That
-copy's name is the name of a snapshot, or the constant REPLICA for the replica. There are three cases:
+A *chore* (`Cleanup`) is an entry in the volume's record for clean-up that a node still has to do, for example
+after the volume has moved to another node. It is carried out once that node is connected. There are three
+cases:
 
 - With only `remove`, the node deletes those folders.
 - With only `keep`, the node renames its outdated data, which becomes the snapshot or replica in `keep`.
 - With both, the chore cleans up after a failed attempt to move the volume or to restore it from a snapshot.
   The node deletes the folders in `remove`. The attempt may already have saved the node's previous data as the
   snapshot in `keep`. If that snapshot exists, it is added to the record.
-
-On a node, `DATA_FOLDER` has the volume's data, and `COPY_FOLDER` has its replica or an incoming copy.
-
-The input is a `VolumeObserved`, which has the volume's current node, its pods, and its record (`copies()`).
-The output is a step for the volume controller. For a `RunJob` (unrelated to Kubernetes Jobs), the controller
-deletes the step's `pods`, has the node agents run its `commands`, and passes the last result to
-`_finish_chore`. That returns a `Write`, a step that stores a new record and emits Events.
 """
 
 from functools import partial
@@ -47,7 +36,6 @@ def plan(observed: VolumeObserved) -> CopyStep:
     """Returns the step for the first chore that can be done now, or how long to wait."""
     wake_times_ns = []
     for chore in observed.copies().chores:
-        # This is a Wait if one of the `required_nodes` is not connected, or during a back-off after failures.
         step = observed.run_or_wait(_job_for(observed, chore))
         if not isinstance(step, Wait):
             return step

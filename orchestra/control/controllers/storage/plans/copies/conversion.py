@@ -1,4 +1,4 @@
-"""Plans the conversion of a volume to a mirrored one. `planner` calls the pure function `plan`.
+"""Plans the conversion of a volume to a mirrored one.
 
 The task has the stages that `tasks.py` describes. `orchestra/objects/volumes/mirrors.py` defines the terms.
 

@@ -1,28 +1,15 @@
 """Plans the failover of a replicated volume to its replica when its node is lost.
 
-Unlike Kubernetes, Orchestra can periodically copy a node-local volume to a *replica* on another node. A node
-is *lost* while its node agent is disconnected from the control plane. A failover discards the writes since
-the last copy, so it happens only if all of these hold:
+A failover discards the writes since the last copy, so it happens only if all of these hold:
 
 - The replica's state is not `OWED`. In that state the pods have stopped gracefully, but their last writes are
-  not copied yet. (In the state `WHOLE`, the replica has all writes.)
+  not copied yet.
 - A pod needs the volume, and none of the pods that use it is still bound to the lost node.
-- The pod can run on the new node with all its claims. So the volume's whole *colocation group*, which is all
-  volumes that share pods with it, goes to one node. `observed.group.pods` are the pods of the group.
+- The pod can run on the new node with all its claims. So the volume's whole colocation group goes to one
+  node.
 
-A volume's *record* (`Copies`) is an annotation of the PersistentVolume that describes its replica and the
-running operation, called a *task*. A failover is a task that starts directly in the last stage: *installing*,
-in which the replica becomes the volume's data. During that stage the volume is *on hold* (the annotation
-HOLD), so that no pod starts with it.
-
-A node keeps a replica in the subfolder COPY_FOLDER of the volume's folder. The record's `chores` are pending
-clean-ups. Each (`Cleanup`) names a node and the folders to `remove` there. If it has `keep`, the node also
-retains old data of the volume as a snapshot or a replica.
-
-`planner.py` calls these pure functions with a `VolumeObserved`: all that is known about one volume and the
-cluster at one moment. Its `node` is the node that has the volume's data, and `copies()` returns the record.
-The planned step is a `Wait` (until a time or a change), a `Write` of a new record, or a `RunJob`, for which
-agents run commands (no Kubernetes Job is involved).
+A failover is a task that starts directly in the last stage, INSTALLING, in which the replica becomes the
+volume's data. During that stage the volume is on hold, so that no pod starts with it.
 """
 
 from dataclasses import replace
@@ -59,9 +46,9 @@ def plan(observed: VolumeObserved) -> CopyStep:
     if not node:
         return Wait()
     members = _members_on_same_node(observed)
-    # A lost node may only be cut off, and still run the pods. `dead_at_ns` returns the earliest time for a
-    # failover. By then, the node has been lost for the `failoverSeconds` of the volume's StorageClass, and
-    # its agent has had time to stop the pods that have the annotation `orchestra.dev/at-most-one: "true"`.
+    # A lost node may only be cut off, and still run the pods. By this time, the node has been lost for the
+    # `failoverSeconds` of the volume's StorageClass, and its agent has had time to stop the pods that have
+    # the annotation `orchestra.dev/at-most-one: "true"`.
     failover_at_ns = max(each.dead_at_ns(observed.node, lost_since_ns) for each in members)
     if observed.now_ns < failover_at_ns:
         return Wait(failover_at_ns)
@@ -173,7 +160,6 @@ def _target(observed: VolumeObserved) -> tuple[str, str]:
     other_nodes = sorted(
         {_installing_node(each) or each.node for each in observed.group.others} - {observed.node}
     )
-    # `is_connected` is true if all the given nodes are connected, and so also if none is given.
     if len(other_nodes) > 1 or not observed.is_connected(*other_nodes):
         return (
             "",
@@ -186,7 +172,6 @@ def _target(observed: VolumeObserved) -> tuple[str, str]:
     nodes = sorted(
         observed.nodes(), key=lambda node: (-replica_nodes.count(node.metadata.name), node.metadata.name)
     )
-    # `why_unfit` returns why the pods cannot run on a node, such as "is cordoned", or "" if they can.
     if fit := next((node for node in nodes if not observed.why_unfit(node)), None):
         return fit.metadata.name, ""
     if not nodes:
@@ -210,7 +195,6 @@ def _relocate_replica(observed: VolumeObserved, copies: Copies, node: str) -> Co
     commands = observed.copy_commands(
         sender=copies.replica.node, source=COPY_FOLDER, receiver=node, target=COPY_FOLDER
     )
-    # The step is a Wait if one of the two nodes is disconnected, or during the back-off after a failure.
     return observed.run_or_wait(RunJob(_RELOCATION_JOB, [commands], partial(_record_relocation, copies)))
 
 

@@ -1,6 +1,6 @@
-"""Answers questions about a mirrored volume, for `mirror_tasks`, `conversion` and `mirrors.placement`.
+"""Answers questions about a mirrored volume.
 
-`orchestra/objects/volumes/mirrors.py` defines the terms. The functions are pure.
+`orchestra/objects/volumes/mirrors.py` defines the terms.
 """
 
 from orchestra.base.units import NS_PER_SECOND

@@ -1,7 +1,7 @@
-"""Plans the move and the restore of a mirrored volume. `planner` calls the pure function `plan`.
+"""Plans the move and the restore of a mirrored volume.
 
-These tasks have the stages that `tasks.py` describes, and share its code where they do the same. The terms of
-mirrored volumes, such as *primary*, *peer* and *link*, are defined in `orchestra/objects/volumes/mirrors.py`.
+These tasks have the stages that `tasks.py` describes, and share its code where they do the same.
+`orchestra/objects/volumes/mirrors.py` defines the terms.
 
 - A move copies nothing itself. The controller of mirrored volumes sees the task, makes the task's node the
   peer during COPYING, and swaps the two roles during INSTALLING.

@@ -1,19 +1,12 @@
 """The input (`VolumeObserved`) and the output (`CopyStep`) of the plans that copy a volume between nodes.
 
-Unlike Kubernetes, Orchestra itself can move, snapshot and replicate a volume that is on a node's disk; see
-docs/how-to/volume-copies.md. The *plans* are functions without I/O that choose the controller's next step for
-a volume. They use these terms:
+See docs/how-to/volume-copies.md. The plans use these terms:
 
 - The *record* (`Copies`) is an annotation of the PersistentVolume. It lists the snapshots, the replica, the
   pending clean-up, and the current *task*: a move, a snapshot, a restore or a failover.
 - The *replica* is a periodic copy on a second node, for a volume whose StorageClass asks for that.
-- A *job* (no Kubernetes Job) is a sequence of commands for the node agents, Orchestra's kubelets. Failures
-  and the back-off are tracked by the job's name, such as "replica" or "task/ID".
-- The *leading master* is the control plane server that runs the controllers. A node is *lost* while its agent
-  is not connected to that server.
-
-COPY_SECONDS and FAILOVER_SECONDS name parameters of a StorageClass: the interval between copies to the
-replica, and how long a node must be lost before a failover. REPLICATED_PARAMETERS has their defaults.
+- A *job* (no Kubernetes Job) is a sequence of commands for the agents. Failures and the back-off are tracked
+  by the job's name, such as "replica" or "task/ID".
 
 Times named *_ns are monotonic.
 """
@@ -186,7 +179,7 @@ class VolumeObserved:
     # The wall clock, in seconds since the epoch.
     wall_seconds: int
     # The fencing timeout: how long an agent may keep running pods annotated orchestra.dev/at-most-one: "true"
-    # without contact to a master. It then stops them, so that they can be replaced. No Lease object is used.
+    # without contact to a master. It then stops them, so that they can be replaced.
     lease_ns: int
     # The consecutive failures, by job.
     failures: Mapping[str, ConsecutiveFailures] = field(default_factory=dict)
@@ -242,7 +235,6 @@ class VolumeObserved:
     def dead_at_ns(self, node: str, lost_since_ns: int) -> int:
         """Returns when a lost node counts as *dead*: it has been lost for long enough to allow a failover."""
         lease_ns = self.lease_ns + self.self_renewal_ns(node, lost_since_ns)
-        # `safe_after_ns` adds margins to the fencing timeout, for clock drift and for killing the pods.
         return lost_since_ns + max(self.parameter_ns(FAILOVER_SECONDS), safe_after_ns(lease_ns))
 
     @property
@@ -335,7 +327,6 @@ class VolumeObserved:
                 if is_blocking and not is_tolerated:
                     return f'has the taint {taint.key}, which pod "{pod.metadata.name}" does not tolerate'
         for volume in group.user_volumes:
-            # This checks the volume's node affinity.
             if not is_reachable(volume, node.metadata):
                 return f'does not reach claim "{volume.spec.claimRef.name}", which its pods need too'
         return ""

@@ -1,16 +1,7 @@
 """Coordinates the moves of volumes that share a pod, since the pod can run only where all of them are.
 
-Orchestra's built-in provisioner keeps a PersistentVolume's data in a folder on one node, and a *move* copies
-it to another node. A `Task` is one operation on one volume. In a move, its `verb` is MOVE and its `node` is
-the destination. `tasks.py`, which plans each task's next step, calls these pure functions.
-
-A VolumeObserved is the current state of one volume: `node` has its data, and `claim` names its
-PersistentVolumeClaim. Its method `copies()` parses the volume's annotation orchestra.dev/copies:
-`copies().task` is the running task, which the user may have `cancelled`, and `copies().ended` has the id of
-the last finished task, whether it `failed`, and a `message`.
-
-A volume's `group.others` are the other volumes that share pods with it. When a user moves one volume, each of
-the others starts a move with the same task id, and all pass through the stages together:
+When a user moves one volume, each of the others in its group starts a move with the same task id, and all
+pass through the stages together:
 
 - The pods keep running until every volume has been copied once.
 - No volume switches to the new node before the final changes of every volume have been copied.
@@ -59,7 +50,6 @@ def why_others_cannot_join(observed: VolumeObserved, task: Task) -> str:
     for other in others_to_move(observed, task):
         other_task = other.copies().task
         if other_task and not _move_of(other, task.node):
-            # A task's title is a phrase such as "move to n2".
             return f"its pods also need {other.claim}, which is busy with the {title(other_task)}"
     return ""
 

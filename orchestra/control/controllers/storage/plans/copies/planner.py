@@ -1,13 +1,7 @@
 """Plans the next step in copying the data of a PersistentVolume, which is stored on one node's disk.
 
-Users can request "tasks": to move the volume to another node, to take a snapshot, or to restore one. A volume
-may also have a replica: a periodic copy on a second node. The volume fails over to its replica if its own
-node stays disconnected from the control plane.
-
-The volume copy controller calls `plan`, which is pure, with the volume's current state (`VolumeObserved`). It
-asks four planners for a step, in order of priority: for a failover, for the clean-up of outdated data on
-nodes, for a task, and for the periodic replication. The step `Wait` means that there is nothing to do until
-the time `until_ns`. If that is None, there is nothing to do until the volume's state changes.
+`plan` asks four planners for a step, in order of priority: for a failover, for the clean-up of outdated data
+on nodes, for a task, and for the periodic replication.
 
 Three rules keep the data safe:
 

@@ -1,31 +1,14 @@
-"""Plans the periodic copying of a replicated volume to its *replica* on a second node.
+"""Plans the periodic copying of a replicated volume to its replica on a second node.
 
-Orchestra provisions a PersistentVolume as a folder on one node. If its StorageClass asks for it, the folder
-is copied to another node at intervals, so that the pods can fail over to that node. `planner.py` calls these
-pure functions. When the volume's pods stop gracefully, a *final copy* is made at once, so that a planned stop
-loses no data. The *replica state*, which an annotation of the volume shows, is one of:
+When the volume's pods stop gracefully, a *final copy* is made at once, so that a planned stop loses no data.
+The *replica state*, which an annotation of the volume shows, is one of:
 
 - `AGEING`: pods are running, so a crash would lose their writes since the last replication.
 - `OWED`: the pods or their node have stopped gracefully, and the final copy is still missing.
 - `WHOLE`: no pod has run since the last replication began.
 
-The volume's *record*, the class `Copies`, is stored as JSON in another annotation. Its `replica` describes
-the newest complete copy, and `replica_node` is the node that gets the next one. Its `chores` are pending
-cleanups of folders on nodes, and its `task` is a running move, snapshot or restore.
-
-The volume's *group* consists of all volumes that share pods with it. A node is *lost* while its node agent
-is not connected to the control plane, and *leaving* if the agent has announced that it is stopping. A node is
-*ruled out* if the group's pods cannot run there because of a selector, a taint, or the node affinity of
-another volume that they use. The annotation PROVIDED is set once the volume has been created on its node.
-
-`observed` is everything that is known about one volume. Its `node` is the node with the volume's data, and
-its `parameters` are those of the StorageClass. `replication_begun_ns` and `replicated_ns` are when the last
-successful replication began and ended. `pod_ended_ns` is when a pod of the volume last ended, or a task last
-replaced the volume's data. These three times are kept only in memory. When another master (control plane
-server) takes over the controllers, each is None until its event happens again.
-
-A step writes the record (`Write`), has agents run commands (`RunJob`, unrelated to Kubernetes Jobs), or waits
-for a change or until a given time (`Wait`).
+The observed times `replication_begun_ns`, `replicated_ns` and `pod_ended_ns` are kept only in memory. Under a
+new leader, each is None until its event happens again.
 """
 
 import zlib
@@ -74,8 +57,6 @@ def _pods_on_node(observed: VolumeObserved) -> list[core.Pod]:
 def _is_stopping(observed: VolumeObserved) -> bool:
     """Whether the volume's pods, or the node that they run on, are being stopped gracefully."""
     pods = _pods_on_node(observed)
-    # `is_absent_after_planned_stop`: all masters were shut down gracefully, and the node has not connected
-    # since they started again. It was then probably shut down with them, and has not crashed.
     if observed.is_leaving(observed.node) or observed.is_absent_after_planned_stop:
         return bool(pods)
     return observed.is_connected(observed.node) and any(map(is_deleting, pods))
@@ -113,12 +94,10 @@ def plan_copy(observed: VolumeObserved) -> CopyStep:
     """Chooses the replica's node, and copies the volume when that is due."""
     copies = observed.copies()
     annotations = observed.volume.metadata.annotations
-    # The annotation HOLD keeps new pods from using the volume, for example during a move.
     is_ready = PROVIDED in annotations and HOLD not in annotations and observed.is_connected(observed.node)
     if not observed.is_replicated or copies.task or not is_ready:
         return Wait()
-    # REPLICATED_PARAMETERS are two durations: the interval between replications (COPY_SECONDS), and how long
-    # a node must be lost before a failover. `seconds_of` returns 0 for an invalid value.
+    # `seconds_of` returns 0 for an invalid value.
     for name in record.REPLICATED_PARAMETERS:
         if name in observed.parameters and not record.seconds_of(observed.parameters[name]):
             return _report_problem(copies, f'{name} of its class must be a number above 0, such as "60"')
@@ -126,7 +105,6 @@ def plan_copy(observed: VolumeObserved) -> CopyStep:
         return step
     node = copies.replica_node
     failures = observed.failures.get(JOB)
-    # The record's `problem` says why the replica is not being updated.
     if failures and not copies.problem and failures.tries > 1:
         return _report_problem(copies, failures.message)
     if any(chore.node == node for chore in copies.chores):
@@ -142,10 +120,8 @@ def plan_copy(observed: VolumeObserved) -> CopyStep:
     if observed.is_replication_limit_reached:
         # Too many other volumes are being replicated at the moment.
         return Wait(observed.now_ns + NS_PER_SECOND)
-    # A node keeps a volume's live data in DATA_FOLDER, and a complete copy in COPY_FOLDER.
     commands = observed.copy_commands(observed.node, DATA_FOLDER, node, COPY_FOLDER)
     job = RunJob(job=JOB, commands=[commands], on_success=partial(_record_replica, observed, copies))
-    # The step is a Wait instead while one of the nodes is disconnected, or during a back-off after a failure.
     return observed.run_or_wait(job)
 
 
@@ -172,16 +148,13 @@ def _place_replica(observed: VolumeObserved, copies: Copies) -> CopyStep | None:
         return _switch_node(copies, chosen)
     lost_ns = observed.lost_since_ns(node) if node else None
     if lost_ns is not None:
-        # `dead_at_ns` is when a node has been lost long enough for a failover, by default after two minutes.
-        # Normally, wait for the replica's node until then.
+        # Normally, wait for the replica's node until it has been lost long enough for a failover.
         until_ns = observed.dead_at_ns(node, lost_ns)
         if replica_state(observed) == OWED and not _pods_on_node(observed):
             # A node drain or a shutdown may be waiting for this final copy, so choose another node soon.
-            # RECONNECT_GRACE_NS is how long a node agent may need to connect to another master.
             until_ns = observed.now_ns if observed.is_leaving(node) else lost_ns + RECONNECT_GRACE_NS
         if observed.now_ns < until_ns:
             return Wait(until_ns)
-    # The nodes that had no disk space for a replica.
     full = {name for each in peers for name in each.full_nodes}
     if node and observed.is_connected(node):
         is_ruled_out = any(
@@ -214,14 +187,12 @@ def _best_node(observed: VolumeObserved, first: VolumeObserved, full: set[str]) 
         spread = zlib.crc32(f"{name}/{first.volume.metadata.name}".encode())
         return (
             name in full,
-            # Whether the scheduler would reject the group's pods here now, for example for lack of memory.
             bool(observed.why_unschedulable(node)),
             is_new,
             zones[name] == zones.get(observed.node),
             spread,
         )
 
-    # Transient taints are those that begin with node.kubernetes.io/, such as not-ready or disk-pressure.
     candidates = [
         node
         for node in nodes

@@ -1,8 +1,6 @@
 """Chooses the nodes on which the data of lost volumes is restored from a backup.
 
-Orchestra provisions each PersistentVolume as a directory on one node, which `volumes.node_of` reads from the
-volume's node affinity. A volume counts as "lost" if its data is gone, or if the user has chosen to overwrite
-it with the backup. The command line (`cli.verbs.volume_backups`) calls this module, which does no I/O.
+A volume counts as "lost" if its data is gone, or if the user has chosen to overwrite it with the backup.
 """
 
 from collections import Counter, defaultdict

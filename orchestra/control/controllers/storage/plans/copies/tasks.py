@@ -1,8 +1,4 @@
-"""Plans the *task* in progress on a volume: a move, a restore, a snapshot or a failover.
-
-Orchestra's built-in provisioner keeps each volume in a directory on one node, and can copy it to other nodes.
-The module `planner` calls these pure functions. The task is part of the volume's *record* (`Copies`), an
-annotation of the PersistentVolume. The module that defines the record is imported as `record`.
+"""Plans the task in progress on a volume: a move, a restore, a snapshot or a failover.
 
 A user's request has the stage `ASKED`. Once `admit` has accepted it, it passes through up to three stages:
 
@@ -10,32 +6,15 @@ A user's request has the stage `ASKED`. Once `admit` has accepted it, it passes 
   a restore copies the snapshot there. A snapshot task consists of this stage only.
 - `STOPPING`: the pods are deleted. A move then copies the changes since the draft.
 - `INSTALLING`: the copy becomes the volume's data on the task's node. Any data that was there is kept as a
-  snapshot. A failover, which the module `failovers` starts, has only this stage and installs the replica.
+  snapshot. A failover has only this stage, and installs the replica.
 
-During the last two stages the volume is *on hold*, so that no pod starts with it. A *chore* (`Cleanup`) is
-clean-up that a node does later. A task that removes a snapshot has none of these stages: `admit` drops the
-snapshot from the record, and adds a chore that deletes its files.
+During the last two stages the volume is *on hold*, so that no pod starts with it. A task that removes a
+snapshot has none of these stages: `admit` drops the snapshot from the record, and adds a chore that deletes
+its files.
 
-The *replica* is a periodic copy of the volume on another node. Volumes that share a pod move together, which
-`move_groups` coordinates. A `Write` step stores the changed record, and a `Wait` step lasts until a given
-time or until something changes. A `RunJob` step sends commands to the nodes' agents (their kubelets); it
-creates no Kubernetes Job. A node is *lost* while its agent is not connected to the control plane.
-`mirror_tasks` and `conversion` plan the tasks that differ for mirrored volumes, with functions from here.
-
-Besides the task, the record has the `snapshots`, the `chores`, the outcome of the last task (`ended`), the
-existing `replica`, and the `replica_node` to which the next replica is copied.
-
-`observed` is what the controller knows about the volume and the cluster. `observed.node` has the volume's
-data now, and `task.node` is where the task puts its copy. `task.name` names the snapshot that is taken,
-restored or removed. `record.title` names a task for messages, as in "move to n2". Times in nanoseconds are
-those of the monotonic clock, and `observed.wall_seconds` is the Unix time.
-
-A volume's directory on a node has subfolders: DATA_FOLDER with the live data, COPY_FOLDER with the last
-complete copy of it (such as the replica), and those of the snapshots. A `Copy` is the record's entry for a
-snapshot or the replica: its name, node, folder and time. `observed.new_snapshot` only builds such an entry,
-and `copies.named` looks one up by name. A chore has a node, a description of the data, and the folders to
-`remove`. A chore with a `Copy` in `keep` preserves the node's old data of the volume in the folder
-`keep.folder`, and then adds that `Copy` to the record.
+`observed.node` has the volume's data now, and `task.node` is where the task puts its copy. A volume's
+directory on a node has subfolders: DATA_FOLDER with the live data, COPY_FOLDER with the last complete copy of
+it (such as the replica), and those of the snapshots.
 """
 
 from dataclasses import replace
@@ -193,8 +172,6 @@ def _why_rejected(observed: VolumeObserved, copies: Copies, task: Task) -> str:
 def why_held(observed: VolumeObserved) -> str:
     """Returns a message if the volume is on hold or does not exist on its node yet, or ""."""
     annotations = observed.volume.metadata.annotations
-    # The annotation HOLD has the reason why the volume is on hold. The annotation PROVIDED is set once the
-    # volume's node has created its directory.
     if HOLD in annotations or PROVIDED not in annotations:
         return f"the volume is on hold: {annotations.get(HOLD, 'its node has not made it yet')}"
     return ""
@@ -205,7 +182,6 @@ def _why_node_unsuitable(observed: VolumeObserved, task: Task) -> str:
     node = next((each for each in observed.nodes() if each.metadata.name == task.node), None)
     if node is None:
         return f'there is no node "{task.node}"'
-    # `why_unfit` tells why the volume's pods could not run on the node, as in "is cordoned".
     why = observed.why_unfit(node) if task.verb != record.SNAPSHOT and task.node != observed.node else ""
     return f'node "{task.node}" {why}' if why else ""
 
@@ -259,13 +235,11 @@ def _advance(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
         commands = observed.command(
             task.node, verb, task=task.id, source=_incoming_folder(task), target=folder
         )
-        # `run_or_wait` returns a Wait instead if a node is disconnected, or the job's back-off is not over.
         return observed.run_or_wait(
             RunJob(job_of(task), [commands], partial(_record_install, observed, copies, task))
         )
     if task.ready == task.stage:
-        # `ready` names the stage whose copy is done (see `_record_copy`). Volumes that move together enter
-        # each stage together, so wait while this one is ahead of the others.
+        # Volumes that move together enter each stage together, so wait while this one is ahead of the others.
         return Wait() if move_groups.is_ahead(observed, task) else next_stage(observed, copies, task)
     if step := stop_pods(observed, task):
         return step
@@ -338,7 +312,6 @@ def wait_for_group(observed: VolumeObserved, task: Task) -> bool:
     """If other volumes move together with this one, marks the task's stage as done and returns True."""
     others = move_groups.others_to_move(observed, task)
     if others:
-        # `each.claim` is a text that names the volume's PersistentVolumeClaim.
         together = f"together with {', '.join(each.claim for each in others)}"
         # Only the move of a mirrored volume has no checksum.
         task.summary = f"{task.summary}; {together}" if task.summary.startswith("checksum") else together
@@ -386,7 +359,6 @@ def _record_install(observed: VolumeObserved, copies: Copies, task: Task, result
         copies.snapshots.append(aside)
         task.summary = f"{task.summary}; the data that was there is snapshot {aside.name}".removeprefix("; ")
     if task.verb == record.RESTORE and task.node == observed.node:
-        # `new_data` makes the Write note in the PersistentVolume that its data has been replaced.
         return replace(
             succeed(copies, task, "VolumeRestored", f"is restored from {task.name}"), new_data=True
         )
@@ -394,8 +366,8 @@ def _record_install(observed: VolumeObserved, copies: Copies, task: Task, result
     if task.verb != record.MOVE:
         chore.keep = observed.new_snapshot(f"before-{task.verb}-{task.id}", observed.node, task.id)
     elif record.COPY_SECONDS in observed.parameters and not copies.replica and not copies.replica_node:
-        # The old data of a moved, replicated volume becomes its replica. `observed.parameters` are those of
-        # the StorageClass. Only a replicated one has COPY_SECONDS, the interval between copies.
+        # The old data of a moved, replicated volume becomes its replica. Only the StorageClass of a
+        # replicated volume has COPY_SECONDS.
         chore.keep = Copy(REPLICA, observed.node, COPY_FOLDER, observed.wall_seconds)
         copies.replica_node = observed.node
     else:
@@ -403,7 +375,6 @@ def _record_install(observed: VolumeObserved, copies: Copies, task: Task, result
     copies.chores.append(chore)
     copies.chores.append(Cleanup(task.node, "what was left of earlier copies", [COPY_FOLDER]))
     done = succeed(copies, task, "VolumeMoved", f"has moved from node {observed.node} to {task.node}")
-    # With `node`, the Write also assigns the PersistentVolume to the task's node.
     return replace(done, node=task.node, new_data=True)
 
 
