@@ -81,8 +81,8 @@ def _affinity_exclusions(
         key: view.topology.counter(PodQuery(scopes), key) for key in dict.fromkeys(term.key for term in terms)
     }
     counters = [by_key[term.key] for term in terms]
-    # If no placed pod matches, but the pod matches its own terms, it is the first of a group of pods with an
-    # affinity to each other. It may then go to any node that has the topology keys as labels.
+    # Replicas that require each other's company could never start, so while none is placed, one of them needs
+    # only a node with the topology labels.
     has_matching_pod = any(counter.occupied for counter in counters)
     is_first = not has_matching_pod and view.topology.is_in_scopes(shape, *scopes)
     for term, counter in zip(terms, counters, strict=True):
