@@ -2,7 +2,7 @@
 
 The *new* ReplicaSet is the one with the Deployment's current template, and all others are *old*.
 
-Source: Kubernetes' pkg/controller/deployment/util.
+The behaviour is that of Kubernetes' pkg/controller/deployment/util.
 """
 
 import hashlib
@@ -89,31 +89,25 @@ def max_revision(sets: Iterable[apps.ReplicaSet]) -> int:
     return max((revision_of(replica_set.metadata.annotations) for replica_set in sets), default=0)
 
 
-def annotate_new(
-    deployment: apps.Deployment, new_set: apps.ReplicaSet, revision: int, *, exists: bool
-) -> None:
-    """Copies the Deployment's annotations to the new ReplicaSet and sets its revision number, in place.
+def annotate_new(deployment: apps.Deployment, new_set: apps.ReplicaSet, revision: int) -> None:
+    """Copies the Deployment's annotations to the new ReplicaSet and raises its revision number, in place."""
+    own = new_set.metadata.annotations
+    given = deployment.metadata.annotations
+    own.update({key: given[key] for key in given.keys() - _UNCOPIED_ANNOTATIONS})
+    number = own.get(REVISION, "")
+    # A malformed revision number is left as it is.
+    is_readable = not number or (number.isdecimal() and len(number) <= _REVISION_DIGITS_MAX)
+    if is_readable and revision_of(own) < revision:
+        own[REVISION] = str(revision)
+        if number:
+            # A rollback has made an old ReplicaSet the new one.
+            own[REVISION_HISTORY] = _extended_history(own.get(REVISION_HISTORY, ""), number)
 
-    `exists` is whether the ReplicaSet is already stored. After a rollback, an existing ReplicaSet gets a new
-    number, and keeps its earlier numbers in the revision-history annotation.
-    """
-    annotations = new_set.metadata.annotations
-    for key, value in deployment.metadata.annotations.items():
-        if key not in _UNCOPIED_ANNOTATIONS and annotations.get(key) != value:
-            annotations[key] = value
-    before = annotations.get(REVISION, "")
-    if before and not (before.isdecimal() and len(before) <= _REVISION_DIGITS_MAX):
-        # A malformed revision number is left as it is.
-        return
-    if revision <= int(before or "0"):
-        return
-    annotations[REVISION] = str(revision)
-    if exists and before:
-        history = [number for number in annotations.get(REVISION_HISTORY, "").split(",") if number]
-        history.append(before)
-        while history and len(",".join(history)) > _REVISION_HISTORY_LENGTH_MAX:
-            history.pop(0)
-        annotations[REVISION_HISTORY] = ",".join(history)
+
+def _extended_history(history: str, number: str) -> str:
+    """Appends a number to a comma-separated history, and keeps the whole entries that fit at its end."""
+    text = "".join(f",{entry}" for entry in (*history.split(","), number) if entry)
+    return text[-_REVISION_HISTORY_LENGTH_MAX - 1 :].partition(",")[2]
 
 
 def annotate_sizes(replica_set: apps.ReplicaSet, desired: int, maximum: int) -> None:
@@ -121,9 +115,7 @@ def annotate_sizes(replica_set: apps.ReplicaSet, desired: int, maximum: int) -> 
 
     `desired` is the Deployment's spec.replicas, and `maximum` is that plus maxSurge.
     """
-    for key, value in ((DESIRED_REPLICAS, str(desired)), (MAX_REPLICAS, str(maximum))):
-        if replica_set.metadata.annotations.get(key) != value:
-            replica_set.metadata.annotations[key] = value
+    replica_set.metadata.annotations.update({DESIRED_REPLICAS: str(desired), MAX_REPLICAS: str(maximum)})
 
 
 def annotated_number(replica_set: apps.ReplicaSet, key: str) -> int | None:

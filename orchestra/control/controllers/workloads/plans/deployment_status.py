@@ -1,12 +1,14 @@
 """The status of a Deployment: its counts, and its conditions Available, Progressing and ReplicaFailure.
 
+The reason of Progressing is the state of the rollout. Each reason stands for one condition, in `_CONDITIONS`,
+so the rules here only choose reasons. They and their messages are Kubernetes', because programs match them.
+
 The parameter `new` is the draft with the Deployment's current template, or None if there is none yet.
 `now_ns` is wall time, in nanoseconds since the Unix epoch.
-
-Source: Kubernetes' pkg/controller/deployment/progress.go and util/deployment_util.go.
 """
 
 from collections.abc import Sequence
+from operator import gt
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.workloads.plans import deployment_scaling
@@ -26,6 +28,24 @@ UPDATED = "ReplicaSetUpdated"
 TIMED_OUT = "ProgressDeadlineExceeded"
 PAUSED = "DeploymentPaused"
 RESUMED = "DeploymentResumed"
+# The reasons of the Available condition.
+_ENOUGH = "MinimumReplicasAvailable"
+_TOO_FEW = "MinimumReplicasUnavailable"
+
+# The type, status and message of the condition with each reason.
+_CONDITIONS = {
+    _ENOUGH: (AVAILABLE, "True", "Deployment has minimum availability."),
+    _TOO_FEW: (AVAILABLE, "False", "Deployment does not have minimum availability."),
+    NEW_CREATED: (PROGRESSING, "True", 'Created new replica set "{name}"'),
+    NEW_FOUND: (PROGRESSING, "True", 'Found new replica set "{name}"'),
+    UPDATED: (PROGRESSING, "True", '{kind} "{name}" is progressing.'),
+    NEW_AVAILABLE: (PROGRESSING, "True", '{kind} "{name}" has successfully progressed.'),
+    TIMED_OUT: (PROGRESSING, "False", '{kind} "{name}" has timed out progressing.'),
+    PAUSED: (PROGRESSING, "Unknown", "Deployment is paused"),
+    RESUMED: (PROGRESSING, "Unknown", "Deployment is resumed"),
+}
+# The counts that are sums of the ReplicaSets' counts of the same name.
+_SUMMED = ("replicas", "readyReplicas", "availableReplicas", "terminatingReplicas")
 
 # As in Kubernetes, this value of progressDeadlineSeconds means that there is no deadline.
 _DEADLINE_NONE = 2**31 - 1
@@ -36,87 +56,140 @@ def condition(status: apps.DeploymentStatus, type_: str) -> apps.DeploymentCondi
     return next((each for each in status.conditions if each.type == type_), None)
 
 
-def drop_condition(status: apps.DeploymentStatus, type_: str) -> None:
-    """Removes a condition, in place."""
-    kept = [each for each in status.conditions if each.type != type_]
-    if len(kept) != len(status.conditions):
-        del status.conditions[:]
-        status.conditions.extend(kept)
+def _replace(status: apps.DeploymentStatus, type_: str, *added: apps.DeploymentCondition) -> None:
+    """Removes the conditions of a type, and puts `added` at the end."""
+    others = [each for each in status.conditions if each.type != type_]
+    del status.conditions[:]
+    status.conditions.extend((*others, *added))
 
 
 def set_condition(
-    status: apps.DeploymentStatus,
-    type_: str,
-    value: str,
-    reason: str,
-    message: str,
-    now_ns: int,
-    *,
-    refresh: bool = False,
+    status: apps.DeploymentStatus, type_: str, value: str, reason: str, message: str, now_ns: int
 ) -> None:
     """Sets a condition in place, unless it already has this status value and this reason.
 
-    With `refresh` it is set in any case, so that its lastUpdateTime restarts the progress deadline.
+    The reason UPDATED is set in any case, so that its lastUpdateTime restarts the progress deadline.
     """
-    before = condition(status, type_)
-    if before is not None and before.status == value and before.reason == reason and not refresh:
-        return
     now = time_from_ns(now_ns)
-    updated = apps.DeploymentCondition(
-        type=type_,
-        status=value,
-        reason=reason,
-        message=message,
-        lastUpdateTime=now,
-        lastTransitionTime=before.lastTransitionTime if before and before.status == value else now,
+    wanted = apps.DeploymentCondition(
+        type=type_, status=value, reason=reason, message=message, lastUpdateTime=now, lastTransitionTime=now
     )
-    drop_condition(status, type_)
-    status.conditions.append(updated)
+    present = condition(status, type_)
+    if present is not None and present.status == value:
+        if present.reason == reason != UPDATED:
+            return
+        wanted.lastTransitionTime.CopyFrom(present.lastTransitionTime)
+    _replace(status, type_, wanted)
 
 
-def status_with_counts(
-    deployment: apps.Deployment, drafts: Sequence[ReplicaSetDraft], new: ReplicaSetDraft | None, now_ns: int
+def next_status(
+    deployment: apps.Deployment,
+    drafts: Sequence[ReplicaSetDraft],
+    new: ReplicaSetDraft | None,
+    now_ns: int,
+    *,
+    created: apps.ReplicaSet | None,
+    is_rolling_out: bool,
 ) -> apps.DeploymentStatus:
-    """Returns a copy of the Deployment's status with new counts and a new Available condition."""
-    old = deployment.status
-    status = apps.DeploymentStatus()
-    statuses = [draft.original.status for draft in drafts]
-    available = sum(each.availableReplicas for each in statuses)
-    values = {
-        "observedGeneration": deployment.metadata.generation,
-        "replicas": sum(each.replicas for each in statuses),
-        "updatedReplicas": new.original.status.replicas if new else 0,
-        "readyReplicas": sum(each.readyReplicas for each in statuses),
-        "availableReplicas": available,
-        "unavailableReplicas": max(0, sum(draft.size for draft in drafts) - available),
-    }
-    # These fields are left unset if they are 0, whereas terminatingReplicas is always set.
-    for field, value in values.items():
-        if value:
-            setattr(status, field, value)
-    status.terminatingReplicas = sum(each.terminatingReplicas for each in statuses)
-    if old.HasField("collisionCount"):
-        status.collisionCount = old.collisionCount
-    status.conditions.extend(old.conditions)
-    if available >= wanted_replicas(deployment) - deployment_scaling.max_unavailable(deployment):
-        set_condition(
-            status,
-            AVAILABLE,
-            "True",
-            "MinimumReplicasAvailable",
-            "Deployment has minimum availability.",
-            now_ns,
+    """Returns the status after a step, which may have `created` the new ReplicaSet.
+
+    Only a step that `is_rolling_out` judges the progress, and reports the failures of ReplicaSets.
+    """
+    status = _counts(deployment, drafts, new)
+    status.conditions.extend(deployment.status.conditions)
+
+    def report(reason: str, replica_set: apps.ReplicaSet | None = None) -> None:
+        type_, value, template = _CONDITIONS[reason]
+        message = template.format(
+            kind="Deployment" if replica_set is None else "ReplicaSet",
+            name=(replica_set or deployment).metadata.name,
         )
-    else:
-        set_condition(
-            status,
-            AVAILABLE,
-            "False",
-            "MinimumReplicasUnavailable",
-            "Deployment does not have minimum availability.",
-            now_ns,
-        )
+        set_condition(status, type_, value, reason, message, now_ns)
+
+    # A condition that changes moves to the end, so the order of these reports shows in the status.
+    existing = new.original if new else None
+    if has_deadline(deployment) and not deployment.metadata.HasField("deletionTimestamp"):
+        if reason := _reason_from_spec(deployment, has_new=new is not None):
+            report(reason, existing)
+        if created is not None:
+            report(NEW_CREATED, created)
+    needed = wanted_replicas(deployment) - deployment_scaling.max_unavailable(deployment)
+    report(_TOO_FEW if status.availableReplicas < needed else _ENOUGH)
+    if is_rolling_out:
+        if not has_deadline(deployment):
+            _replace(status, PROGRESSING)
+        elif reason := _reason_from_counts(deployment, status, now_ns):
+            report(reason, existing)
+        failures = _failures(sorted(drafts, key=lambda draft: draft is not new))
+        _replace(status, REPLICA_FAILURE, *failures[:1])
     return status
+
+
+def _counts(
+    deployment: apps.Deployment, drafts: Sequence[ReplicaSetDraft], new: ReplicaSetDraft | None
+) -> apps.DeploymentStatus:
+    """Returns a status without conditions."""
+    counts = {field: sum(getattr(draft.original.status, field) for draft in drafts) for field in _SUMMED}
+    counts["updatedReplicas"] = new.original.status.replicas if new else 0
+    counts["unavailableReplicas"] = max(0, sum(draft.size for draft in drafts) - counts["availableReplicas"])
+    counts["observedGeneration"] = deployment.metadata.generation
+    status = apps.DeploymentStatus()
+    for field, count in counts.items():
+        if count or field == "terminatingReplicas":
+            setattr(status, field, count)
+    if deployment.status.HasField("collisionCount"):
+        status.collisionCount = deployment.status.collisionCount
+    return status
+
+
+def _reason_from_spec(deployment: apps.Deployment, *, has_new: bool) -> str | None:
+    """Returns the state to enter because spec.paused has changed, or because there is no state yet."""
+    progressing = condition(deployment.status, PROGRESSING)
+    state = progressing.reason if progressing else None
+    if deployment.spec.paused:
+        return None if state in (PAUSED, TIMED_OUT) else PAUSED
+    if state is None and has_new:
+        return NEW_FOUND
+    return RESUMED if state == PAUSED else None
+
+
+def _reason_from_counts(
+    deployment: apps.Deployment, status: apps.DeploymentStatus, now_ns: int
+) -> str | None:
+    """Returns the state that the counts of `status` lead to, or None if it stays."""
+    progressing = condition(status, PROGRESSING)
+    if progressing and progressing.reason == NEW_AVAILABLE and status.replicas == status.updatedReplicas:
+        # No new rollout has begun, so a pod that becomes unavailable does not restart the deadline.
+        return None
+    if is_complete(deployment, status):
+        return NEW_AVAILABLE
+    if any(map(gt, _achievements(status), _achievements(deployment.status))):
+        return UPDATED
+    deadline = deadline_ns(deployment, status)
+    return TIMED_OUT if deadline is not None and deadline <= now_ns else None
+
+
+def _achievements(status: apps.DeploymentStatus) -> tuple[int, ...]:
+    """Returns the numbers whose increase is progress. Pods with an earlier template count negatively."""
+    outdated = status.replicas - status.updatedReplicas
+    return status.updatedReplicas, status.readyReplicas, status.availableReplicas, -outdated
+
+
+def _failures(drafts: Sequence[ReplicaSetDraft]) -> list[apps.DeploymentCondition]:
+    """Returns the ReplicaFailure conditions of the ReplicaSets, as conditions of a Deployment."""
+    return [
+        apps.DeploymentCondition(
+            type=each.type,
+            status=each.status,
+            reason=each.reason,
+            message=each.message,
+            lastUpdateTime=each.lastTransitionTime,
+            lastTransitionTime=each.lastTransitionTime,
+        )
+        for draft in drafts
+        for each in draft.original.status.conditions
+        if each.type == REPLICA_FAILURE
+    ]
 
 
 def has_deadline(deployment: apps.Deployment) -> bool:
@@ -127,23 +200,9 @@ def has_deadline(deployment: apps.Deployment) -> bool:
 
 def is_complete(deployment: apps.Deployment, status: apps.DeploymentStatus) -> bool:
     """Whether all desired pods have the current template and are available, and no others are left."""
-    replicas = wanted_replicas(deployment)
-    return (
-        status.updatedReplicas == replicas
-        and status.replicas == replicas
-        and status.availableReplicas == replicas
-        and status.observedGeneration >= deployment.metadata.generation
-    )
-
-
-def has_progressed(before: apps.DeploymentStatus, after: apps.DeploymentStatus) -> bool:
-    """Whether more pods are updated, ready or available than before, or fewer have an earlier template."""
-    return (
-        after.updatedReplicas > before.updatedReplicas
-        or after.replicas - after.updatedReplicas < before.replicas - before.updatedReplicas
-        or after.readyReplicas > before.readyReplicas
-        or after.availableReplicas > before.availableReplicas
-    )
+    counts = {status.replicas, status.updatedReplicas, status.availableReplicas}
+    is_current = status.observedGeneration >= deployment.metadata.generation
+    return is_current and counts == {wanted_replicas(deployment)}
 
 
 def deadline_ns(deployment: apps.Deployment, status: apps.DeploymentStatus) -> int | None:
@@ -157,64 +216,3 @@ def deadline_ns(deployment: apps.Deployment, status: apps.DeploymentStatus) -> i
     if progressing.reason in (NEW_AVAILABLE, TIMED_OUT, PAUSED):
         return None
     return ns_of(progressing.lastUpdateTime) + deployment.spec.progressDeadlineSeconds * NS_PER_SECOND
-
-
-def report_progress(
-    deployment: apps.Deployment, status: apps.DeploymentStatus, new: ReplicaSetDraft | None, now_ns: int
-) -> None:
-    """Updates the Progressing condition of `status`, in place."""
-    if not has_deadline(deployment):
-        drop_condition(status, PROGRESSING)
-        return
-    before = condition(status, PROGRESSING)
-    finished_before = before is not None and before.reason == NEW_AVAILABLE
-    if finished_before and status.replicas == status.updatedReplicas:
-        # No new rollout has begun, so a pod that becomes unavailable does not restart the deadline.
-        return
-    subject = f'ReplicaSet "{new.name}"' if new else f'Deployment "{deployment.metadata.name}"'
-    if is_complete(deployment, status):
-        message = f"{subject} has successfully progressed."
-        set_condition(status, PROGRESSING, "True", NEW_AVAILABLE, message, now_ns)
-    elif has_progressed(deployment.status, status):
-        message = f"{subject} is progressing."
-        set_condition(status, PROGRESSING, "True", UPDATED, message, now_ns, refresh=True)
-    else:
-        deadline = deadline_ns(deployment, status)
-        if deadline is not None and now_ns >= deadline:
-            message = f"{subject} has timed out progressing."
-            set_condition(status, PROGRESSING, "False", TIMED_OUT, message, now_ns)
-
-
-def report_pause(deployment: apps.Deployment, status: apps.DeploymentStatus, now_ns: int) -> None:
-    """Reports a pause or its end in the Progressing condition, in place."""
-    if not has_deadline(deployment):
-        return
-    before = condition(status, PROGRESSING)
-    if before is not None and before.reason == TIMED_OUT:
-        return
-    was_paused = before is not None and before.reason == PAUSED
-    if deployment.spec.paused and not was_paused:
-        set_condition(status, PROGRESSING, "Unknown", PAUSED, "Deployment is paused", now_ns)
-    elif not deployment.spec.paused and was_paused:
-        set_condition(status, PROGRESSING, "Unknown", RESUMED, "Deployment is resumed", now_ns)
-
-
-def report_failure(
-    status: apps.DeploymentStatus, drafts: Sequence[ReplicaSetDraft], new: ReplicaSetDraft | None
-) -> None:
-    """Copies a ReplicaSet's ReplicaFailure condition into `status`, preferring that of the new ReplicaSet."""
-    ordered = ([new] if new else []) + [draft for draft in drafts if draft is not new]
-    for draft in ordered:
-        for each in draft.original.status.conditions:
-            if each.type == REPLICA_FAILURE:
-                drop_condition(status, REPLICA_FAILURE)
-                status.conditions.add(
-                    type=each.type,
-                    status=each.status,
-                    reason=each.reason,
-                    message=each.message,
-                    lastUpdateTime=each.lastTransitionTime,
-                    lastTransitionTime=each.lastTransitionTime,
-                )
-                return
-    drop_condition(status, REPLICA_FAILURE)

@@ -174,7 +174,7 @@ def test_a_template_that_comes_back_gets_a_new_revision() -> None:
     )
     found = draft(0).changed
     found.metadata.annotations[deployment_revisions.REVISION] = "1"
-    deployment_revisions.annotate_new(made, found, 3, exists=True)
+    deployment_revisions.annotate_new(made, found, 3)
     assert dict(found.metadata.annotations) == {
         deployment_revisions.CHANGE_CAUSE: "why",
         deployment_revisions.REVISION: "3",
@@ -187,4 +187,4 @@ def test_a_huge_revision_is_no_number(digits: int) -> None:
     found = draft(0).changed
     found.metadata.annotations[deployment_revisions.REVISION] = "9" * digits
     assert deployment_revisions.max_revision([found]) == 0
-    deployment_revisions.annotate_new(deployment(1), found, 1, exists=True)
+    deployment_revisions.annotate_new(deployment(1), found, 1)
