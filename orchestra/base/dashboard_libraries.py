@@ -1,12 +1,13 @@
 """Tells whether the build could fetch the dashboard's JavaScript libraries. Everything else works without."""
 
+from collections.abc import Collection
 from pathlib import Path
 from typing import Final
 
 import orchestra
 
-# The build writes this file after all others. The path is relative to the package's parent.
-CONTENTS_FILE: Final = "orchestra/api/rest/dashboard/page/vendor/contents.txt"
+# Relative to the package's parent.
+_PAGE: Final = "orchestra/api/rest/dashboard/page"
 REMEDY: Final = (
     "Its build could not fetch the dashboard's libraries from npm's registry. When that registry, or a "
     "mirror named in npm_config_registry, can be reached, run ./scripts/setup in a checkout, or install "
@@ -14,8 +15,15 @@ REMEDY: Final = (
 )
 
 
+def lacks_libraries(file_names: Collection[str]) -> bool:
+    """Whether a wheel of any release with these files has the dashboard's page, but not its libraries."""
+    has_libraries = any(name.startswith(f"{_PAGE}/vendor/") for name in file_names)
+    return f"{_PAGE}/index.html" in file_names and not has_libraries
+
+
 def dashboard_problem() -> str:
     """Returns why this master cannot serve the dashboard, with the remedy, or ""."""
-    if (Path(orchestra.__file__).parents[1] / CONTENTS_FILE).exists():
+    # The build writes this file after all others.
+    if (Path(orchestra.__file__).parents[1] / _PAGE / "vendor/contents.txt").exists():
         return ""
     return f"The master's Orchestra has no dashboard. {REMEDY}"

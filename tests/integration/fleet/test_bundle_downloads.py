@@ -67,6 +67,18 @@ async def test_wheels_are_the_hosts_and_are_downloaded_once(needing, index, said
     assert len(said) == 1
 
 
+@pytest.mark.parametrize(("library", "warnings"), [("vendor/preact.js", 0), ("main.js", 1)])
+async def test_only_a_wheel_without_the_dashboards_libraries_gets_a_warning(
+    index, said, tmp_path, library, warnings
+):
+    page = "orchestra/api/rest/dashboard/page"
+    files = {"orchestra/__init__.py": "", f"{page}/index.html": "", f"{page}/{library}": ""}
+    index("there")
+    wheel = write_wheel(tmp_path, "orchestra-cluster", "1.0", files, ["there"])
+    await BundleBuilder(str(wheel), tmp_path / "cache", said.append).for_host(PI)
+    assert sum("has no dashboard" in each for each in said) == warnings
+
+
 @pytest.mark.parametrize(("libc", "version"), [("musl", (1, 2, 5)), ("glibc", (2, 26))])
 async def test_a_host_without_wheels_for_cel_gets_the_other_libraries(needing, index, libc, version):
     index("there")

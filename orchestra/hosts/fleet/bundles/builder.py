@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
 
-from orchestra.base.dashboard_libraries import CONTENTS_FILE, REMEDY
+from orchestra.base.dashboard_libraries import REMEDY, lacks_libraries
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.debian.archive import DebianArchive
 from orchestra.hosts.debian.programs import DebianProgram, cached_program, newest_program
@@ -98,7 +98,7 @@ class BundleBuilder:
             if self._source is None:
                 with self._workspace() as workspace:
                     self._source = await read_source(self._source_path, workspace)
-                    if all(each.name != CONTENTS_FILE for each in self._source.files):
+                    if lacks_libraries([each.name for each in self._source.files]):
                         workspace.report(f"warning: the Orchestra to install has no dashboard. {REMEDY}")
             return self._source
 
