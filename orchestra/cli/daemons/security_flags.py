@@ -151,7 +151,7 @@ def with_security(settings: MasterSettings, options: Any, join: JoinString | Non
         raise UsageError(
             f"--token needs at least {_SECRET_CHARS_MIN} characters: make one with `openssl rand -hex 16`"
         )
-    # Imported late, because it loads `cryptography.x509`, whose slow import `master.py` speeds up first.
+    # Imported late, because it loads `cryptography.x509`, which is slow to import.
     from orchestra.security.pki.certificates import alternative_name
 
     for name in options.tls_san:
